@@ -53,6 +53,20 @@ pub const OPS: &[&str] = &["read", "write", "local", "invalid"];
 /// The label `limit` of `paxos_limit_refusals_total`.
 pub const LIMITS: &[&str] = &["data", "disk", "working_memory", "steps", "size", "reply"];
 
+/// The values of the label `reason` of [`HELD_REQUESTS`].
+pub const HOLD_REASONS: &[&str] = &[
+    "no_leader",
+    "earlier_request",
+    "earlier_read",
+    "earlier_write",
+    "full_batch",
+    "large_writes",
+    "long_write",
+    "unread_replies",
+    "client_memory",
+    "older_pops",
+];
+
 /// The result of a command (label `code` of `paxos_client_requests_total`).
 pub const CODES: &[&str] = &[
     "ok",
@@ -242,6 +256,9 @@ table! {
     LIMIT_REFUSALS = counter("paxos_limit_refusals_total",
         "Requests of this node's clients that a limit has refused. The client guide has a table of \
          the limits.").by(&["limit"]);
+    HELD_REQUESTS = counter("paxos_held_requests_total",
+        "Requests that had to wait before the node could begin them. A request counts again if its \
+         reason changes. The design of the node has a table of the reasons.").by(&["reason"]);
     CLIENT_REQUEST_DURATION = histogram("paxos_client_request_duration_seconds", COMMIT_BUCKETS,
         "Time from reading a command until its reply is passed to the socket.").by(&["op"]);
     CLIENT_CONNECTIONS = gauge("paxos_client_connections", "Client connections that are open.");

@@ -6,7 +6,7 @@
 //!
 //! - A write joins the open batch (`batching.rs`). When the batch comes back in a chosen slot, the
 //!   store executes it, and the client gets its reply (`apply.rs`). A write that is longer than a batch
-//!   goes in parts (`long_writes.rs`).
+//!   goes in parts (`batching/long_writes.rs`).
 //! - A read is confirmed by the leader, and served from the store (`reads.rs`). If an earlier write
 //!   of its connection is not applied yet, it joins a batch instead, so that it sees the write.
 //! - While there is no leader, a new request waits, by default for at most five seconds. Then the
@@ -16,6 +16,10 @@
 //! - Clients that cache replies are told when their keys change (`tracking.rs`).
 //! - Operators change the users through the log (`users.rs`).
 //! - Gateways put their own requests between the commands of their clients (`gateway.rs`).
+//!
+//! A request arrives in `requests.rs`. `route.rs` decides where it goes or why it is held, and
+//! `dispatch.rs` sends it there. The files with methods of [`Data`] call each other in one direction only.
+//! The other files are *parts*: each owns its state, and does not know [`Data`].
 
 mod admission;
 mod apply;
@@ -23,18 +27,21 @@ mod batching;
 mod blocking;
 pub mod clients;
 mod confirmed_reads;
+mod dispatch;
 mod gateway;
 mod held_requests;
-mod long_writes;
+mod hold;
 mod messages;
 mod monitors;
 mod name_index;
 mod reads;
 mod requests;
+mod route;
 mod tracking;
-pub mod transactions;
+mod transactions;
 mod users;
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -44,19 +51,20 @@ use rand::{SeedableRng, rngs::SmallRng};
 use rules::rule;
 
 use self::batching::Batches;
-use self::blocking::{TouchedKeys, Turns, Waiters};
+use self::blocking::Blocking;
 use self::clients::{ClientId, Clients, Stage};
 pub use self::confirmed_reads::{LongRead, ServedRead};
 pub use self::gateway::Profile;
-use self::long_writes::LongWrite;
+pub use self::hold::Hold;
 use self::messages::Messages;
 use self::monitors::Monitors;
-use self::reads::{PendingReads, ReadPath, WaitingRead};
+use self::reads::{PendingReads, ReadPath};
 use self::tracking::Trackers;
 pub use self::users::Deferred;
-use crate::exchange::{Event, Report, Standing, ToConsensus, ToData};
+use crate::exchange::{Event, Lease, Report, Service, Standing, ToConsensus, ToData};
 use crate::os::crash;
-use store::resp::ReplyWriter;
+use store::commands::TrackingFigures;
+use store::resp::{Reply, ReplyWriter};
 use store::{Store, Users};
 
 /// Time between two ticks while a request waits. A tick checks the time limits.
@@ -92,6 +100,8 @@ pub struct Counts {
     pub reads_leased: u64,
     /// Reads that this node served as a follower.
     pub reads_followed: u64,
+    /// How many requests were held, for each [`Hold`]. A request counts again if its reason changes.
+    pub held: [u64; Hold::ALL.len()],
     pub held_refused: u64,
     pub failed_logins: u64,
     pub messages_delivered: u64,
@@ -119,14 +129,11 @@ pub struct Data {
     first_unapplied: Slot,
     has_dropped_store: bool,
     batches: Batches,
-    long_write: Option<LongWrite>,
     reads: PendingReads,
     last_tick_us: u64,
     pub counts: Counts,
     monitors: Monitors,
-    waiters: Waiters,
-    touched_keys: TouchedKeys,
-    turns: Turns,
+    blocking: Blocking,
     messages: Messages,
     /// See [`Effects::sent_away`].
     sent_away: BTreeSet<ClientId>,
@@ -142,6 +149,8 @@ pub struct Data {
     random: SmallRng,
     /// The store writes each reply here, so that a short one needs no new memory.
     reply: ReplyWriter,
+    /// Like `reply`, for the trial of a read in `route.rs`. Only its length is used.
+    trial_reply: RefCell<ReplyWriter>,
 }
 
 impl Data {
@@ -158,14 +167,11 @@ impl Data {
             first_unapplied: below,
             has_dropped_store: false,
             batches: Batches::default(),
-            long_write: None,
             reads: PendingReads::default(),
             last_tick_us: 0,
             counts: Counts::default(),
             monitors: Monitors::default(),
-            waiters: Waiters::default(),
-            touched_keys: TouchedKeys::default(),
-            turns: Turns::default(),
+            blocking: Blocking::default(),
             messages: Messages::default(),
             sent_away: BTreeSet::new(),
             trackers: Trackers::default(),
@@ -176,6 +182,7 @@ impl Data {
             behaviour,
             random: SmallRng::seed_from_u64(seed),
             reply: ReplyWriter::default(),
+            trial_reply: RefCell::default(),
         };
         data.install(below, store);
         data
@@ -185,28 +192,54 @@ impl Data {
     /// them. Its requests in batches may still be executed, without a reply.
     pub fn close(&mut self, id: ClientId) {
         let Some(client) = self.clients.remove(id) else { return };
-        if client.count_in(Stage::Read) > 0 {
+        if client.is_reading() {
             self.reads.forget(id);
         }
-        self.forget_waiter(id);
-        self.update_tracker(id);
+        self.blocking.forget_waiter(id);
+        self.trackers.update(&mut self.clients, id);
         if client.subscribed_bytes > 0 && !self.batches.has_update_of(id) {
-            self.unsubscribe_all(id);
+            self.messages.unsubscribe_all(&mut self.clients, id);
         }
     }
 
     /// Whether clients wait for the writes of other nodes.
     fn has_listeners(&self) -> bool {
-        self.waiters.has_queues() || self.messages.has_subscribers() || !self.trackers.is_empty()
-    }
-
-    /// Returns the lowest `command_bytes_max` of the members, because each of them executes each write.
-    pub fn command_bytes_max(&self) -> usize {
-        self.standing.command_bytes_max.unwrap_or(self.behaviour.command_bytes()) as usize
+        self.blocking.has_queues() || self.messages.has_subscribers() || !self.trackers.is_empty()
     }
 
     pub fn first_unapplied(&self) -> Slot {
         self.first_unapplied
+    }
+
+    pub fn is_blocked(&self, id: ClientId) -> bool {
+        self.clients.is_blocked(id)
+    }
+
+    pub fn blocked_count(&self) -> usize {
+        self.blocking.blocked_count()
+    }
+
+    /// Gives a sleeping command this reply.
+    pub fn unblock(&mut self, id: ClientId, reply: &Reply) {
+        self.blocking.unblock(&mut self.clients, id, reply);
+    }
+
+    pub fn close_sleepers(&mut self) {
+        self.blocking.close_sleepers(&mut self.clients);
+    }
+
+    /// Returns the number of subscribers, and the number of their names for each topic.
+    pub fn subscriber_counts(&self) -> (usize, [usize; 3]) {
+        self.messages.subscriber_counts()
+    }
+
+    /// Sends the message `+switch-master` to the Sentinel clients.
+    pub fn announce_master(&mut self, text: &str) {
+        self.messages.announce_master(&mut self.clients, text);
+    }
+
+    pub fn tracking_figures(&self) -> TrackingFigures {
+        self.trackers.figures()
     }
 
     /// Returns the number of batches and read rounds that are in progress.
@@ -221,10 +254,10 @@ impl Data {
             || self.clients.wait_for_tick()
             || self.reads.count() > 0
             || self.reads.has_waiting()
-            || self.turns.has_delays()
+            || self.blocking.has_delays()
             || (self.has_listeners() && !self.standing.service.serves());
         let tick_us = self.last_tick_us + if waits { TICK_US } else { IDLE_TICK_US };
-        self.waiters.first_deadline().map_or(tick_us, |(deadline_us, _)| tick_us.min(deadline_us))
+        self.blocking.first_deadline_us().map_or(tick_us, |deadline_us| tick_us.min(deadline_us))
     }
 
     /// Runs one iteration. Both `now` and `news` must be taken after the last call of
@@ -235,15 +268,18 @@ impl Data {
             self.served_us = now.mono_us;
         }
         self.standing.clone_from(&news.standing);
+        self.batches.limit_bytes(self.standing.batch_bytes_max);
         for event in news.events.drain(..) {
             self.handle(now, event, effects);
         }
         self.wake_waiters();
-        self.log_own_update();
+        if self.standing.service.serves() {
+            self.messages.log_own_update(&self.clients, &mut self.batches);
+        }
         self.retry_held();
         let mut reply_bytes_left = confirmed_reads::ITERATION_BYTES;
         loop {
-            let sent = self.send_batch(now);
+            let sent = self.batches.send(now, &self.behaviour, &mut self.to_consensus);
             let confirmed = self.confirm_reads(now, news.lease);
             let served = self.serve_confirmed(&mut reply_bytes_left);
             let woken = self.wake_waiters();
@@ -257,9 +293,12 @@ impl Data {
             self.tick(now, news.spare_bytes);
         }
         // The tick may have refused a blocking command, whose element another client can get now.
-        self.forget_answered_waiters();
-        let may_wake = !self.touched_keys.is_empty() && !self.has_dropped_store;
+        self.blocking.forget_answered_waiters(&mut self.clients);
+        let may_wake = self.blocking.has_touched_keys() && !self.has_dropped_store;
         effects.more = self.reads.confirmed.has_ready() || may_wake;
+        let messages = self.messages.take_counts();
+        self.counts.messages_delivered += messages.delivered;
+        self.counts.subscribers_closed += messages.subscribers_closed;
         self.monitors.send_lines(&mut self.clients);
         self.clients.take_dirty(&mut effects.dirty);
         effects.sent_away = std::mem::take(&mut self.sent_away);
@@ -278,18 +317,39 @@ impl Data {
         };
     }
 
+    /// Returns false if no blocking command was woken.
+    fn wake_waiters(&mut self) -> bool {
+        let store = (!self.has_dropped_store).then_some(&self.store);
+        self.blocking.wake_waiters(&mut self.clients, store, self.batches.last_took_us())
+    }
+
+    /// Begins to confirm the new reads. Returns false if there are none.
+    fn confirm_reads(&mut self, now: Now, lease: Option<Lease>) -> bool {
+        // Barriers alone begin only one round in each tick, because strangers can cause them.
+        let waits = self.reads.are_only_barriers() && lease.is_none() && !self.is_tick_due(now);
+        if waits || !self.reads.has_waiting() {
+            return false;
+        }
+        if !self.standing.service.serves() {
+            self.reads.restart_unconfirmed(&mut self.clients);
+        } else if let Some(round) = self.reads.confirm_waiting(now, lease) {
+            self.to_consensus.round = Some(round);
+        }
+        true
+    }
+
     /// Panics if the parts of the data half contradict each other. Tests call this between two steps. A
     /// real node does not, because the check visits every request.
     pub fn check_invariants(&self) {
         self.clients.check_invariants();
         self.batches.check_invariants(self.behaviour.window_batches);
         self.reads.check_invariants();
-        self.waiters.check_invariants(&self.clients);
+        self.blocking.check_invariants(&self.clients);
         self.messages.check_invariants(self.batches.update_count());
         self.trackers.check_invariants(&self.clients);
 
         // Each unanswered request is in exactly one place, which its stage names.
-        let waiting = self.clients.held_ids().chain(self.waiters.sleeping_ids());
+        let waiting = self.clients.held_ids().chain(self.blocking.sleeping_ids());
         self.clients.check_stages(&[Stage::Waiting], waiting);
         self.clients.check_stages(&[Stage::InBatch, Stage::ValueInBatch], self.batches.ids());
         self.clients.check_stages(&[Stage::Read], self.reads.ids());
@@ -299,14 +359,16 @@ impl Data {
         match event {
             Event::Chosen { slot, entry } => self.apply(now, slot, entry),
             Event::StoreVersion(version) => self.store.set_version(version),
-            Event::NewLeader => self.restart_reads(),
-            Event::RoundConfirmed { round, clock_ms } => self.confirm_round(round, clock_ms),
-            Event::RoundRefused(round) => self.refuse_round(round),
+            Event::NewLeader => self.reads.restart_all(&mut self.clients),
+            Event::RoundConfirmed { round, clock_ms } => {
+                self.reads.confirm_round(round, clock_ms, self.standing.service == Service::Leads)
+            }
+            Event::RoundRefused(round) => self.reads.refuse_round(&mut self.clients, round),
             Event::GaveUp { unknown } => self.give_up_batches(unknown),
             Event::RepliesLost => self.close_oldest_batch(),
             Event::CopyStore => self.to_consensus.store_copy = Some(self.store.clone()),
             Event::DropStore => {
-                self.restart_reads();
+                self.reads.restart_all(&mut self.clients);
                 rule!(SnapshotClosesSubscribers, self.close_listeners(SNAPSHOT));
                 // New requests are still checked against the version.
                 let version = std::mem::take(&mut self.store).version();
@@ -323,13 +385,13 @@ impl Data {
         self.to_consensus.states.push((below.previous(), self.store.state_hash()));
         rule!(SnapshotClosesSubscribers, self.close_listeners(SNAPSHOT));
         rule!(SnapshotReplacesUsers, self.adopt_users());
-        self.look_at_all_keys();
+        self.blocking.look_at_all_keys();
     }
 
     /// Call this if the node may miss writes.
     fn close_listeners(&mut self, because: &str) {
-        self.close_subscribers(because);
-        rule!(TrackerThatMissesWritesIsClosed, self.close_trackers(because));
+        self.messages.close_subscribers(&mut self.clients, because);
+        rule!(TrackerThatMissesWritesIsClosed, self.trackers.close_all(&mut self.clients, because));
     }
 
     /// How long blocked clients and subscribers stay at a node that cannot serve. It is longer than the
@@ -346,16 +408,18 @@ impl Data {
     fn tick(&mut self, now: Now, spare_bytes: Option<u64>) {
         self.last_tick_us = now.mono_us;
         self.reads.confirmed.retry_set_aside();
-        self.restart_overdue_reads(now);
-        self.end_overdue_turns();
-        self.refuse_overdue(now, self.behaviour.hold_ms * 1_000);
+        if self.standing.service != Service::Leads {
+            self.reads.restart_overdue(&mut self.clients, &self.behaviour, now);
+        }
+        self.blocking.end_overdue_turns(now.mono_us);
+        self.refuse_overdue(now);
         let has_waiting = self.has_listeners() || self.messages.has_strangers();
         if has_waiting && now.mono_us > self.served_us + self.patience_us() {
             self.close_sleepers();
             self.close_listeners("this node has lost the contact to the cluster");
         }
         // Clients that wait for memory must not be closed because the cluster is slow.
-        if self.clients.is_at_limit() && self.has_large_write() {
+        if self.clients.is_at_limit() && self.batches.has_large_write(&self.clients) {
             self.clients.note_progress();
         }
         if let Some(spare_bytes) = spare_bytes {

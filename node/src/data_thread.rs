@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 use self::connection_scheduler::ConnectionScheduler;
 use self::connections::Connections;
 use crate::client_tls::ClientTls;
-use crate::data::{Data, Effects, LongRead, ServedRead};
+use crate::data::{Data, Effects, Hold, LongRead, ServedRead};
 use crate::exchange::ToData;
 use crate::mailboxes::{Mailboxes, Order};
 use crate::os::tick_timer::TickTimer;
@@ -239,6 +239,12 @@ impl DataThread {
         raise(&e.counter_with(&table::READS, &["lease"]), counts.reads_leased);
         raise(&e.counter_with(&table::READS, &["follower"]), counts.reads_followed);
         raise(&e.counter_with(&table::PROPOSALS, &["refused"]), counts.held_refused);
+        for reason in Hold::ALL {
+            raise(
+                &e.counter_with(&table::HELD_REQUESTS, &[reason.label()]),
+                counts.held[reason as usize],
+            );
+        }
         raise(&e.counter(&table::MESSAGES_DELIVERED), counts.messages_delivered);
         raise(&e.counter(&table::FAILED_LOGINS), counts.failed_logins);
         let closed = |reason| e.counter_with(&table::SUBSCRIBERS_CLOSED, &[reason]);

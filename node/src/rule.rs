@@ -47,6 +47,7 @@ rules::names! {
     PopWithoutElementSleepsAgain,
     KeysAreCheckedAtSleep,
     KeysAreCheckedAfterSnapshot,
+    NewPopYieldsToOlderWaiters,
     LeftElementWakesNextWaiter,
     SubscriptionBeginsAtApply,
     SnapshotClosesSubscribers,

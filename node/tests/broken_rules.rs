@@ -76,6 +76,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     PopWithoutElementSleepsAgain: delivery::pop_that_finds_nothing_in_the_log_sleeps_again,
     KeysAreCheckedAtSleep: delivery::woken_reader_keeps_waiting_while_the_leader_does_not_answer_it,
     KeysAreCheckedAfterSnapshot: waiting::waiter_survives_a_snapshot_but_a_subscriber_is_closed,
+    NewPopYieldsToOlderWaiters: waiting::pop_behind_its_own_push_does_not_overtake_a_waiting_client,
     LeftElementWakesNextWaiter:
         waiting::element_goes_to_the_next_client_if_the_woken_one_takes_another,
     SubscriptionBeginsAtApply: delivery::subscription_is_confirmed_when_publish_counts_it,

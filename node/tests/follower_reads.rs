@@ -301,7 +301,7 @@ impl Run {
             let node = &mut self.cluster.nodes[client.place];
             let value = node.data.store.peek(key.as_bytes()).to_vec();
             let reply = if value.is_empty() { Reply::Null } else { Reply::bulk(value) };
-            return node.data.answer(client.session, Op::Read, &reply);
+            return node.data.clients.answer(client.session, Op::Read, &reply);
         }
         self.cluster.send(client.place, client.session, &line);
     }

@@ -39,9 +39,8 @@ impl Data {
             || self.standing.others_bytes_max.is_some_and(is_reached)
     }
 
-    /// Counts a refusal, and returns its error text.
-    pub(super) fn refusal(&self, limit: Limit) -> String {
-        self.clients.count_refusal(limit);
-        self.store.refusal(limit)
+    /// Returns the lowest `command_bytes_max` of the members, because each of them executes each write.
+    pub fn command_bytes_max(&self) -> usize {
+        self.standing.command_bytes_max.unwrap_or(self.behaviour.command_bytes()) as usize
     }
 }

@@ -37,11 +37,12 @@ impl Data {
             let applying = Applying { slot: slot.0, time_ms, seed: head.seed };
             self.store.set_behind_ms(head.behind_ms);
             self.store.set_limits(head.limits);
+            self.choose_recording();
             self.store.mark_time(applying);
             self.note_changed_keys(None);
-            self.deliver_messages();
+            self.messages.deliver(&mut self.clients, &mut self.store);
             for (batch, is_awaited) in batches {
-                let requests = if is_awaited { self.take_executed(now) } else { Vec::new() };
+                let requests = if is_awaited { self.finish_batch(now) } else { Vec::new() };
                 self.apply_batch(applying, &batch, requests);
             }
             self.note_changed_keys(None);
@@ -53,17 +54,26 @@ impl Data {
         self.to_consensus.states.push((slot, self.store.state_hash()));
     }
 
+    /// Returns the requests of this node's oldest batch, which the store executes now.
+    fn finish_batch(&mut self, now: Now) -> Vec<BatchedRequest> {
+        let requests = self.batches.remove_executed(now, &self.behaviour);
+        if let Some(metrics) = &self.clients.metrics {
+            metrics.observe_batch(self.batches.last_took_us(), requests.len());
+        }
+        requests
+    }
+
     /// Returns how many expired keys the store has removed since the last call.
-    pub(super) fn count_expired_keys(&mut self) -> u64 {
+    fn count_expired_keys(&mut self) -> u64 {
         let count = self.store.take_expired_count();
         self.clients.activity.totals.expired_keys += count;
         count
     }
 
     /// Lets the store record as much about changed keys as the clients of this node need.
-    pub(super) fn choose_recording(&mut self) {
+    fn choose_recording(&mut self) {
         self.store.record_changed_keys(
-            match (self.trackers.is_empty(), self.waiters.has_queues()) {
+            match (self.trackers.is_empty(), self.blocking.has_queues()) {
                 (false, _) => Recording::IdsAndNames,
                 (true, true) => Recording::Ids,
                 (true, false) => Recording::Nothing,
@@ -75,12 +85,17 @@ impl Data {
     fn note_changed_keys(&mut self, client: Option<ClientId>) {
         let Some(changed) = self.store.take_changed_keys() else { return };
         if !self.trackers.is_empty() {
-            self.invalidate(&changed, client);
+            // A command also removes expired keys. Its client does not know that they have changed.
+            let has_expired_keys = rule!(ExpiryIsNoOwnWrite, self.count_expired_keys() > 0);
+            self.trackers.invalidate(
+                &mut self.clients,
+                &changed,
+                client.filter(|_| !has_expired_keys),
+            );
         }
-        if self.waiters.has_queues() {
-            self.touch_queues(&changed, client);
+        if self.blocking.has_queues() {
+            self.blocking.touch_queues(&changed, client);
         }
-        self.choose_recording();
     }
 
     /// Executes the commands of a batch, and the reads between them.
@@ -119,13 +134,19 @@ impl Data {
             }
             let _recorded = crash::Applying::begin(position, wall_ms, logged.command.name());
             if logged.command.name() == SubscriberUpdate::NAME {
-                self.apply_update(applying, (from, logged.command), request);
+                self.messages.apply_update(
+                    &mut self.clients,
+                    &mut self.store,
+                    applying,
+                    (from, logged.command),
+                    request,
+                );
                 continue;
             }
             let client = request.as_ref().map(|request| request.id.client_id);
             self.apply_command(applying, (from, logged), request);
             self.note_changed_keys(client);
-            self.deliver_messages();
+            self.messages.deliver(&mut self.clients, &mut self.store);
         }
         assert!(
             requests.next().is_none(),
@@ -171,7 +192,7 @@ impl Data {
             _ => None,
         });
         let mut log = match &request {
-            Some(request) => self.call_log_for(request.id),
+            Some(request) => self.trackers.call_log_for(&self.clients, request.id),
             None => self.clients.activity.call_log(),
         };
         let reply = &mut self.reply;
@@ -189,7 +210,12 @@ impl Data {
             self.store.apply_command(applying, (mode.sender(), command), answered, &log, reply);
         }
         let other_node = request.is_none().then_some(from);
-        self.note_turn(other_node, (mode.db, command), self.reply.len_bytes());
+        self.blocking.note_turn(
+            &self.store,
+            other_node,
+            (mode.db, command),
+            self.reply.len_bytes(),
+        );
         let id = request.as_ref().map(|request| request.id);
         let Some(id) = id.filter(|id| self.clients.get(id.client_id).is_some()) else {
             return self.clients.activity.add(log, Caller::Node(from.0));
@@ -204,13 +230,13 @@ impl Data {
                 client.connection.db = db;
             }
         }
-        let mut reply = std::mem::take(&mut self.reply);
-        if !self.sleeps_after(id, &reply) {
-            self.clients.complete_or_close(id, &mut reply);
+        if self.blocking.sleeps_after(&mut self.clients, &self.store, id, &self.reply) {
+            self.choose_recording();
+        } else {
+            self.clients.complete_or_close(id, &mut self.reply);
         }
-        self.reply = reply;
         if let Some(keys) = rule!(ReadInWriteIsTracked, read_keys) {
-            self.track(id.client_id, &keys, self.first_unapplied);
+            self.trackers.track(&mut self.clients, id.client_id, &keys, None);
         }
     }
 
@@ -218,7 +244,7 @@ impl Data {
         let Some(client) = self.clients.get(id.client_id) else { return };
         // An earlier write may have made the replies much longer than they were in the trial.
         let is_far_above = self.clients.is_far_above_limit();
-        if (is_far_above && !self.clients.takes_short_reply(id.client_id))
+        if (is_far_above && !self.clients.has_memory_for_short_reply(id.client_id))
             || client.reply_bytes() >= OUT_BYTES_REFUSE
         {
             return self.clients.complete(id, &Reply::error(TOO_LONG));
@@ -227,7 +253,7 @@ impl Data {
         let reading = Reading { clock_ms: applying.time_ms, seed: self.random.next_u64() };
         let bytes_max = if is_far_above { LONG_REPLY_BYTES } else { self.store.reply_bytes_max() };
         self.reply.restart(mode.protocol, bytes_max);
-        let mut log = self.call_log_for(id);
+        let mut log = self.trackers.call_log_for(&self.clients, id);
         self.store
             .read_command(
                 reading,
@@ -245,7 +271,7 @@ impl Data {
         self.counts.reads_served += 1;
         self.clients.complete_written(id, &mut self.reply);
         if let Some(keys) = rule!(ReadInBatchIsTracked, read_keys) {
-            self.track(id.client_id, &keys, self.first_unapplied);
+            self.trackers.track(&mut self.clients, id.client_id, &keys, None);
         }
     }
 }

@@ -1,16 +1,17 @@
 //! Collects the writes of clients in the open batch, and gives it to the consensus half. The
 //! requests of such a *sent* batch wait here until the batch comes back in a chosen slot.
 
+mod long_writes;
+
 use std::collections::VecDeque;
 
+use config::Behaviour;
 use paxos::Now;
 
-use super::Data;
+use self::long_writes::LongWrite;
 use super::clients::{ClientId, Exec, OwnedCommand, RequestId};
-use crate::exchange::UsersAnswer;
+use crate::exchange::{ToConsensus, UsersAnswer};
 use crate::log::batch::{BatchBuilder, Mode};
-use store::UsersRefusal;
-use store::resp::Reply;
 
 /// A batch takes no more requests when applying it needs this many [steps](store::STEP_BYTES), which
 /// is about one millisecond. So the pipeline of one client does not delay the others for long.
@@ -73,6 +74,9 @@ pub(super) struct Batches {
     /// The commands of the open batch.
     commands: BatchBuilder,
     open: Contents,
+    /// See [`Standing::batch_bytes_max`](crate::exchange::Standing::batch_bytes_max).
+    bytes_max: usize,
+    long_write: Option<LongWrite>,
     /// The batches that are not executed yet, oldest first.
     sent: VecDeque<Contents>,
     /// With this many bytes of large writes in batches, further large writes wait. The log is
@@ -86,6 +90,10 @@ pub(super) struct Batches {
 }
 
 impl Batches {
+    pub(super) fn limit_bytes(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+    }
+
     /// Adds a command to the open batch: see [`BatchBuilder::push_encoded`].
     pub(super) fn add_command(&mut self, mode: Mode, encoded: &[&[u8]], may_grow: bool) {
         let bytes_before = self.commands.len_bytes();
@@ -131,7 +139,7 @@ impl Batches {
         self.all().flat_map(|batch| &batch.requests).map(|request| request.id)
     }
 
-    pub(super) fn large_bytes(&self) -> usize {
+    fn large_bytes(&self) -> usize {
         self.all().map(|batch| batch.large_bytes).sum()
     }
 
@@ -160,28 +168,31 @@ impl Batches {
         assert!(self.sent.len() as u64 <= window_batches, "the sent batches exceed the window");
         assert!(self.sent.iter().all(|batch| !batch.requests.is_empty()), "a sent batch is empty");
     }
-}
 
-impl Data {
     /// Whether the open batch takes no more requests.
-    pub(super) fn batch_is_full(&self) -> bool {
-        let Batches { commands, open, .. } = &self.batches;
+    pub(super) fn is_full(&self) -> bool {
+        let Batches { commands, open, .. } = self;
         !open.requests.is_empty()
-            && (commands.len_bytes() >= self.standing.batch_bytes_max || open.steps >= STEPS_MAX)
+            && (commands.len_bytes() >= self.bytes_max || open.steps >= STEPS_MAX)
     }
 
     /// Gives the open batch to the consensus half, unless it waits for more requests, or too many batches
     /// are not executed yet. Returns true if it has done so, so that there is room for more requests.
-    pub(super) fn send_batch(&mut self, now: Now) -> bool {
-        if self.batches.gathers() && !self.batch_is_full() {
+    pub(super) fn send(
+        &mut self,
+        now: Now,
+        behaviour: &Behaviour,
+        to_consensus: &mut ToConsensus,
+    ) -> bool {
+        if self.gathers() && !self.is_full() {
             return false;
         }
-        let Batches { commands, open, sent, give_ups, .. } = &mut self.batches;
-        if open.requests.is_empty() || sent.len() as u64 >= self.behaviour.window_batches {
+        let Batches { commands, open, sent, give_ups, .. } = self;
+        if open.requests.is_empty() || sent.len() as u64 >= behaviour.window_batches {
             return false;
         }
         let bytes = sent.iter().map(|sent| sent.sent_bytes).sum::<usize>() + commands.len_bytes();
-        if !sent.is_empty() && bytes as u64 > self.behaviour.window_bytes / 2 {
+        if !sent.is_empty() && bytes as u64 > behaviour.window_bytes / 2 {
             return false;
         }
         (open.sent_bytes, open.sent_us) = (commands.len_bytes(), now.mono_us);
@@ -189,80 +200,46 @@ impl Data {
         let requests = Vec::with_capacity(open.requests.len());
         let next_commands = BatchBuilder::with_capacity(open.sent_bytes.min(RESERVED_BYTES_MAX));
         sent.push_back(std::mem::replace(open, Contents { requests, ..Contents::default() }));
-        self.to_consensus.batches.push((*give_ups, std::mem::replace(commands, next_commands)));
+        to_consensus.batches.push((*give_ups, std::mem::replace(commands, next_commands)));
         true
     }
 
     /// Call this function when the store executes the oldest sent batch. Returns its requests.
-    pub(super) fn take_executed(&mut self, now: Now) -> Vec<BatchedRequest> {
-        let batches = &mut self.batches;
-        let sent = batches.sent.pop_front().expect("an executed batch of this node was sent");
+    pub(super) fn remove_executed(
+        &mut self,
+        now: Now,
+        behaviour: &Behaviour,
+    ) -> Vec<BatchedRequest> {
+        let sent = self.sent.pop_front().expect("an executed batch of this node was sent");
         let took_us = now.mono_us.saturating_sub(sent.sent_us);
-        batches.last_took_us = took_us;
+        self.last_took_us = took_us;
         if sent.large_bytes > 0 {
-            let more_bytes = batches.large_bytes_max + sent.large_bytes;
-            batches.large_bytes_max = match took_us < self.behaviour.resend_ms * 1_000 {
-                true => more_bytes.min(self.behaviour.window_bytes as usize),
+            let more_bytes = self.large_bytes_max + sent.large_bytes;
+            self.large_bytes_max = match took_us < behaviour.resend_ms * 1_000 {
+                true => more_bytes.min(behaviour.window_bytes as usize),
                 false => 0,
             };
-        }
-        if let Some(metrics) = &self.clients.metrics {
-            metrics.observe_batch(took_us, sent.requests.len());
         }
         sent.requests
     }
 
-    /// Closes the connections that wait for the oldest sent batch, because its outcome is unknown.
-    pub(super) fn close_oldest_batch(&mut self) {
-        let sent = self.batches.sent.pop_front().expect("a lost batch of this node was sent");
-        for request in sent.requests {
-            self.give_up(request.kind);
-            self.clients.close_with_unknown_outcome(request.id);
-        }
+    /// Removes the oldest sent batch, which will not be applied here. Returns its requests.
+    pub(super) fn remove_lost(&mut self) -> Vec<BatchedRequest> {
+        self.sent.pop_front().expect("a lost batch of this node was sent").requests
     }
 
-    /// Call this for each request of a batch that will not be applied here.
-    fn give_up(&mut self, kind: RequestKind) {
-        const UNKNOWN: &str = "this node got no answer from a leader, so a change may still take effect: list the users again";
-        match kind {
-            RequestKind::Update(update) => self.give_up_update(&update),
-            RequestKind::Users(answer) => answer.send(Err(UsersRefusal::TryAgain(UNKNOWN.into()))),
-            RequestKind::Write | RequestKind::Read(_) | RequestKind::Exec(_) => {}
-        }
+    /// Removes all sent batches, because the consensus half has given them up. Returns their requests.
+    pub(super) fn remove_sent(&mut self) -> Vec<BatchedRequest> {
+        self.give_ups += 1;
+        self.sent.drain(..).flat_map(|sent| sent.requests).collect()
     }
 
-    /// Ends all batches. The outcome of the oldest `unknown` ones is unknown. The others are
-    /// certainly not executed.
-    pub(super) fn give_up_batches(&mut self, unknown: usize) {
-        (0..unknown).for_each(|_| self.close_oldest_batch());
-        self.batches.give_ups += 1;
-        for sent in std::mem::take(&mut self.batches.sent) {
-            self.refuse_batched(sent.requests);
-        }
-        self.refuse_open_batch();
-    }
-
-    pub(super) fn refuse_open_batch(&mut self) {
+    /// Empties the open batch, and returns its requests.
+    pub(super) fn remove_open(&mut self) -> Vec<BatchedRequest> {
         // A long write may lose parts here, so it begins again.
         self.long_write = None;
-        self.batches.commands = BatchBuilder::default();
-        let open = std::mem::take(&mut self.batches.open);
-        self.refuse_batched(open.requests);
-    }
-
-    /// Refuses requests that will certainly not be executed, and the requests that wait behind
-    /// them.
-    fn refuse_batched(&mut self, requests: Vec<BatchedRequest>) {
-        let reply = Reply::error(self.why_overdue());
-        for request in requests {
-            self.give_up(request.kind);
-            let id = request.id;
-            self.clients.end_link(id.client_id);
-            self.clients.complete(id, &reply);
-            for held in self.clients.take_held(id.client_id) {
-                self.refuse_held(&held, &reply);
-            }
-        }
+        self.commands = BatchBuilder::default();
+        std::mem::take(&mut self.open).requests
     }
 }
 

@@ -4,7 +4,8 @@
 //! 1. A blocking command is an ordinary request that may be executed several times. The node reads no
 //!    further request from its connection until it is answered.
 //! 2. If the store has something for a pop, the pop joins a batch. Otherwise a confirmed read looks at its
-//!    keys. If they are empty, the command *sleeps*. This costs no log entry.
+//!    keys. If they are empty, the command *sleeps*. This costs no log entry. A new pop is held while older
+//!    waiters need all elements.
 //! 3. After each log entry, the changed keys wake their oldest sleepers, one for each element. A woken
 //!    command begins again. If another client was faster, it sleeps again with its old place and deadline.
 //! 4. Only a sleeping command can time out, so no element is taken for a client that gets no reply.
@@ -19,14 +20,12 @@ use paxos::NodeId;
 use rules::rule;
 use store::commands::{BlockingCall, Spec};
 use store::resp::{Command, Reply, ReplyWriter};
-use store::{KeyId, KeyList};
+use store::{KeyId, KeyList, Store};
 
-use self::turns::Origin;
-pub(super) use self::turns::Turns;
-pub(super) use self::waiters::Waiters;
-use super::Data;
+use self::turns::{Origin, Turns};
+use self::waiters::Waiters;
 use super::clients::{
-    Call, ClientId, ClientRequest, HeldRequest, OwnedCommand, RequestId, Stage, request_bytes,
+    Call, ClientId, ClientRequest, Clients, OwnedCommand, RequestId, Stage, request_bytes,
 };
 use crate::status::metrics::Op;
 
@@ -42,9 +41,6 @@ const TURNS_KEPT_US: u64 = 600_000_000;
 /// The length of the longest null reply. Each other reply of a pop is longer.
 const NULL_BYTES_MAX: usize = b"*-1\r\n".len();
 
-/// The keys whose queues must be looked at, each with the client whose write has changed it.
-pub(super) type TouchedKeys = BTreeMap<KeyId, Option<ClientId>>;
-
 /// What a blocking command does next.
 pub(super) enum Attempt {
     /// The store executes it.
@@ -52,96 +48,160 @@ pub(super) enum Attempt {
     /// A confirmed read must look at its keys first.
     Look,
     Sleep,
+    /// Older waiters get the elements first.
+    Yield,
 }
 
-impl Data {
-    /// Begins a blocking command. `timeout_ms` is 0 for no limit.
-    pub(super) fn request_blocking(
+#[derive(Debug, Default)]
+pub(super) struct Blocking {
+    waiters: Waiters,
+    /// The keys whose queues must be looked at, each with the client whose write has changed it.
+    touched_keys: BTreeMap<KeyId, Option<ClientId>>,
+    turns: Turns,
+    /// Until when this node keeps track of turns. `None` if no client has waited for long.
+    turns_until_us: Option<u64>,
+}
+
+impl Blocking {
+    pub(super) fn has_queues(&self) -> bool {
+        self.waiters.has_queues()
+    }
+
+    pub(super) fn has_touched_keys(&self) -> bool {
+        !self.touched_keys.is_empty()
+    }
+
+    /// Whether sleepers wait for the turn of another node.
+    pub(super) fn has_delays(&self) -> bool {
+        self.turns.has_delays()
+    }
+
+    /// Whether a pop that a write of this client has woken is still on its way.
+    pub(super) fn has_pops_woken_by(&self, id: ClientId) -> bool {
+        self.waiters.is_cause(id)
+    }
+
+    pub(super) fn first_deadline_us(&self) -> Option<u64> {
+        self.waiters.first_deadline().map(|(deadline_us, _)| deadline_us)
+    }
+
+    pub(super) fn sleeping_ids(&self) -> impl Iterator<Item = RequestId> {
+        self.waiters.sleeping_ids()
+    }
+
+    pub(super) fn check_invariants(&self, clients: &Clients) {
+        self.waiters.check_invariants(clients);
+    }
+
+    /// Adds the request for a blocking command. `timeout_ms` is 0 for no limit. Returns `None` if the
+    /// command is refused, or its connection is gone.
+    pub(super) fn add_request(
         &mut self,
+        clients: &mut Clients,
         client_id: ClientId,
         call: Call<'_>,
         timeout_ms: u64,
-    ) {
-        let (spec, db) = (call.spec, self.clients.selected_db(client_id));
+    ) -> Option<RequestId> {
+        self.forget_answered_waiters(clients);
+        let (spec, db) = (call.spec, clients.selected_db(client_id));
         let key_count = BlockingCall { spec, db, command: call.command }.keys().count();
         if key_count > KEYS_MAX || call.command.len() > WORDS_MAX || call.len_bytes() > BYTES_MAX {
-            self.clients.count_refusal(store::Limit::Size);
+            clients.count_refusal(store::Limit::Size);
             let error = format!(
                 "ERR a command that waits can have at most {KEYS_MAX} keys, {WORDS_MAX} arguments \
                  and {BYTES_MAX} bytes"
             );
-            return self.answer(client_id, Op::Invalid, &Reply::error(error));
+            clients.answer(client_id, Op::Invalid, &Reply::error(error));
+            return None;
         }
         let bytes = 2 * request_bytes(call.command) + key_count * PLACE_BYTES;
-        let Some(id) = self.clients.add_request(client_id, op_of(spec), bytes) else { return };
+        let id = clients.add_request(client_id, op_of(spec), bytes)?;
         let deadline_us = match timeout_ms {
             0 => u64::MAX,
-            _ => self.clients.now_us.saturating_add(timeout_ms.saturating_mul(1_000)),
+            _ => clients.now_us.saturating_add(timeout_ms.saturating_mul(1_000)),
         };
+        self.turns_until_us = Some(clients.now_us + TURNS_KEPT_US);
         self.waiters.add(id, (db, call.into_owned()), deadline_us);
-        self.clients.await_alone(id);
-        self.take_or_hold(id, call);
+        clients.await_alone(id);
+        Some(id)
     }
 
-    /// Returns `None` if the request is no blocking command.
-    pub(super) fn next_attempt(&self, id: RequestId) -> Option<Attempt> {
-        let waiter = self.waiters.get(id)?;
-        let (call, is_in_queues) = (waiter.call(), waiter.is_in_queues());
-        Some(match (self.store.would_wait(call), is_in_queues) {
+    pub(super) fn next_attempt(&self, store: &Store, id: RequestId) -> Attempt {
+        let waiter = self.waiters.get(id).expect("a blocking command has a waiter until its reply");
+        match (store.would_wait(waiter.call()), waiter.is_in_queues()) {
             (true, true) => Attempt::Sleep,
-            (false, _) if call.spec.is_write() => Attempt::Execute,
-            _ => Attempt::Look,
-        })
+            (true, false) => Attempt::Look,
+            (false, _) if waiter.command.spec.is_read() => Attempt::Look,
+            // The pop must not sleep, because it could then time out although its key was never empty.
+            (false, _)
+                if rule!(
+                    NewPopYieldsToOlderWaiters,
+                    self.waiters.would_overtake(waiter, store)
+                ) =>
+            {
+                Attempt::Yield
+            }
+            (false, _) => Attempt::Execute,
+        }
     }
 
     /// Call this when a blocking command is served as a confirmed read, or has found nothing in the log.
     /// Returns the command from now on.
-    pub(super) fn join_queues(&mut self, id: RequestId) -> Option<&OwnedCommand> {
+    pub(super) fn join_queues(&mut self, store: &Store, id: RequestId) -> Option<&OwnedCommand> {
         if !self.waiters.get(id)?.is_in_queues() {
-            self.waiters.enqueue(id.client_id, &self.store);
-            self.choose_recording();
+            self.waiters.enqueue(id.client_id, store);
         }
         self.waiters.get(id).map(|waiter| &waiter.command)
     }
 
     /// Continues a pop after a confirmed read has looked at its keys.
-    pub(super) fn end_look(&mut self, id: RequestId) {
+    pub(super) fn end_look(&mut self, clients: &mut Clients, store: &Store, id: RequestId) {
         let Some(waiter) = self.waiters.get(id) else { return };
-        if self.store.would_wait(waiter.call()) {
-            return self.sleep(id);
+        if store.would_wait(waiter.call()) {
+            return self.sleep(clients, store, id);
         }
         let request = ClientRequest::Command(waiter.command.clone());
-        self.clients.set_stage(id, Stage::Waiting, 0);
-        self.clients.hold(HeldRequest { id, request });
+        clients.restart(id, request);
     }
 
     /// Lets a woken command sleep again if it finds no leader. Returns false for any other request.
-    pub(super) fn sleeps_instead_of_refusal(&mut self, id: RequestId) -> bool {
+    pub(super) fn sleeps_instead_of_refusal(
+        &mut self,
+        clients: &mut Clients,
+        store: &Store,
+        id: RequestId,
+    ) -> bool {
         let sleeps = self.waiters.get(id).is_some_and(|waiter| waiter.is_in_queues());
         if sleeps {
-            self.sleep(id);
+            self.sleep(clients, store, id);
         }
         sleeps
     }
 
     /// Lets a blocking command sleep if the store has found nothing for it. Returns false if the client
     /// must get this reply.
-    pub(super) fn sleeps_after(&mut self, id: RequestId, reply: &ReplyWriter) -> bool {
+    pub(super) fn sleeps_after(
+        &mut self,
+        clients: &mut Clients,
+        store: &Store,
+        id: RequestId,
+        reply: &ReplyWriter,
+    ) -> bool {
         let has_nothing = rule!(
             OnlySleepersTimeOut,
             rule!(PopWithoutElementSleepsAgain, reply.is_null()),
             instead_of = reply.is_null()
-                || self.waiters.get(id).is_some_and(|it| it.deadline_us <= self.clients.now_us)
+                || self.waiters.get(id).is_some_and(|it| it.deadline_us <= clients.now_us)
         );
         let sleeps = has_nothing && self.waiters.get(id).is_some();
         if sleeps {
-            self.sleep(id);
+            self.sleep(clients, store, id);
         }
         sleeps
     }
 
-    pub(super) fn sleep(&mut self, id: RequestId) {
-        self.join_queues(id);
+    pub(super) fn sleep(&mut self, clients: &mut Clients, store: &Store, id: RequestId) {
+        self.join_queues(store, id);
         let Some(waiter) = self.waiters.get(id) else { return };
         // The keys may have changed since the command was executed.
         rule!(
@@ -149,8 +209,8 @@ impl Data {
             self.touched_keys.extend(waiter.keys().map(|key| (key, None)))
         );
         self.waiters.put_to_sleep(id.client_id);
-        self.clients.set_stage(id, Stage::Waiting, 0);
-        self.clients.set_blocked(id, true);
+        clients.set_stage(id, Stage::Waiting, 0);
+        clients.set_blocked(id, true);
     }
 
     /// Notes the keys that a command has changed. `client` has sent it, if it is a client of this node.
@@ -166,11 +226,12 @@ impl Data {
     /// the command comes from `other_node`.
     pub(super) fn note_turn(
         &mut self,
+        store: &Store,
         other_node: Option<NodeId>,
         (db, command): (u8, Command<'_>),
         reply_bytes: usize,
     ) {
-        if !self.keeps_turns() {
+        if self.turns_until_us.is_none() {
             return;
         }
         let Ok(Call { spec, .. }) = Call::of(command) else { return };
@@ -179,30 +240,27 @@ impl Data {
         }
         let origin = other_node.map_or(Origin::ThisNode, Origin::Other);
         let has_lost = reply_bytes <= NULL_BYTES_MAX;
-        for awaited in self.store.awaited(BlockingCall { spec, db, command }) {
+        for awaited in store.awaited(BlockingCall { spec, db, command }) {
             if self.turns.note_pop(awaited, origin, has_lost) {
                 self.touched_keys.entry(awaited.key).or_default();
             }
         }
     }
 
-    fn keeps_turns(&self) -> bool {
-        self.clients.now_us < self.listens_until_us + TURNS_KEPT_US
-    }
-
     /// Call this at each tick.
-    pub(super) fn end_overdue_turns(&mut self) {
-        for awaited in self.turns.take_overdue(self.clients.now_us) {
+    pub(super) fn end_overdue_turns(&mut self, now_us: u64) {
+        for awaited in self.turns.take_overdue(now_us) {
             self.touched_keys.entry(awaited.key).or_default();
         }
-        if !self.keeps_turns() {
+        if self.has_queues() {
+            self.turns_until_us = Some(now_us + TURNS_KEPT_US);
+        } else if self.turns_until_us.take_if(|until_us| *until_us <= now_us).is_some() {
             self.turns.forget_losers();
         }
     }
 
     /// Call this when a snapshot has replaced the store.
     pub(super) fn look_at_all_keys(&mut self) {
-        self.choose_recording();
         let keys = rule!(KeysAreCheckedAfterSnapshot, self.waiters.all_keys());
         self.touched_keys.extend(keys.into_iter().map(|key| (key, None)));
     }
@@ -216,80 +274,81 @@ impl Data {
     }
 
     /// Wakes the sleepers whose keys are ready, and answers those whose time is over. Returns false if
-    /// no command was woken.
-    pub(super) fn wake_waiters(&mut self) -> bool {
-        self.forget_answered_waiters();
+    /// no command was woken. `store` is `None` while it is dropped. `write_us` is the time of the last write.
+    pub(super) fn wake_waiters(
+        &mut self,
+        clients: &mut Clients,
+        store: Option<&Store>,
+        write_us: u64,
+    ) -> bool {
+        self.forget_answered_waiters(clients);
         let mut has_woken = false;
-        while !self.has_dropped_store
+        while let Some(store) = store
             && let Some((key, cause)) = self.touched_keys.pop_first()
         {
-            let (now_us, write_us) = (self.clients.now_us, self.batches.last_took_us());
+            let now_us = clients.now_us;
             let is_delayed = |awaited| self.turns.delays_wake_up(awaited, now_us, write_us);
-            for (id, error) in self.waiters.woken_by(key, &self.store, is_delayed) {
+            for (id, error) in self.waiters.woken_by(key, store, is_delayed) {
                 match error {
-                    Some(error) => self.unblock(id, &error),
-                    None => has_woken |= self.wake(id, cause),
+                    Some(error) => self.unblock(clients, id, &error),
+                    None => has_woken |= self.wake(clients, id, cause),
                 }
             }
         }
         while let Some((deadline_us, id)) = self.waiters.first_deadline()
-            && deadline_us <= self.clients.now_us
+            && deadline_us <= clients.now_us
         {
-            self.unblock(id, &Reply::NullArray);
+            self.unblock(clients, id, &Reply::NullArray);
         }
         has_woken
     }
 
-    pub(super) fn forget_answered_waiters(&mut self) {
-        for id in self.clients.take_answered_alone() {
+    pub(super) fn forget_answered_waiters(&mut self, clients: &mut Clients) {
+        for id in clients.take_answered_alone() {
             self.forget_waiter(id);
         }
     }
 
     /// Makes a sleeping command an ordinary request again. Returns false if it is not asleep.
-    fn wake(&mut self, id: ClientId, cause: Option<ClientId>) -> bool {
-        if !self.is_blocked(id) {
+    fn wake(&mut self, clients: &mut Clients, id: ClientId, cause: Option<ClientId>) -> bool {
+        if !clients.is_blocked(id) {
             return false;
         }
         let Some(waiter) = self.waiters.wake(id, cause) else { return false };
         let (id, request) = (waiter.id, ClientRequest::Command(waiter.command.clone()));
-        self.clients.set_blocked(id, false);
-        self.clients.hold(HeldRequest { id, request });
+        clients.set_blocked(id, false);
+        clients.restart(id, request);
         true
     }
 
-    pub fn is_blocked(&self, id: ClientId) -> bool {
-        self.clients.get(id).is_some_and(|client| client.connection.is_blocked)
-    }
-
-    pub fn blocked_count(&self) -> usize {
+    pub(super) fn blocked_count(&self) -> usize {
         self.waiters.sleeping_count()
     }
 
     /// Gives a sleeping command this reply.
-    pub fn unblock(&mut self, id: ClientId, reply: &Reply) {
-        let Some(waiter) = self.waiters.of_client(id).filter(|_| self.is_blocked(id)) else {
+    pub(super) fn unblock(&mut self, clients: &mut Clients, id: ClientId, reply: &Reply) {
+        let Some(waiter) = self.waiters.of_client(id).filter(|_| clients.is_blocked(id)) else {
             return;
         };
         let request = waiter.id;
         let (log, BlockingCall { spec, db, command }) =
-            (self.clients.activity.call_log(), waiter.call());
+            (clients.activity.call_log(), waiter.call());
         match reply.is_error() {
             true => log.note_failed(spec.label(), (db, command)),
             false => log.note(spec.label(), (db, command)),
         }
-        self.clients.executed(id, log);
-        self.clients.set_blocked(request, false);
-        self.clients.complete(request, reply);
-        self.forget_answered_waiters();
+        clients.executed(id, log);
+        clients.set_blocked(request, false);
+        clients.complete(request, reply);
+        self.forget_answered_waiters(clients);
     }
 
     /// Closes the connections of all sleeping commands. All libraries then connect again, but an error
     /// would end the workers of Celery and RQ.
-    pub fn close_sleepers(&mut self) {
+    pub(super) fn close_sleepers(&mut self, clients: &mut Clients) {
         while let Some((_, id)) = self.waiters.first_deadline() {
             self.forget_waiter(id);
-            self.clients.close_after_ready_replies(id);
+            clients.close_after_ready_replies(id);
         }
     }
 }

@@ -8,6 +8,7 @@
 //!   but the modest ones if they take too much memory together (`memory_limit.rs`).
 
 mod call;
+mod held;
 mod links;
 mod logins;
 mod memory_limit;
@@ -25,10 +26,11 @@ use rustc_hash::FxHashMap;
 use crate::status::metrics::{Code, Metrics, Op, RequestCounts};
 use store::LoginId;
 use store::activity::{Activity, CallLog};
-use store::commands::ConnectionState;
+use store::commands::{ConnectionState, Transaction};
 use store::resp::{Command, CommandBuf, Reply, ReplyWriter};
 
 pub use call::{Call, Growth, OwnedCommand};
+pub use held::{ClientRequest, HeldRequest, Request};
 use memory_limit::{ClientMemory, MemoryLimit};
 pub use queue::{Exec, Queue, Watches};
 use relief::Relief;
@@ -52,35 +54,9 @@ pub struct RequestId {
 /// Stands for the client of a log command that gets no reply.
 pub(super) const NOBODY: RequestId = RequestId { client_id: ClientId(0), sequence: Sequence(0) };
 
-/// A request that has to wait, for example because the cluster has no leader.
-#[derive(Clone, Debug)]
-pub struct HeldRequest {
-    pub id: RequestId,
-    pub request: ClientRequest,
-}
-
-#[derive(Clone, Debug)]
-pub enum ClientRequest {
-    /// A command that reads, writes or watches keys.
-    Command(OwnedCommand),
-    /// `UNWATCH`, or another command that ends the watching of keys, with its reply.
-    Unwatch(Reply),
-    Exec(Box<Exec>),
-}
-
 /// Memory that a request takes until it is answered.
 pub fn request_bytes(command: Command<'_>) -> usize {
     command.encoded().len() + REQUEST_BYTES
-}
-
-impl ClientRequest {
-    pub fn len_bytes(&self) -> usize {
-        match self {
-            ClientRequest::Command(command) => request_bytes(command.call().command),
-            ClientRequest::Unwatch(_) => REQUEST_BYTES,
-            ClientRequest::Exec(exec) => exec.len_bytes() + REQUEST_BYTES,
-        }
-    }
 }
 
 #[derive(Debug, Default)]
@@ -137,18 +113,28 @@ impl Client {
         self.alone == Some(sequence)
     }
 
+    /// Whether a read of this connection is being confirmed or served.
+    pub(super) fn is_reading(&self) -> bool {
+        self.count_in(Stage::Read) > 0
+    }
+
+    /// Whether the batches may have another read or transaction of this connection.
+    pub(super) fn has_room_for_value(&self) -> bool {
+        self.count_in(Stage::ValueInBatch) < VALUES_MAX
+    }
+
     pub fn has_held(&self) -> bool {
         !self.held.is_empty()
     }
 
     /// Returns false if the client has to read earlier replies before it gets more (PITFALLS 42).
-    pub fn takes_replies(&self) -> bool {
+    pub fn reads_replies(&self) -> bool {
         self.reply_bytes() < self.out_bytes_pause()
     }
 
-    /// Like `takes_replies`, for one request. Replies that wait for the reply to this request do
+    /// Like `reads_replies`, for one request. Replies that wait for the reply to this request do
     /// not count, because the client cannot read them yet.
-    pub fn takes_reply_to(&self, sequence: Sequence) -> bool {
+    pub fn has_room_for_reply(&self, sequence: Sequence) -> bool {
         let is_first = self.is_first(sequence);
         let bytes = if is_first { self.ready_bytes() } else { self.reply_bytes() };
         bytes < self.out_bytes_pause()
@@ -281,6 +267,13 @@ impl Clients {
         Some(RequestId { client_id, sequence })
     }
 
+    /// Adds a request and its reply. Replies are sent in the order of the requests.
+    pub fn answer(&mut self, client_id: ClientId, op: Op, reply: &Reply) {
+        if let Some(id) = self.add_request(client_id, op, 0) {
+            self.complete(id, reply);
+        }
+    }
+
     pub fn complete(&mut self, id: RequestId, reply: &Reply) {
         if id == NOBODY {
             return;
@@ -404,12 +397,30 @@ impl Clients {
         self.update(id.client_id, |client| client.set_stage(id.sequence, stage, reply_bytes));
     }
 
-    /// Whether a batch may take another read or transaction of this connection.
-    pub fn takes_value_in_batch(&mut self, id: RequestId) -> bool {
-        let Some(client) = self.get(id.client_id) else { return false };
-        client.count_in(Stage::ValueInBatch) < VALUES_MAX
-            && client.takes_reply_to(id.sequence)
-            && (self.takes_short_reply(id.client_id) || self.takes_reply(id))
+    pub(super) fn unwatch(&mut self, id: ClientId) {
+        self.update(id, |client| client.watches = Watches::default());
+    }
+
+    /// Call this if a `WATCH` gets an error. The next `EXEC` then aborts, because the node would
+    /// not notice changes of these keys.
+    pub(super) fn watch_failed(&mut self, id: ClientId) {
+        self.update(id, |client| client.watches.failed = true);
+    }
+
+    /// Counts `MULTI` and `EXEC`. For a transaction in the log, the store does this.
+    pub(super) fn count_transaction_without_log(&mut self, id: ClientId) {
+        let (log, db) = (self.activity.call_log(), self.selected_db(id));
+        Transaction::note_multi(&log, db);
+        Transaction::note_exec(&log, db);
+        self.executed(id, log);
+    }
+
+    pub(super) fn is_stranger(&self, id: ClientId) -> bool {
+        self.get(id).is_some_and(|client| client.connection.is_stranger())
+    }
+
+    pub(super) fn is_blocked(&self, id: ClientId) -> bool {
+        self.get(id).is_some_and(|client| client.connection.is_blocked)
     }
 
     /// Changes a connection, and updates the total memory.
@@ -438,52 +449,6 @@ impl Clients {
             }
         }
         dirty.append(&mut self.dirty);
-    }
-
-    /// Adds a request that has to wait. The waiting requests of a connection stay in the order of
-    /// arrival. So a read that has to begin again comes before newer requests.
-    pub fn hold(&mut self, held: HeldRequest) {
-        let client_id = held.id.client_id;
-        let Some(client) = self.by_id.get_mut(&client_id) else { return };
-        if client.held.is_empty() {
-            self.holding.push_back(client_id);
-        }
-        let is_older = |other: &HeldRequest| other.id.sequence < held.id.sequence;
-        client.held.insert(client.held.partition_point(is_older), held);
-    }
-
-    /// Puts requests back that [`Clients::take_next_held`] has removed.
-    pub fn put_back(&mut self, id: ClientId, mut requests: VecDeque<HeldRequest>) {
-        if let Some(client) = self.by_id.get_mut(&id).filter(|_| !requests.is_empty()) {
-            requests.append(&mut client.held);
-            client.held = requests;
-            self.holding.push_back(id);
-        }
-    }
-
-    pub fn take_held(&mut self, id: ClientId) -> VecDeque<HeldRequest> {
-        self.by_id.get_mut(&id).map(|client| std::mem::take(&mut client.held)).unwrap_or_default()
-    }
-
-    /// Removes and returns the waiting requests of the next connection, to retry them.
-    pub fn take_next_held(&mut self) -> Option<(ClientId, VecDeque<HeldRequest>)> {
-        let id = self.holding.pop_front()?;
-        Some((id, self.take_held(id)))
-    }
-
-    /// Whether this is the first waiting request of its connection.
-    pub(super) fn holds_first(&self, id: RequestId) -> bool {
-        self.get(id.client_id)
-            .and_then(|client| client.held.front())
-            .is_some_and(|held| held.id == id)
-    }
-
-    pub fn holding_count(&self) -> usize {
-        self.holding.len()
-    }
-
-    pub(super) fn held_ids(&self) -> impl Iterator<Item = RequestId> {
-        self.by_id.values().flat_map(|client| &client.held).map(|held| held.id)
     }
 
     pub(super) fn check_invariants(&self) {

@@ -7,17 +7,15 @@ use std::collections::VecDeque;
 
 use paxos::Slot;
 use rand::RngCore;
-use rustc_hash::FxHashMap;
 
-use super::clients::{ClientId, OwnedCommand};
-use super::transactions::is_watch;
-use super::users::is_barrier;
-use super::{Data, WaitingRead};
+use super::Data;
+use super::clients::{ClientId, OwnedCommand, REQUEST_BYTES};
+use super::reads::{Wait, WaitingRead};
 use crate::log::batch::Mode;
 use store::activity::CallLog;
 use store::commands::reply_is_too_long;
-use store::resp::ReplyWriter;
-use store::{Limit, Reading, Store, Unfinished};
+use store::resp::{Args, Reply, ReplyWriter, longer_than};
+use store::{Limit, PastDeadline, Reading, Store, Unfinished};
 
 /// One iteration makes about this many bytes of replies to reads. The rest waits for the next
 /// iteration, so that new requests of other clients are not delayed.
@@ -30,26 +28,11 @@ const STEP_REPLY_BYTES: usize = 128;
 const SHORT_STEPS_MAX: usize = 4 * 1024;
 const SHORT_BYTES_MAX: usize = 2 << 20;
 
-/// Each connection in `reads` is in exactly one of the other fields.
-#[derive(Debug, Default)]
-pub(super) struct ConfirmedReads {
-    reads: FxHashMap<ClientId, VecDeque<WaitingRead>>,
-    ready: VecDeque<ClientId>,
-    /// Connections that wait until their client reads earlier replies. Each tick retries them.
-    set_aside: VecDeque<ClientId>,
-    /// Connections whose next read needs a newer time stamp in the log: see
-    /// [`WaitingRead::retry_after`].
-    past_deadline: VecDeque<ClientId>,
-    /// Connections whose next read is long.
-    long: VecDeque<ClientId>,
-    /// The connection whose next read is being served by the other thread. There is at most one,
-    /// because each copy of the store keeps replaced values in memory.
-    serving: Option<ClientId>,
-}
-
 /// A read that would delay other clients, with a copy of the store.
 pub struct LongRead {
     store: Store,
+    /// The copy has the slots below this one.
+    below: Slot,
     command: OwnedCommand,
     reading: Reading,
     mode: Mode,
@@ -58,7 +41,10 @@ pub struct LongRead {
     log: CallLog,
 }
 
-pub struct ServedRead(Result<(ReplyWriter, CallLog), Unfinished>);
+pub struct ServedRead {
+    below: Slot,
+    outcome: Result<(ReplyWriter, CallLog), Unfinished>,
+}
 
 impl LongRead {
     pub fn run(self) -> ServedRead {
@@ -70,82 +56,7 @@ impl LongRead {
             reply.truncate(0);
             reply_is_too_long(self.bytes_max).write(&mut reply);
         }
-        ServedRead(steps.map(|_| (reply, self.log)))
-    }
-}
-
-impl ConfirmedReads {
-    pub(super) fn push(&mut self, read: WaitingRead) {
-        let reads = self.reads.entry(read.id.client_id).or_default();
-        if reads.is_empty() {
-            self.ready.push_back(read.id.client_id);
-        }
-        reads.push_back(read);
-    }
-
-    /// Removes the reads of a closed connection. A long read that has begun stays, because
-    /// [`Data::finish_long_read`] needs it.
-    pub(super) fn forget(&mut self, id: ClientId) {
-        if self.serving == Some(id) {
-            self.reads.entry(id).and_modify(|reads| reads.truncate(1));
-            return;
-        }
-        self.reads.remove(&id);
-        for ids in [&mut self.ready, &mut self.set_aside, &mut self.past_deadline, &mut self.long] {
-            ids.retain(|other| *other != id);
-        }
-    }
-
-    /// Makes the reads ready that waited for a new time stamp. If it is still too old for a read,
-    /// the read waits again.
-    pub(super) fn retry_past_deadline(&mut self) {
-        self.ready.append(&mut self.past_deadline);
-    }
-
-    pub(super) fn retry_set_aside(&mut self) {
-        self.ready.append(&mut self.set_aside);
-    }
-
-    /// Returns the first read of each connection that waits for a new time stamp.
-    pub(super) fn past_deadline(&self) -> impl Iterator<Item = &WaitingRead> {
-        self.past_deadline.iter().filter_map(|id| self.reads.get(id)?.front())
-    }
-
-    pub(super) fn has_ready(&self) -> bool {
-        !self.ready.is_empty()
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.reads.is_empty()
-    }
-
-    /// Removes all reads, except the one that the other thread is serving. Its connection still
-    /// waits for it.
-    pub(super) fn take_all(&mut self) -> impl Iterator<Item = WaitingRead> + use<> {
-        let ConfirmedReads { mut reads, serving, .. } = std::mem::take(self);
-        if let Some(read) = serving.and_then(|id| reads.get_mut(&id)?.pop_front()) {
-            self.serving = serving;
-            self.reads.insert(read.id.client_id, VecDeque::from([read]));
-        }
-        reads.into_values().flatten()
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = &WaitingRead> {
-        self.reads.values().flatten()
-    }
-
-    pub(super) fn check_invariants(&self) {
-        let queues = [&self.ready, &self.set_aside, &self.past_deadline, &self.long];
-        let mut queued = Vec::from_iter(queues.into_iter().flatten().chain(&self.serving));
-        let mut reading = Vec::from_iter(self.reads.keys());
-        queued.sort_unstable();
-        reading.sort_unstable();
-        assert_eq!(queued, reading, "each connection with confirmed reads must be in one queue");
-        for (id, reads) in &self.reads {
-            assert!(!reads.is_empty(), "{id:?} is in a queue without a confirmed read");
-            let is_in_order = reads.iter().is_sorted_by_key(|read| read.id.sequence);
-            assert!(is_in_order, "the confirmed reads of {id:?} are out of order");
-        }
+        ServedRead { below: self.below, outcome: steps.map(|_| (reply, self.log)) }
     }
 }
 
@@ -154,44 +65,40 @@ impl Data {
     pub(super) fn serve_confirmed(&mut self, bytes_left: &mut usize) -> bool {
         let bytes_before = *bytes_left;
         while *bytes_left > 0
-            && let Some(client_id) = self.reads.confirmed.ready.pop_front()
+            && let Some(reads) = self.reads.confirmed.next_turn()
         {
-            self.serve_connection(client_id, bytes_left);
+            self.serve_connection(reads, bytes_left);
         }
         *bytes_left < bytes_before
     }
 
     /// Serves the reads of one connection, until its turn ends or its next read has to wait.
-    fn serve_connection(&mut self, id: ClientId, bytes_left: &mut usize) {
-        let mut reads = self.reads.confirmed.reads.remove(&id).unwrap_or_default();
+    fn serve_connection(&mut self, mut reads: VecDeque<WaitingRead>, bytes_left: &mut usize) {
         let mut turn_bytes = TURN_BYTES;
         while let Some(mut read) = reads.pop_front() {
+            let id = read.id.client_id;
             let Some(client) = self.clients.get(id) else { return };
-            let takes_reply = client.takes_reply_to(read.id.sequence);
-            let (mode, confirmed) = (client.mode(read.id.sequence), &mut self.reads.confirmed);
-            let waits_in = if read.retry_after == Some(self.first_unapplied) {
+            let mode = client.mode(read.id.sequence);
+            let has_value = read.command.as_ref().is_some_and(|command| command.spec.is_read());
+            let wait = if read.retry_after == Some(self.first_unapplied) {
                 self.to_consensus.wants_mark = true;
-                Some(&mut confirmed.past_deadline)
+                Some(Wait::TimeMark)
             } else if turn_bytes == 0 || *bytes_left == 0 {
-                Some(&mut confirmed.ready)
-            } else if !takes_reply {
-                Some(&mut confirmed.set_aside)
-            } else if read.is_long {
-                Some(&mut confirmed.long)
-            } else if !self.clients.takes_short_reply(id) && read.command.spec.is_read() {
-                // `begin_long_read` decides which read gets memory first.
-                Some(&mut confirmed.long)
+                Some(Wait::Turn)
+            } else if !client.has_room_for_reply(read.id.sequence) {
+                Some(Wait::Client)
+            } else if read.is_long || (has_value && !self.clients.has_memory_for_short_reply(id)) {
+                // At the memory limit, `begin_long_read` decides which read gets memory first.
+                Some(Wait::OtherThread)
             } else {
                 None
             };
-            if let Some(connections) = waits_in {
-                connections.push_back(id);
+            if let Some(wait) = wait {
                 reads.push_front(read);
-                confirmed.reads.insert(id, reads);
-                return;
+                return self.reads.confirmed.put_back(reads, wait);
             }
-            if let Some(command) = self.join_queues(read.id) {
-                read.command = command.clone();
+            if let Some(command) = self.blocking.join_queues(&self.store, read.id) {
+                read.command = Some(command.clone());
             }
             let steps = match self.serve_read(&read, mode) {
                 Ok(steps) => steps,
@@ -220,26 +127,27 @@ impl Data {
 
     /// Answers a read unless it is long. Returns its steps, including those for the reply.
     fn serve_read(&mut self, read: &WaitingRead, mode: Mode) -> Result<usize, Unfinished> {
-        let (reading, command) = (self.reading(read.clock_ms), read.command.call().command);
-        if is_barrier(read.command.spec) {
+        let reading = self.reading(read.clock_ms);
+        let Some(call) = read.command.as_ref().map(OwnedCommand::call) else {
             self.end_barrier(read.id, None);
             return Ok(1);
-        }
+        };
+        let command = call.command;
         // The store checks the rights only for the commands that it executes.
-        if !read.command.spec.is_read()
-            && let Err(refusal) = self.check_rights(read.id, read.command.call())
+        if !call.spec.is_read()
+            && let Err(refusal) = self.clients.check_rights(&self.users, read.id, call)
         {
             self.clients.complete(read.id, &refusal);
             return Ok(command.len());
         }
-        if is_watch(read.command.spec) {
+        if call.is_watch() {
             let reply = self.watch(read.id.client_id, mode.db, command.words_after(1), reading);
             self.clients.complete(read.id, &reply.map_err(|_| Unfinished::PastDeadline)?);
             return Ok(command.len());
         }
         // A blocking pop has only looked.
-        if read.command.spec.is_write() {
-            self.end_look(read.id);
+        if call.spec.is_write() {
+            self.blocking.end_look(&mut self.clients, &self.store, read.id);
             return Ok(command.len());
         }
         let bytes_max = if self.clients.is_at_limit() {
@@ -247,7 +155,7 @@ impl Data {
         } else {
             SHORT_BYTES_MAX
         };
-        let (log, reply) = (self.call_log_for(read.id), &mut self.reply);
+        let (log, reply) = (self.trackers.call_log_for(&self.clients, read.id), &mut self.reply);
         reply.restart(mode.protocol, bytes_max);
         let steps = self.store.read_command(
             reading,
@@ -274,61 +182,84 @@ impl Data {
         mut log: CallLog,
         reply: &mut ReplyWriter,
     ) {
-        if !self.sleeps_after(read.id, reply) {
+        if !self.blocking.sleeps_after(&mut self.clients, &self.store, read.id, reply) {
             let read_keys = log.take_read_keys();
             self.counts.add_read(read.path);
             self.clients.executed(read.id.client_id, log);
             self.clients.complete_written(read.id, reply);
             if let Some(keys) = read_keys {
-                self.track(read.id.client_id, &keys, below);
+                let old = (below < self.first_unapplied).then_some((&self.store, below));
+                self.trackers.track(&mut self.clients, read.id.client_id, &keys, old);
             }
         }
     }
 
     /// Returns the next long read, if the other thread is free and there is memory for the reply.
     pub(super) fn begin_long_read(&mut self) -> Option<LongRead> {
-        let confirmed = &mut self.reads.confirmed;
-        while confirmed.serving.is_none() {
-            let id = confirmed.long.pop_front()?;
-            let read = confirmed.reads[&id].front().expect("a listed connection has a read");
-            if !self.clients.takes_reply(read.id) {
-                confirmed.set_aside.push_back(id);
-                continue;
-            }
-            confirmed.serving = Some(id);
-            let mode = self.clients.get(id)?.mode(read.id.sequence);
-            let (request, command, clock_ms) = (read.id, read.command.clone(), read.clock_ms);
-            self.reads.long_began = self.first_unapplied;
-            let (store, reading) = (self.store.clone(), self.reading(clock_ms));
-            let log = self.call_log_for(request);
-            let bytes_max = match self.behaviour.clients_bytes_max as usize {
-                0 => store.reply_bytes_max(),
-                clients_bytes_max => store.reply_bytes_max().min(clients_bytes_max),
-            };
-            return Some(LongRead { store, command, reading, mode, bytes_max, log });
-        }
-        None
+        let read = self.reads.confirmed.begin_long(|id| self.clients.admit_long_reply(id))?;
+        let (id, clock_ms) = (read.id, read.clock_ms);
+        let command = read.command.clone().expect("a barrier is never long");
+        let mode = self.clients.get(id.client_id)?.mode(id.sequence);
+        let (store, reading) = (self.store.clone(), self.reading(clock_ms));
+        let log = self.trackers.call_log_for(&self.clients, id);
+        let bytes_max = match self.behaviour.clients_bytes_max as usize {
+            0 => store.reply_bytes_max(),
+            clients_bytes_max => store.reply_bytes_max().min(clients_bytes_max),
+        };
+        Some(LongRead {
+            store,
+            below: self.first_unapplied,
+            command,
+            reading,
+            mode,
+            bytes_max,
+            log,
+        })
     }
 
     /// Answers the read that [`Effects::long_read`](super::Effects::long_read) has returned.
     pub fn finish_long_read(&mut self, served: ServedRead) {
-        let confirmed = &mut self.reads.confirmed;
-        let id = confirmed.serving.take().expect("a long read has begun");
-        let mut reads = confirmed.reads.remove(&id).unwrap_or_default();
+        let mut reads = self.reads.confirmed.end_long();
         let read = reads.pop_front().expect("a long read stays first in its connection");
-        match served.0 {
-            Ok((mut reply, log)) => self.answer_read(&read, self.reads.long_began, log, &mut reply),
-            Err(_) => {
-                reads.push_front(WaitingRead { retry_after: Some(self.reads.long_began), ..read });
-            }
+        match served.outcome {
+            Ok((mut reply, log)) => self.answer_read(&read, served.below, log, &mut reply),
+            Err(_) => reads.push_front(WaitingRead { retry_after: Some(served.below), ..read }),
         }
-        if !reads.is_empty() {
-            let confirmed = &mut self.reads.confirmed;
-            confirmed.reads.insert(id, reads);
-            confirmed.ready.push_back(id);
-        }
+        self.reads.confirmed.put_back(reads, Wait::Turn);
         if self.has_dropped_store {
-            self.restart_reads();
+            self.reads.restart_all(&mut self.clients);
         }
+    }
+
+    /// Serves a confirmed `WATCH`: the client's next transaction aborts if one of `keys` changes.
+    fn watch(
+        &mut self,
+        id: ClientId,
+        db: u8,
+        keys: Args<'_>,
+        reading: Reading,
+    ) -> Result<Reply, PastDeadline> {
+        if let Some(refusal) = self.refuse_watch(id, keys.clone()) {
+            return Ok(refusal);
+        }
+        // A watched key may have expired by the clock, but not by the time stamps in the log. Its
+        // later deletion would abort the transaction. So the `WATCH` waits for a new time stamp.
+        self.store.check_deadlines(reading, db, keys.clone())?;
+        let slot = self.first_unapplied.previous().0;
+        self.clients.update(id, |client| keys.for_each(|key| client.watches.add(db, key, slot)));
+        Ok(Reply::OK)
+    }
+
+    /// Returns an error if the client would watch too many or too long keys.
+    fn refuse_watch(&mut self, id: ClientId, keys: Args<'_>) -> Option<Reply> {
+        let bytes_max = self.command_bytes_max();
+        let watches = &self.clients.get(id)?.watches;
+        if watches.bytes + keys.map(|key| key.len() + REQUEST_BYTES).sum::<usize>() <= bytes_max {
+            return None;
+        }
+        self.clients.count_refusal(Limit::Size);
+        let refusal = format!("ERR the watched keys are {}", longer_than(bytes_max));
+        self.clients.watch_failed(id);
+        Some(Reply::error(refusal))
     }
 }

@@ -56,7 +56,7 @@ impl Data {
                 client.connection.is_link = true;
             }
             _ if !client.connection.is_link => self.refuse(id, &Reply::error(INVALID)),
-            Request::BreakWatch => self.watch_failed(id),
+            Request::BreakWatch => self.clients.watch_failed(id),
             Request::Open(_) | Request::Settle(_) | Request::Resume(_)
                 if client.connection.is_stranger() =>
             {

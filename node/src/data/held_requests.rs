@@ -1,86 +1,88 @@
-//! Requests that wait for a leader, for room in a batch, or for an earlier request of their
-//! connection. If a waiting request is refused, the later ones of its connection are refused too.
-
-use std::cmp::Reverse;
+//! Retries the held requests, and refuses requests that cannot be executed in time. If a request is
+//! refused, the held requests behind it are refused too.
 
 use paxos::Now;
-
-use super::clients::{ClientRequest, HeldRequest, Stage};
-use super::transactions::is_watch;
-use super::users::is_barrier;
-use super::{Data, WaitingRead};
-use crate::exchange::Service;
+use store::UsersRefusal;
 use store::resp::Reply;
 
+use super::Data;
+use super::batching::{BatchedRequest, RequestKind};
+use super::clients::{ClientRequest, HeldRequest};
+use super::hold::Hold;
+use super::route::{Route, hold_of_unconfirmed};
+
 impl Data {
-    /// Tries to accept the waiting requests, one connection after the other.
+    /// Routes the held requests again, one connection after the other.
     pub(super) fn retry_held(&mut self) {
         for _ in 0..self.clients.holding_count() {
-            if self.batch_is_full() {
+            if self.batches.is_full() {
                 break;
             }
-            let Some((client_id, mut requests)) = self.clients.take_next_held() else { break };
-            while let Some(held) = requests.pop_front() {
-                if let Some(held) = self.take_held(held) {
-                    requests.push_front(held);
-                    break;
-                }
+            let Some((client_id, mut requests)) = self.clients.remove_next_held() else { break };
+            while requests.front_mut().is_some_and(|held| self.attempt(held).is_ok()) {
+                requests.pop_front();
             }
             self.clients.put_back(client_id, requests);
         }
     }
 
     /// Refuses all requests that are not in a sent batch, because this node is about to stop.
-    pub fn refuse_unsent(&mut self, now: Now) {
-        self.restart_reads();
+    pub fn refuse_unsent(&mut self) {
+        self.reads.restart_all(&mut self.clients);
         self.refuse_open_batch();
-        self.refuse_overdue(now, 0);
+        self.refuse_connections(|_, _| Some(Hold::NoLeader));
     }
 
-    /// Returns the error for a request that has waited too long.
-    pub(super) fn why_overdue(&self) -> String {
-        let service = self.standing.service;
-        let why = match service.why_not() {
-            Some(why) => why,
-            None if service == Service::Follows && !self.batch_is_full() => {
-                "The leader does not answer this node"
-            }
-            None => {
-                return "TRYAGAIN The cluster is overloaded, the command was not executed".into();
-            }
+    /// Refuses the requests whose deadline has passed.
+    pub(super) fn refuse_overdue(&mut self, now: Now) {
+        self.refuse_connections(|data, first| data.overdue_reason(now, first));
+    }
+
+    /// Routes the request again, because its reason may have changed since its last retry.
+    fn overdue_reason(&mut self, now: Now, held: &mut HeldRequest) -> Option<Hold> {
+        self.collect_watches(held);
+        let (client, hold_us) =
+            (self.clients.get(held.id.client_id)?, self.behaviour.hold_ms * 1_000);
+        let arrived_us = client.unanswered(held.id.sequence).arrived_us;
+        // No reason has an earlier deadline.
+        if now.mono_us < arrived_us + hold_us {
+            return None;
+        }
+        let reason = match self.route(held.id, client, held.request.as_request()) {
+            Err(reason) => reason,
+            // The leader has not confirmed this read in time, or a full batch has stopped the retries.
+            Ok(Route::Read(_)) => match hold_of_unconfirmed(held.id, client) {
+                Hold::NoLeader if self.batches.is_full() => Hold::FullBatch,
+                reason => reason,
+            },
+            Ok(_) if self.batches.is_full() => Hold::FullBatch,
+            Ok(_) => return None,
         };
-        format!("CLUSTERDOWN {why}, the command was not executed: use another node")
+        (reason.deadline_us(arrived_us, self.served_us, hold_us)? <= now.mono_us).then_some(reason)
     }
 
-    /// Refuses requests that have waited for `hold_us`, and all later ones of their connections.
-    pub(super) fn refuse_overdue(&mut self, now: Now, hold_us: u64) {
+    /// Refuses all held requests of a connection if `why` returns a reason for the first one. Skips the
+    /// connections whose earlier requests are still being executed.
+    fn refuse_connections(&mut self, why: impl Fn(&mut Data, &mut HeldRequest) -> Option<Hold>) {
         for _ in 0..self.clients.holding_count() {
-            let Some((client_id, requests)) = self.clients.take_next_held() else { break };
-            let Some(client) = self.clients.get(client_id) else { continue };
-            let Some(first) = requests.front() else { continue };
-            let sequence = first.id.sequence;
-            // Do not refuse requests that only wait for earlier requests of the same connection.
-            // Unless the node stops (`hold_us` is 0), they may also wait until the client reads
-            // earlier replies, or until other large writes are executed.
-            let may_continue = now.mono_us < self.served_us + hold_us;
-            let is_patient = !client.takes_reply_to(sequence)
-                || self.batches.holds_back(first.request.len_bytes())
-                || (may_continue && self.is_long(first.request.len_bytes()))
-                || self.waiters.is_cause(client_id);
-            let is_due = client.unanswered(sequence).arrived_us + hold_us <= now.mono_us;
-            if client.is_at_work() || (hold_us > 0 && is_patient) || !is_due {
-                self.clients.put_back(client_id, requests);
-            } else {
-                let reply = Reply::error(self.why_overdue());
-                requests.iter().for_each(|held| self.refuse_held(held, &reply));
+            let Some((client_id, mut requests)) = self.clients.remove_next_held() else { break };
+            let is_idle = self.clients.get(client_id).is_some_and(|client| !client.is_at_work());
+            match requests.front_mut().filter(|_| is_idle).and_then(|first| why(self, first)) {
+                Some(reason) => {
+                    let reply = reason.refusal(self.standing.service);
+                    for held in &requests {
+                        self.refuse_held(held, &reply);
+                    }
+                }
+                None => self.clients.put_back(client_id, requests),
             }
         }
     }
 
-    /// Refuses a waiting request. `reply` says that it was not executed.
-    pub(super) fn refuse_held(&mut self, held: &HeldRequest, reply: &Reply) {
-        let HeldRequest { id, request } = held;
-        if self.sleeps_instead_of_refusal(*id) {
+    /// Refuses a held request. `reply` says that it was not executed.
+    fn refuse_held(&mut self, held: &HeldRequest, reply: &Reply) {
+        let HeldRequest { id, request, .. } = held;
+        if self.blocking.sleeps_instead_of_refusal(&mut self.clients, &self.store, *id) {
             return;
         }
         self.counts.held_refused += 1;
@@ -89,36 +91,67 @@ impl Data {
             self.sent_away.insert(id.client_id);
         }
         match request {
-            ClientRequest::Command(command) if is_barrier(command.spec) => {
+            ClientRequest::Barrier => {
                 return self.end_barrier(*id, Some(reply.clone()));
             }
             ClientRequest::Command(command) => {
-                if is_watch(command.spec) {
-                    self.watch_failed(id.client_id);
+                if command.call().is_watch() {
+                    self.clients.watch_failed(id.client_id);
                 }
             }
-            ClientRequest::Exec(_) => self.unwatch(id.client_id),
+            ClientRequest::Exec(_) => self.clients.unwatch(id.client_id),
             ClientRequest::Unwatch(own_reply) => {
-                self.unwatch(id.client_id);
+                self.clients.unwatch(id.client_id);
                 return self.clients.complete(*id, own_reply);
             }
         }
         self.clients.complete(*id, reply);
     }
 
-    /// Turns accepted reads into waiting requests again. This is safe: a read changes no data.
-    pub(super) fn hold_reads(&mut self, reads: impl IntoIterator<Item = WaitingRead>) {
-        let held = reads.into_iter().map(|read| {
-            let request = ClientRequest::Command(read.command);
-            HeldRequest { id: read.id, request }
-        });
-        let mut accepted: Vec<HeldRequest> = held.collect();
-        // Sort the newest first. Each request is then inserted at the front of its queue, which is
-        // fast.
-        accepted.sort_by_key(|held| (held.id.client_id, Reverse(held.id.sequence)));
-        for held in accepted {
-            self.clients.set_stage(held.id, Stage::Waiting, 0);
-            self.clients.hold(held);
+    /// Closes the connections that wait for the oldest sent batch, because its outcome is unknown.
+    pub(super) fn close_oldest_batch(&mut self) {
+        for request in self.batches.remove_lost() {
+            self.give_up(request.kind);
+            self.clients.close_with_unknown_outcome(request.id);
+        }
+    }
+
+    /// Call this for each request of a batch that will not be applied here.
+    fn give_up(&mut self, kind: RequestKind) {
+        const UNKNOWN: &str = "this node got no answer from a leader, so a change may still take effect: list the users again";
+        match kind {
+            RequestKind::Update(update) => self.messages.give_up_update(&mut self.clients, &update),
+            RequestKind::Users(answer) => answer.send(Err(UsersRefusal::TryAgain(UNKNOWN.into()))),
+            RequestKind::Write | RequestKind::Read(_) | RequestKind::Exec(_) => {}
+        }
+    }
+
+    /// Ends all batches. The outcome of the oldest `unknown` ones is unknown. The others are
+    /// certainly not executed.
+    pub(super) fn give_up_batches(&mut self, unknown: usize) {
+        (0..unknown).for_each(|_| self.close_oldest_batch());
+        let requests = self.batches.remove_sent();
+        self.refuse_batched(requests);
+        self.refuse_open_batch();
+    }
+
+    fn refuse_open_batch(&mut self) {
+        let requests = self.batches.remove_open();
+        self.refuse_batched(requests);
+    }
+
+    /// Refuses requests that will certainly not be executed, and the requests that wait behind
+    /// them.
+    fn refuse_batched(&mut self, requests: Vec<BatchedRequest>) {
+        let reply = Hold::NoLeader.refusal(self.standing.service);
+        for request in requests {
+            self.give_up(request.kind);
+            let id = request.id;
+            self.clients.end_link(id.client_id);
+            self.clients.complete(id, &reply);
+            for held in self.clients.remove_held(id.client_id) {
+                self.refuse_held(&held, &reply);
+            }
         }
     }
 }

@@ -17,15 +17,13 @@ use paxos::NodeId;
 use rules::rule;
 use store::commands::{Handler, Spec, SubscriberUpdate, SubscriptionChange};
 use store::resp::{Command, Protocol, Reply, ReplyWriter, longer_than};
-use store::{Applying, Limit, Publication, Topic};
+use store::{Applying, Limit, Publication, Store, Topic};
 
 use self::subscribers::Subscribers;
-use super::Data;
-use super::batching::{BatchedRequest, LARGE_BYTES, RequestKind, Update, own_steps};
-use super::clients::{Call, ClientId, Clients, NOBODY, RequestId, Stage, request_bytes};
+use super::batching::{BatchedRequest, Batches, LARGE_BYTES, RequestKind, Update, own_steps};
+use super::clients::{Call, ClientId, Clients, NOBODY, RequestId, Stage};
 use super::name_index::{Name, entry_bytes};
 use crate::log::batch::Mode;
-use crate::status::metrics::Op;
 
 /// A node with subscribers renews the lease of their numbers three times in each lease.
 const RENEWAL_US: u64 = SubscriberUpdate::LEASE_MS * 1_000 / 3;
@@ -50,9 +48,28 @@ pub(super) struct Messages {
     last_update_us: u64,
     /// The log time from which `PUBLISH` no longer counts the subscribers of this node.
     lease_end_ms: u64,
+    counts: MessageCounts,
+}
+
+/// What has happened since the last call of [`Messages::take_counts`].
+#[derive(Debug, Default)]
+pub(super) struct MessageCounts {
+    pub(super) delivered: u64,
+    pub(super) subscribers_closed: u64,
+}
+
+pub(super) fn change_of(spec: &Spec) -> Option<SubscriptionChange> {
+    match spec.handler {
+        Handler::Subscription(change) => Some(change),
+        _ => None,
+    }
 }
 
 impl Messages {
+    pub(super) fn take_counts(&mut self) -> MessageCounts {
+        std::mem::take(&mut self.counts)
+    }
+
     pub(super) fn has_subscribers(&self) -> bool {
         !self.subscribers.is_empty()
     }
@@ -70,49 +87,36 @@ impl Messages {
             self.strangers.of(topic).check_invariants();
         }
     }
-}
 
-pub(super) fn change_of(spec: &Spec) -> Option<SubscriptionChange> {
-    match spec.handler {
-        Handler::Subscription(change) => Some(change),
-        _ => None,
-    }
-}
-
-impl Data {
     /// Returns the number of subscribers, and the number of their names for each topic.
-    pub fn subscriber_counts(&self) -> (usize, [usize; 3]) {
-        let subscribers = &self.messages.subscribers;
+    pub(super) fn subscriber_counts(&self) -> (usize, [usize; 3]) {
+        let subscribers = &self.subscribers;
         (subscribers.clients().len(), subscribers.name_counts())
     }
 
-    /// Begins a command such as `SUBSCRIBE`. The next request waits for its reply, because a subscriber
-    /// may send only a few commands.
-    pub(super) fn request_subscription(&mut self, client_id: ClientId, call: Call<'_>) {
-        let op = if self.is_stranger(client_id) { Op::Local } else { Op::Write };
-        let added = self.clients.add_request(client_id, op, request_bytes(call.command));
-        let Some(id) = added else { return };
-        self.clients.await_alone(id);
-        self.take_or_hold(id, call);
-    }
-
-    /// Adds the update for a client's command to the open batch, or answers the command.
-    pub(super) fn take_subscription(
+    /// Adds the update for a client's command to the open batch, or answers the command. `bytes_max`
+    /// limits the memory of its subscriptions.
+    pub(super) fn request(
         &mut self,
+        clients: &mut Clients,
+        batches: &mut Batches,
         id: RequestId,
         call: Call<'_>,
         change: SubscriptionChange,
+        bytes_max: usize,
     ) {
-        if self.is_stranger(id.client_id) {
-            return self.take_stranger_subscription(id, call, change);
+        if clients.is_stranger(id.client_id) {
+            return match sentinel::allows(self.strangers.bytes_of(id.client_id), call, change) {
+                true => self.change_subscriptions(clients, id, call, change),
+                false => clients.complete(id, &Reply::error("NOAUTH Authentication required.")),
+            };
         }
-        let subscribers = &self.messages.subscribers;
+        let subscribers = &self.subscribers;
         let index = subscribers.of(change.topic);
         let mut names = BTreeSet::new();
         if call.command.len() == 1 {
             names.extend(index.names_of(id.client_id));
         }
-        let bytes_max = self.command_bytes_max();
         let mut bytes = subscribers.bytes_of(id.client_id);
         for name in call.command.words_after(1) {
             let is_changed = index.has(id.client_id, name) != change.subscribes;
@@ -120,120 +124,129 @@ impl Data {
                 bytes += entry_bytes(name);
             }
             if bytes > bytes_max {
-                self.clients.count_refusal(Limit::Size);
+                clients.count_refusal(Limit::Size);
                 let error = format!("ERR the subscriptions would be {}", longer_than(bytes_max));
-                return self.clients.complete(id, &Reply::error(error));
+                return clients.complete(id, &Reply::error(error));
             }
         }
         if names.is_empty() {
-            return self.change_subscriptions(id, call, change);
+            return self.change_subscriptions(clients, id, call, change);
         }
         let mut update = SubscriberUpdate::new(self.begins_numbers());
         names.into_iter().for_each(|name| update.push(change, name));
         if update.as_command().encoded().len() > UPDATE_BYTES_MAX {
-            self.clients.count_refusal(Limit::Size);
+            clients.count_refusal(Limit::Size);
             let error = format!(
                 "ERR the names have more than {UPDATE_BYTES_MAX} bytes: use several commands"
             );
-            return self.clients.complete(id, &Reply::error(error));
+            return clients.complete(id, &Reply::error(error));
         }
-        self.clients.set_stage(id, Stage::InBatch, 0);
+        clients.set_stage(id, Stage::InBatch, 0);
         rule!(
             SubscriptionBeginsAtApply,
-            self.log_update(id, &update, Some(call)),
+            self.log_update(clients, batches, id, &update, Some(call)),
             instead_of = {
-                self.log_update(NOBODY, &update, None);
-                self.change_subscriptions(id, call, change);
+                self.log_update(clients, batches, NOBODY, &update, None);
+                self.change_subscriptions(clients, id, call, change);
             }
         );
     }
 
-    fn is_stranger(&self, id: ClientId) -> bool {
-        self.clients.get(id).is_some_and(|client| client.connection.is_stranger())
-    }
-
     /// Whether the next update begins with numbers of zero.
     fn begins_numbers(&self) -> bool {
-        let Messages { departed, has_numbers, in_flight_count, .. } = &self.messages;
+        let Messages { departed, has_numbers, in_flight_count, .. } = self;
         // Without subscribers, the node has not renewed its lease.
-        let is_idle =
-            !self.messages.has_subscribers() && *in_flight_count == 0 && departed.is_empty();
+        let is_idle = !self.has_subscribers() && *in_flight_count == 0 && departed.is_empty();
         !has_numbers || is_idle
     }
 
-    fn log_update(&mut self, id: RequestId, update: &SubscriberUpdate, call: Option<Call<'_>>) {
+    fn log_update(
+        &mut self,
+        clients: &Clients,
+        batches: &mut Batches,
+        id: RequestId,
+        update: &SubscriberUpdate,
+        call: Option<Call<'_>>,
+    ) {
         let command = update.as_command();
-        self.batches.add_command(Mode::default(), &[command.encoded()], false);
-        let update = Update { epoch: self.messages.epoch, command: call.map(Call::into_owned) };
+        batches.add_command(Mode::default(), &[command.encoded()], false);
+        let update = Update { epoch: self.epoch, command: call.map(Call::into_owned) };
         let request = BatchedRequest { id, kind: RequestKind::Update(update) };
-        self.batches.add_request(request, own_steps(command.len(), command.encoded().len()));
-        self.messages.has_numbers = true;
-        self.messages.has_stale_numbers = false;
-        self.messages.in_flight_count += 1;
-        self.messages.last_update_us = self.clients.now_us;
+        batches.add_request(request, own_steps(command.len(), command.encoded().len()));
+        self.has_numbers = true;
+        self.has_stale_numbers = false;
+        self.in_flight_count += 1;
+        self.last_update_us = clients.now_us;
     }
 
     /// Logs the subscriptions that have ended without a command, and renews the lease.
-    pub(super) fn log_own_update(&mut self) {
-        let messages = &self.messages;
-        let is_old = self.clients.now_us >= messages.last_update_us + RENEWAL_US;
-        let is_due = messages.has_stale_numbers
-            || !messages.departed.is_empty()
-            || (is_old && messages.has_subscribers());
-        if !is_due || !self.standing.service.serves() || self.batch_is_full() {
+    pub(super) fn log_own_update(&mut self, clients: &Clients, batches: &mut Batches) {
+        let is_old = clients.now_us >= self.last_update_us + RENEWAL_US;
+        let is_due = self.has_stale_numbers
+            || !self.departed.is_empty()
+            || (is_old && self.has_subscribers());
+        if !is_due || batches.is_full() {
             return;
         }
         let mut update = SubscriberUpdate::new(self.begins_numbers());
         while update.as_command().encoded().len() < LARGE_BYTES
-            && let Some((topic, name)) = self.messages.departed.pop_front()
+            && let Some((topic, name)) = self.departed.pop_front()
         {
             update.push(SubscriptionChange { topic, subscribes: false }, &name);
         }
-        self.log_update(NOBODY, &update, None);
+        self.log_update(clients, batches, NOBODY, &update, None);
     }
 
     /// Applies an update of the node `from`. `request` is `None` if this process has not sent it.
     pub(super) fn apply_update(
         &mut self,
+        clients: &mut Clients,
+        store: &mut Store,
         applying: Applying,
         (from, command): (NodeId, Command<'_>),
         request: Option<BatchedRequest>,
     ) {
-        let is_applied = self.store.update_subscribers(applying, from.0, command);
-        self.deliver_messages();
+        let is_applied = store.update_subscribers(applying, from.0, command);
+        self.deliver(clients, store);
         let Some(BatchedRequest { id, kind: RequestKind::Update(update) }) = request else {
             return;
         };
-        self.messages.in_flight_count -= 1;
+        self.in_flight_count -= 1;
         if is_applied {
-            self.messages.lease_end_ms = applying.time_ms + SubscriberUpdate::LEASE_MS;
-        } else if rule!(EndedLeaseClosesSubscribers, update.epoch == self.messages.epoch) {
-            self.close_subscribers(LEASE_ENDED);
+            self.lease_end_ms = applying.time_ms + SubscriberUpdate::LEASE_MS;
+        } else if rule!(EndedLeaseClosesSubscribers, update.epoch == self.epoch) {
+            self.close_subscribers(clients, LEASE_ENDED);
         }
         let Some(call) = update.command.as_ref().map(|command| command.call()) else { return };
         let change = change_of(call.spec).expect("only subscriptions have updates");
-        if update.epoch != self.messages.epoch {
-            self.clients.close_with_unknown_outcome(id);
+        if update.epoch != self.epoch {
+            clients.close_with_unknown_outcome(id);
         } else {
             // The rules may have changed since the command arrived. The log counts it already.
-            if self.check_rights(id, call).is_err() {
-                self.clients.dismiss_now(id.client_id);
+            if clients.check_rights(store.users(), id, call).is_err() {
+                clients.dismiss_now(id.client_id);
             }
-            self.change_subscriptions(id, call, change);
-            if self.clients.get(id.client_id).is_none() {
-                self.unsubscribe_all(id.client_id);
+            self.change_subscriptions(clients, id, call, change);
+            if clients.get(id.client_id).is_none() {
+                self.unsubscribe_all(clients, id.client_id);
             }
         }
     }
 
     /// Executes a client's command, and sends one confirmation for each name.
-    fn change_subscriptions(&mut self, id: RequestId, call: Call<'_>, change: SubscriptionChange) {
+    fn change_subscriptions(
+        &mut self,
+        clients: &mut Clients,
+        id: RequestId,
+        call: Call<'_>,
+        change: SubscriptionChange,
+    ) {
         let (client_id, SubscriptionChange { topic, subscribes }) = (id.client_id, change);
-        let protocol = self.clients.get(client_id).map(|client| client.connection.protocol);
+        let protocol = clients.get(client_id).map(|client| client.connection.protocol);
         let mut confirmations = ReplyWriter::new(protocol.unwrap_or_default(), usize::MAX);
-        let subscribers = match self.is_stranger(client_id) {
-            true => &mut self.messages.strangers,
-            false => &mut self.messages.subscribers,
+        let subscribers = match clients.is_stranger(client_id) {
+            true => &mut self.strangers,
+            false => &mut self.subscribers,
         };
         let mut confirm = |subscribers: &Subscribers, name: Option<&[u8]>| {
             let [channels, patterns, shard_channels] = subscribers.counts_of(client_id);
@@ -257,15 +270,15 @@ impl Data {
             }
             confirm(subscribers, Some(name));
         }
-        self.count_subscriptions(client_id);
-        self.clients.executed_at_once(client_id, call);
-        self.clients.complete_with_unasked(id, &confirmations.into_bytes());
+        self.count_subscriptions(clients, client_id);
+        clients.executed_at_once(client_id, call);
+        clients.complete_with_unasked(id, &confirmations.into_bytes());
     }
 
-    fn count_subscriptions(&mut self, id: ClientId) {
-        let Messages { subscribers, strangers, .. } = &self.messages;
-        let subscribers = if self.is_stranger(id) { strangers } else { subscribers };
-        self.clients.update(id, |client| {
+    fn count_subscriptions(&mut self, clients: &mut Clients, id: ClientId) {
+        let Messages { subscribers, strangers, .. } = &*self;
+        let subscribers = if clients.is_stranger(id) { strangers } else { subscribers };
+        clients.update(id, |client| {
             client.connection.subscription_counts = subscribers.counts_of(id);
             client.subscribed_bytes = subscribers.bytes_of(id);
         });
@@ -273,30 +286,31 @@ impl Data {
 
     /// Ends all subscriptions of a client without a reply, because it was closed or has sent `RESET`. If
     /// an update of the client is in flight, wait for it.
-    pub(super) fn unsubscribe_all(&mut self, id: ClientId) {
+    pub(super) fn unsubscribe_all(&mut self, clients: &mut Clients, id: ClientId) {
         for topic in Topic::ALL {
-            self.messages.strangers.of_mut(topic).remove_client(id);
-            let names = self.messages.subscribers.of_mut(topic).remove_client(id);
-            self.messages.departed.extend(names.into_iter().map(|name| (topic, name)));
+            self.strangers.of_mut(topic).remove_client(id);
+            let names = self.subscribers.of_mut(topic).remove_client(id);
+            self.departed.extend(names.into_iter().map(|name| (topic, name)));
         }
-        self.count_subscriptions(id);
+        self.count_subscriptions(clients, id);
     }
 
     /// Call this for an update that will not be applied here.
-    pub(super) fn give_up_update(&mut self, update: &Update) {
-        self.messages.in_flight_count -= 1;
-        if rule!(LostUpdateClosesSubscribers, update.epoch == self.messages.epoch) {
-            self.close_subscribers("this node could not reach a leader");
+    pub(super) fn give_up_update(&mut self, clients: &mut Clients, update: &Update) {
+        self.in_flight_count -= 1;
+        if rule!(LostUpdateClosesSubscribers, update.epoch == self.epoch) {
+            self.close_subscribers(clients, "this node could not reach a leader");
         }
     }
 
     /// Closes all subscribers after the messages that they have got, and begins again with numbers of zero.
-    pub(super) fn close_subscribers(&mut self, because: &str) {
-        let former = std::mem::take(&mut self.messages);
+    pub(super) fn close_subscribers(&mut self, clients: &mut Clients, because: &str) {
+        let former = std::mem::take(self);
         let has_stale_numbers =
             former.has_stale_numbers || former.has_subscribers() || !former.departed.is_empty();
-        let Messages { subscribers, strangers, epoch, in_flight_count, .. } = former;
-        self.messages = Messages {
+        let Messages { subscribers, strangers, epoch, in_flight_count, counts, .. } = former;
+        *self = Messages {
+            counts,
             epoch: epoch + 1,
             has_stale_numbers,
             in_flight_count,
@@ -309,27 +323,34 @@ impl Data {
             tracing::warn!(count, "closed all subscribers, which could miss messages: {because}");
         }
         for id in closed.into_iter().chain(strangers.clients()) {
-            self.clients.close_after_sent_writes(id);
+            clients.close_after_sent_writes(id);
+        }
+    }
+
+    /// `text` is `<master name> <old host> <old port> <new host> <new port>`.
+    pub(super) fn announce_master(&self, clients: &mut Clients, text: &str) {
+        let message = sentinel::switch_master(text);
+        for subscribers in [&self.subscribers, &self.strangers] {
+            subscribers.deliver(&message, None, clients);
+            subscribers.deliver(&message, Some(sentinel::PATTERN), clients);
         }
     }
 
     /// Call this after each command of a log entry, and after its time mark, because keys expire there.
-    pub(super) fn deliver_messages(&mut self) {
-        if self.store.take_has_lost_events() && self.messages.has_subscribers() {
-            self.close_subscribers("a write had too many keyspace events");
+    pub(super) fn deliver(&mut self, clients: &mut Clients, store: &mut Store) {
+        if store.take_has_lost_events() && self.has_subscribers() {
+            self.close_subscribers(clients, "a write had too many keyspace events");
         }
-        for message in self.store.take_messages() {
+        for message in store.take_messages() {
             // The store has dropped the earlier messages for which it counted no subscriber.
-            let has_ended = self.store.time_ms() >= self.messages.lease_end_ms;
-            if rule!(NoMessageAfterEndedLease, has_ended) && self.messages.has_subscribers() {
-                self.close_subscribers(LEASE_ENDED);
+            let has_ended = store.time_ms() >= self.lease_end_ms;
+            if rule!(NoMessageAfterEndedLease, has_ended) && self.has_subscribers() {
+                self.close_subscribers(clients, LEASE_ENDED);
             }
-            let subscribers = &self.messages.subscribers;
-            self.counts.messages_delivered +=
-                subscribers.deliver(&message, None, &mut self.clients);
+            let subscribers = &self.subscribers;
+            self.counts.delivered += subscribers.deliver(&message, None, clients);
             for pattern in &message.patterns {
-                self.counts.messages_delivered +=
-                    subscribers.deliver(&message, Some(pattern), &mut self.clients);
+                self.counts.delivered += subscribers.deliver(&message, Some(pattern), clients);
             }
         }
     }
@@ -345,7 +366,7 @@ impl Subscribers {
         let (mut in_resp2, mut in_resp3) = (None, None);
         let mut count = 0;
         for id in self.of(topic).clients_of(name) {
-            if !clients.takes_unasked(id, message.channel.len() + message.payload.len()) {
+            if !clients.admit_unasked(id, message.channel.len() + message.payload.len()) {
                 continue;
             }
             let protocol = clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();

@@ -27,7 +27,7 @@ impl Monitors {
                 // A monitor gets lines only after the replies to its earlier requests.
                 Some(lines)
                     if lines.is_empty() || clients.get(*id).is_some_and(Client::has_pending) => {}
-                Some(lines) if clients.takes_unasked(*id, lines.len()) => {
+                Some(lines) if clients.admit_unasked(*id, lines.len()) => {
                     clients.send_unasked(*id, lines)
                 }
                 Some(_) => {}

@@ -6,44 +6,19 @@
 //! A confirmed read gets the time of the leader's clock. A key that has expired by this clock, but
 //! not in the log, lets the read wait for a time mark. So all nodes agree which keys exist.
 
+mod confirmed;
+
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use paxos::{Now, Slot};
+use config::Behaviour;
+use paxos::Now;
 use rules::rule;
 
-use super::Data;
-use super::clients::{Call, ClientId, OwnedCommand, RequestId, Stage};
-use super::confirmed_reads::ConfirmedReads;
-use super::users::is_barrier;
-use crate::exchange::{Lease, Service};
-
-#[derive(Debug)]
-pub(super) struct WaitingRead {
-    pub(super) id: RequestId,
-    pub(super) command: OwnedCommand,
-    pub(super) path: ReadPath,
-    /// When the node began to confirm the read.
-    pub(super) accepted_us: u64,
-    /// The leader's log time when the read was confirmed.
-    pub(super) clock_ms: u64,
-    /// Set if the read has found a key that has expired by `clock_ms`, but not in the log. The read
-    /// is tried again when this slot is applied. It must not wait for the deadline itself: if the
-    /// slot renews the key, the leader proposes no time mark.
-    pub(super) retry_after: Option<Slot>,
-    /// Set if the read has turned out to be too long for the data thread.
-    pub(super) is_long: bool,
-}
-
-/// How a read is confirmed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReadPath {
-    /// By a quorum round of the leader.
-    Round,
-    /// By the leader's lease.
-    Lease,
-    /// By a question of this follower to the leader.
-    Follower,
-}
+use self::confirmed::ConfirmedReads;
+pub(super) use self::confirmed::{ReadPath, Wait, WaitingRead};
+use super::clients::{Call, ClientId, ClientRequest, Clients, RequestId, Stage};
+use crate::exchange::Lease;
 
 #[derive(Debug, Default)]
 pub(super) struct PendingReads {
@@ -52,8 +27,6 @@ pub(super) struct PendingReads {
     in_rounds: BTreeMap<u64, Vec<WaitingRead>>,
     last_round: u64,
     pub(super) confirmed: ConfirmedReads,
-    /// The first slot that the copy of the store for the current long read lacks.
-    pub(super) long_began: Slot,
 }
 
 impl PendingReads {
@@ -99,14 +72,12 @@ impl PendingReads {
         }
         self.confirmed.check_invariants();
     }
-}
 
-impl Data {
-    pub(super) fn accept_read(&mut self, id: RequestId, call: Call<'_>) {
-        self.clients.set_stage(id, Stage::Read, 0);
-        self.reads.waiting.push(WaitingRead {
+    pub(super) fn add(&mut self, clients: &mut Clients, id: RequestId, call: Option<Call<'_>>) {
+        clients.set_stage(id, Stage::Read, 0);
+        self.waiting.push(WaitingRead {
             id,
-            command: call.into_owned(),
+            command: call.map(Call::into_owned),
             path: ReadPath::Round,
             accepted_us: 0,
             clock_ms: 0,
@@ -115,90 +86,97 @@ impl Data {
         });
     }
 
-    /// Confirms the waiting reads by the lease, or asks for one round for all of them. Returns false
-    /// if no read waits.
+    /// Whether only barriers wait for their confirmation.
+    pub(super) fn are_only_barriers(&self) -> bool {
+        self.waiting.iter().all(|read| read.command.is_none())
+    }
+
+    /// Confirms the waiting reads by the lease, or returns the number of a new round for all of them.
     ///
     /// `now` is later than the arrival of the reads. If the lease is valid at this time, no newer
     /// leader has chosen a value before they arrived (PITFALLS 29).
-    pub(super) fn confirm_reads(&mut self, now: Now, lease: Option<Lease>) -> bool {
-        if self.reads.waiting.is_empty() {
-            return false;
+    pub(super) fn confirm_waiting(&mut self, now: Now, lease: Option<Lease>) -> Option<u64> {
+        for read in &mut self.waiting {
+            read.accepted_us = now.mono_us;
         }
-        // Barriers alone begin only one round in each tick, because strangers can cause them.
-        let are_barriers = self.reads.waiting.iter().all(|read| is_barrier(read.command.spec));
-        if are_barriers && lease.is_none() && !self.is_tick_due(now) {
-            return false;
-        }
-        self.reads.waiting.iter_mut().for_each(|read| read.accepted_us = now.mono_us);
         let is_valid = |lease: &Lease| {
             rule!(LeaseIsCheckedAfterArrival, now.mono_us < lease.until_us, instead_of = true)
         };
-        if !self.standing.service.serves() {
-            self.restart_unconfirmed();
-        } else if let Some(lease) = lease.filter(is_valid) {
-            let reads = self.reads.take_unconfirmed();
+        if let Some(lease) = lease.filter(is_valid) {
+            let reads = self.take_unconfirmed();
             self.confirm(reads, lease.clock.ms(now.mono_us), ReadPath::Lease);
-        } else {
-            let reads = &mut self.reads;
-            reads.last_round += 1;
-            reads.in_rounds.insert(reads.last_round, std::mem::take(&mut reads.waiting));
-            self.to_consensus.round = Some(reads.last_round);
+            return None;
         }
-        true
+        self.last_round += 1;
+        self.in_rounds.insert(self.last_round, std::mem::take(&mut self.waiting));
+        Some(self.last_round)
     }
 
     /// Confirms the reads of a round and of all earlier rounds. So the reads of a connection stay in
     /// order, even if the answers do not.
-    pub(super) fn confirm_round(&mut self, round: u64, clock_ms: u64) {
-        let leads = self.standing.service == Service::Leads;
-        let reads = self.reads.take_rounds(round);
+    pub(super) fn confirm_round(&mut self, round: u64, clock_ms: u64, leads: bool) {
+        let reads = self.take_rounds(round);
         self.confirm(reads, clock_ms, if leads { ReadPath::Round } else { ReadPath::Follower });
     }
 
-    pub(super) fn refuse_round(&mut self, round: u64) {
-        if self.reads.in_rounds.contains_key(&round) {
-            self.restart_unconfirmed();
+    pub(super) fn refuse_round(&mut self, clients: &mut Clients, round: u64) {
+        if self.in_rounds.contains_key(&round) {
+            self.restart_unconfirmed(clients);
         }
     }
 
     fn confirm(&mut self, reads: impl Iterator<Item = WaitingRead>, clock_ms: u64, path: ReadPath) {
-        reads.for_each(|read| self.reads.confirmed.push(WaitingRead { path, clock_ms, ..read }));
+        reads.for_each(|read| self.confirmed.push(WaitingRead { path, clock_ms, ..read }));
     }
 
-    /// Turns all unconfirmed reads into waiting requests again.
-    fn restart_unconfirmed(&mut self) {
-        let reads = self.reads.take_unconfirmed();
-        self.hold_reads(reads);
+    /// Turns all unconfirmed reads into held requests again.
+    pub(super) fn restart_unconfirmed(&mut self, clients: &mut Clients) {
+        let reads = self.take_unconfirmed();
+        hold(clients, reads);
     }
 
-    /// Turns all reads into waiting requests again.
-    pub(super) fn restart_reads(&mut self) {
+    /// Turns all reads into held requests again.
+    pub(super) fn restart_all(&mut self, clients: &mut Clients) {
         // Begin with the unconfirmed reads, because they are the newest. Then all older reads can
         // be inserted at the front of their client's queue, which is fast.
-        self.restart_unconfirmed();
-        let confirmed = self.reads.confirmed.take_all();
-        self.hold_reads(confirmed);
+        self.restart_unconfirmed(clients);
+        let confirmed = self.confirmed.take_all();
+        hold(clients, confirmed);
     }
 
-    /// Called at each tick. If a read has waited too long for the leader, turns all reads into
-    /// waiting requests, which can be refused.
-    pub(super) fn restart_overdue_reads(&mut self, now: Now) {
-        let (hold_us, resend_us) =
-            (self.behaviour.hold_ms * 1_000, self.behaviour.resend_ms * 1_000);
+    /// A follower calls this at each tick. If a read has waited too long for the leader, turns all reads into
+    /// held requests, which can be refused.
+    pub(super) fn restart_overdue(
+        &mut self,
+        clients: &mut Clients,
+        behaviour: &Behaviour,
+        now: Now,
+    ) {
+        let (hold_us, resend_us) = (behaviour.hold_ms * 1_000, behaviour.resend_ms * 1_000);
         // A read may have used up `hold_us` behind other requests, or behind a long write. So the leader
         // always gets `resend_us` for its answer.
         let is_overdue = |read: &WaitingRead| {
             now.mono_us >= read.accepted_us + resend_us
-                && self.clients.get(read.id.client_id).is_none_or(|client| {
+                && clients.get(read.id.client_id).is_none_or(|client| {
                     now.mono_us >= client.unanswered(read.id.sequence).arrived_us + hold_us
                 })
         };
-        let oldest_round =
-            self.reads.in_rounds.values().filter(|it| !it.is_empty()).take(1).flatten();
-        let mut waiting = oldest_round.chain(self.reads.confirmed.past_deadline());
-        if self.standing.service != Service::Leads && waiting.any(is_overdue) {
+        let oldest_round = self.in_rounds.values().filter(|it| !it.is_empty()).take(1).flatten();
+        let mut waiting = oldest_round.chain(self.confirmed.past_deadline());
+        if waiting.any(is_overdue) {
             drop(waiting);
-            self.restart_reads();
+            self.restart_all(clients);
         }
+    }
+}
+
+/// Turns reads into held requests again. This is safe: a read changes no data.
+fn hold(clients: &mut Clients, reads: impl Iterator<Item = WaitingRead>) {
+    let mut reads = Vec::from_iter(reads);
+    // Sort the newest first. Each request is then inserted at the front of its queue, which is fast.
+    reads.sort_by_key(|read| (read.id.client_id, Reverse(read.id.sequence)));
+    for read in reads {
+        clients
+            .restart(read.id, read.command.map_or(ClientRequest::Barrier, ClientRequest::Command));
     }
 }

@@ -15,12 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use paxos::Slot;
 use rules::rule;
-use store::KeyList;
 use store::activity::CallLog;
 use store::commands::{Tracking, TrackingFigures, TrackingMode};
 use store::resp::{Protocol, ReplyWriter};
+use store::{KeyList, Store};
 
-use super::Data;
 use super::clients::{Client, ClientId, Clients, RequestId};
 use super::name_index::{Name, NameIndex};
 
@@ -32,7 +31,7 @@ const CHANNEL: &str = "__redis__:invalidate";
 
 #[derive(Debug, Default)]
 pub(super) struct Trackers {
-    clients: BTreeSet<ClientId>,
+    ids: BTreeSet<ClientId>,
     /// The keys that trackers have read since their last invalidation. As in Redis, a name stands for
     /// the keys of all databases.
     keys: NameIndex,
@@ -49,60 +48,53 @@ enum Invalidation<'a> {
 
 impl Trackers {
     pub(super) fn is_empty(&self) -> bool {
-        self.clients.is_empty()
+        self.ids.is_empty()
     }
 
     pub(super) fn check_invariants(&self, clients: &Clients) {
         self.keys.check_invariants();
         self.prefixes.check_invariants();
         for id in self.keys.clients().chain(self.prefixes.clients()) {
-            assert!(self.clients.contains(&id), "{id:?} tracks keys, but is no tracker");
+            assert!(self.ids.contains(&id), "{id:?} tracks keys, but is no tracker");
         }
-        for &id in &self.clients {
+        for &id in &self.ids {
             let client = clients.get(id).expect("a tracker ends with its connection");
             let bytes = self.keys.bytes_of(id) + self.prefixes.bytes_of(id);
             assert_eq!(client.tracked_bytes, bytes, "the tracked keys of {id:?} are miscounted");
         }
     }
-}
 
-impl Data {
-    pub fn tracking_figures(&self) -> TrackingFigures {
-        let Trackers { clients, keys, prefixes, .. } = &self.trackers;
+    pub(super) fn figures(&self) -> TrackingFigures {
+        let Trackers { ids, keys, prefixes, .. } = self;
         TrackingFigures {
-            clients: clients.len(),
+            clients: ids.len(),
             keys: keys.name_count(),
             items: keys.entry_count(),
             prefixes: prefixes.name_count(),
         }
     }
 
-    fn tracking_of(&self, id: ClientId) -> Option<&Tracking> {
-        self.clients.get(id)?.connection.tracking.as_ref()
-    }
-
     /// Call this when the [`Tracking`] of a connection may have changed, or the connection was removed.
-    pub(super) fn update_tracker(&mut self, id: ClientId) {
-        match self.tracking_of(id).map(|tracking| tracking.prefixes.clone()) {
+    pub(super) fn update(&mut self, clients: &mut Clients, id: ClientId) {
+        match tracking_of(clients, id).map(|tracking| tracking.prefixes.clone()) {
             Some(prefixes) => {
-                self.trackers.clients.insert(id);
+                self.ids.insert(id);
                 for prefix in prefixes.iter() {
-                    self.trackers.prefixes.add(id, prefix);
+                    self.prefixes.add(id, prefix);
                 }
             }
-            None if self.trackers.clients.remove(&id) => {
-                self.trackers.keys.remove_client(id);
-                self.trackers.prefixes.remove_client(id);
+            None if self.ids.remove(&id) => {
+                self.keys.remove_client(id);
+                self.prefixes.remove_client(id);
             }
             None => return,
         }
-        self.count_tracked(id);
-        self.choose_recording();
+        self.count_tracked(clients, id);
     }
 
     /// Closes all trackers and their targets of `REDIRECT`.
-    pub(super) fn close_trackers(&mut self, because: &str) {
-        let ids = std::mem::take(&mut self.trackers).clients;
+    pub(super) fn close_all(&mut self, clients: &mut Clients, because: &str) {
+        let ids = std::mem::take(self).ids;
         if !ids.is_empty() {
             let count = ids.len();
             tracing::warn!(
@@ -112,154 +104,169 @@ impl Data {
         }
         for id in ids {
             // Such a connection stays open until its writes are answered.
-            if self.clients.get(id).is_some_and(|client| client.count_in_batches() > 0) {
-                self.send_invalidation(id, Invalidation::All);
+            if clients.get(id).is_some_and(|client| client.count_in_batches() > 0) {
+                send_invalidation(clients, id, Invalidation::All);
             }
-            let tracking = self.clients.get_mut(id).and_then(|it| it.connection.tracking.take());
-            self.count_tracked(id);
-            self.clients.close_after_sent_writes(id);
+            let tracking = clients.get_mut(id).and_then(|it| it.connection.tracking.take());
+            self.count_tracked(clients, id);
+            clients.close_after_sent_writes(id);
             if let Some(target) = tracking.and_then(|tracking| tracking.redirect) {
-                self.clients.close_after_sent_writes(ClientId(target));
+                clients.close_after_sent_writes(ClientId(target));
             }
         }
     }
 
-    fn count_tracked(&mut self, id: ClientId) {
-        let bytes = self.trackers.keys.bytes_of(id) + self.trackers.prefixes.bytes_of(id);
-        self.clients.update(id, |client| client.tracked_bytes = bytes);
+    fn count_tracked(&self, clients: &mut Clients, id: ClientId) {
+        let bytes = self.keys.bytes_of(id) + self.prefixes.bytes_of(id);
+        clients.update(id, |client| client.tracked_bytes = bytes);
     }
 
     /// Returns the log for the execution of a request. It lists the read keys if the client may cache the
-    /// reply. Pass these keys to [`Data::track`].
-    pub(super) fn call_log_for(&self, id: RequestId) -> CallLog {
-        let mut log = self.clients.activity.call_log();
-        if !self.trackers.is_empty()
-            && self.clients.get(id.client_id).is_some_and(|it| it.may_cache_reply(id.sequence))
+    /// reply. Pass these keys to [`Trackers::track`].
+    pub(super) fn call_log_for(&self, clients: &Clients, id: RequestId) -> CallLog {
+        let mut log = clients.activity.call_log();
+        if !self.is_empty()
+            && clients.get(id.client_id).is_some_and(|it| it.may_cache_reply(id.sequence))
         {
             log.list_read_keys();
         }
         log
     }
 
-    /// Call this directly after the reply to a read. The read has seen the slots below `below`.
-    pub(super) fn track(&mut self, id: ClientId, read: &KeyList, below: Slot) {
-        let Some(mode) = self.tracking_of(id).map(|tracking| tracking.mode) else { return };
-        let is_old = rule!(OldReplyIsInvalidated, below < self.first_unapplied);
+    /// Call this directly after the reply to a read. If the store has changed since the read, `old` has the
+    /// store and the first slot that the read has not seen.
+    pub(super) fn track(
+        &mut self,
+        clients: &mut Clients,
+        id: ClientId,
+        read: &KeyList,
+        old: Option<(&Store, Slot)>,
+    ) {
+        let Some(mode) = tracking_of(clients, id).map(|tracking| tracking.mode) else { return };
+        let old = rule!(OldReplyIsInvalidated, old);
         if read.are_all() {
-            if is_old || mode != TrackingMode::Broadcast {
-                self.trackers.keys.remove_client(id);
-                self.send_invalidation(id, Invalidation::All);
+            if old.is_some() || mode != TrackingMode::Broadcast {
+                self.keys.remove_client(id);
+                send_invalidation(clients, id, Invalidation::All);
             }
-            return self.count_tracked(id);
+            return self.count_tracked(clients, id);
         }
         for (key, name) in read.ids().zip(read.names()) {
-            if is_old && self.store.may_have_changed_after(key, below.previous().0) {
-                self.trackers.keys.remove(id, name);
-                self.send_invalidation(id, Invalidation::Keys(&[name]));
+            if old
+                .is_some_and(|(store, below)| store.may_have_changed_after(key, below.previous().0))
+            {
+                self.keys.remove(id, name);
+                send_invalidation(clients, id, Invalidation::Keys(&[name]));
             } else if mode != TrackingMode::Broadcast {
-                self.trackers.keys.add(id, name);
+                self.keys.add(id, name);
             }
         }
-        self.count_tracked(id);
-        self.evict_tracked_keys();
+        self.count_tracked(clients, id);
+        self.evict_tracked_keys(clients);
     }
 
-    fn evict_tracked_keys(&mut self) {
-        let bytes_max = KEYS_BYTES_MAX.min(self.clients.bytes_max() / 4);
-        while self.trackers.keys.bytes() > bytes_max
-            && let Some(name) = self.trackers.keys.name_after(&self.trackers.last_evicted)
+    fn evict_tracked_keys(&mut self, clients: &mut Clients) {
+        let bytes_max = KEYS_BYTES_MAX.min(clients.bytes_max() / 4);
+        while self.keys.bytes() > bytes_max
+            && let Some(name) = self.keys.name_after(&self.last_evicted)
         {
-            self.invalidate_key(&name, None);
-            self.trackers.last_evicted = name;
+            self.invalidate_key(clients, &name, None);
+            self.last_evicted = name;
         }
     }
 
-    /// Call this after each command of a log entry. `client` has sent it, if it is a client of this node.
-    pub(super) fn invalidate(&mut self, changed: &KeyList, client: Option<ClientId>) {
-        // A command also removes expired keys. Its client does not know that they have changed.
-        let has_expired_keys = rule!(ExpiryIsNoOwnWrite, self.count_expired_keys() > 0);
+    /// Call this after each command of a log entry. `client` knows all changes, because it has sent the command.
+    pub(super) fn invalidate(
+        &mut self,
+        clients: &mut Clients,
+        changed: &KeyList,
+        client: Option<ClientId>,
+    ) {
         if changed.are_all() {
-            return self.invalidate_all();
+            return self.invalidate_all(clients);
         }
-        let skips = |id: &ClientId| self.tracking_of(*id).is_some_and(|it| it.skips_own_writes);
-        let skipped = client.filter(skips).filter(|_| !has_expired_keys);
+        let skips = |id: &ClientId| tracking_of(clients, *id).is_some_and(|it| it.skips_own_writes);
+        let skipped = client.filter(skips);
         let mut by_prefix = BTreeMap::<Name, BTreeSet<&[u8]>>::new();
         for name in changed.names() {
-            self.invalidate_key(name, skipped);
-            for prefix in self.trackers.prefixes.prefixes_of(name) {
+            self.invalidate_key(clients, name, skipped);
+            for prefix in self.prefixes.prefixes_of(name) {
                 by_prefix.entry(prefix).or_default().insert(name);
             }
         }
         for (prefix, names) in by_prefix {
             let names = Vec::from_iter(names);
-            for id in Vec::from_iter(self.trackers.prefixes.clients_of(&prefix)) {
+            for id in Vec::from_iter(self.prefixes.clients_of(&prefix)) {
                 if Some(id) != skipped {
-                    self.send_invalidation(id, Invalidation::Keys(&names));
+                    send_invalidation(clients, id, Invalidation::Keys(&names));
                 }
             }
         }
     }
 
     /// The client `skipped` still tracks the key afterwards, because it may cache the value that it wrote.
-    fn invalidate_key(&mut self, name: &[u8], skipped: Option<ClientId>) {
-        for id in Vec::from_iter(self.trackers.keys.clients_of(name)) {
+    fn invalidate_key(&mut self, clients: &mut Clients, name: &[u8], skipped: Option<ClientId>) {
+        for id in Vec::from_iter(self.keys.clients_of(name)) {
             if Some(id) != skipped {
-                self.trackers.keys.remove(id, name);
-                self.count_tracked(id);
-                self.send_invalidation(id, Invalidation::Keys(&[name]));
+                self.keys.remove(id, name);
+                self.count_tracked(clients, id);
+                send_invalidation(clients, id, Invalidation::Keys(&[name]));
             }
         }
     }
 
-    fn invalidate_all(&mut self) {
-        self.trackers.keys = NameIndex::default();
-        for id in self.trackers.clients.clone() {
-            self.count_tracked(id);
-            self.send_invalidation(id, Invalidation::All);
+    fn invalidate_all(&mut self, clients: &mut Clients) {
+        self.keys = NameIndex::default();
+        for id in self.ids.iter().copied() {
+            self.count_tracked(clients, id);
+            send_invalidation(clients, id, Invalidation::All);
         }
     }
+}
 
-    /// Sends an invalidation to a tracker, or to its target of `REDIRECT`.
-    fn send_invalidation(&mut self, id: ClientId, invalidation: Invalidation<'_>) {
-        let Some(redirect) = self.tracking_of(id).map(|tracking| tracking.redirect) else { return };
-        let receiver = redirect.map_or(id, ClientId);
-        // The target may have logged out with `RESET`.
-        let listens = |client: &&Client| !client.is_closing() && !client.connection.is_stranger();
-        let Some(client) = self.clients.get(receiver).filter(listens) else {
-            return self.report_broken_redirect(id);
-        };
-        let protocol = client.connection.protocol;
-        // In RESP2, only a subscriber can tell an invalidation from a reply.
-        if protocol == Protocol::Resp2 && !(redirect.is_some() && client.connection.is_subscriber())
-        {
-            return;
-        }
-        let bytes = invalidation.encode(protocol);
-        if self.clients.takes_unasked(receiver, bytes.len()) {
-            self.clients.send_unasked(receiver, &bytes);
-        } else {
-            self.report_broken_redirect(id);
-        }
+fn tracking_of(clients: &Clients, id: ClientId) -> Option<&Tracking> {
+    clients.get(id)?.connection.tracking.as_ref()
+}
+
+/// Sends an invalidation to a tracker, or to its target of `REDIRECT`.
+fn send_invalidation(clients: &mut Clients, id: ClientId, invalidation: Invalidation<'_>) {
+    let Some(redirect) = tracking_of(clients, id).map(|tracking| tracking.redirect) else { return };
+    let receiver = redirect.map_or(id, ClientId);
+    // The target may have logged out with `RESET`.
+    let listens = |client: &&Client| !client.is_closing() && !client.connection.is_stranger();
+    let Some(client) = clients.get(receiver).filter(listens) else {
+        return report_broken_redirect(clients, id);
+    };
+    let protocol = client.connection.protocol;
+    // In RESP2, only a subscriber can tell an invalidation from a reply.
+    if protocol == Protocol::Resp2 && !(redirect.is_some() && client.connection.is_subscriber()) {
+        return;
     }
+    let bytes = invalidation.encode(protocol);
+    if clients.admit_unasked(receiver, bytes.len()) {
+        clients.send_unasked(receiver, &bytes);
+    } else {
+        report_broken_redirect(clients, id);
+    }
+}
 
-    /// Tells a tracker that its target has missed an invalidation. Does nothing without `REDIRECT`.
-    fn report_broken_redirect(&mut self, id: ClientId) {
-        let Some(connection) = self.clients.get_mut(id).map(|it| &mut it.connection) else {
-            return;
-        };
-        let Some(tracking) = &mut connection.tracking else { return };
-        let Some(target) = tracking.redirect else { return };
-        tracking.is_redirect_broken = true;
-        if connection.protocol == Protocol::Resp2 {
-            return;
-        }
-        let mut writer = ReplyWriter::new(Protocol::Resp3, usize::MAX);
-        writer.push(2);
-        writer.bulk("tracking-redir-broken");
-        writer.integer(target as i64);
-        if self.clients.takes_unasked(id, writer.len_bytes()) {
-            self.clients.send_unasked(id, &writer.into_bytes());
-        }
+/// Tells a tracker that its target has missed an invalidation. Does nothing without `REDIRECT`.
+fn report_broken_redirect(clients: &mut Clients, id: ClientId) {
+    let Some(connection) = clients.get_mut(id).map(|it| &mut it.connection) else {
+        return;
+    };
+    let Some(tracking) = &mut connection.tracking else { return };
+    let Some(target) = tracking.redirect else { return };
+    tracking.is_redirect_broken = true;
+    if connection.protocol == Protocol::Resp2 {
+        return;
+    }
+    let mut writer = ReplyWriter::new(Protocol::Resp3, usize::MAX);
+    writer.push(2);
+    writer.bulk("tracking-redir-broken");
+    writer.integer(target as i64);
+    if clients.admit_unasked(id, writer.len_bytes()) {
+        clients.send_unasked(id, &writer.into_bytes());
     }
 }
 

@@ -4,29 +4,14 @@
 //! The store aborts the transaction if a watched key was changed after the slot of its `WATCH`. So
 //! a transaction survives a change of leader (DESIGN §6).
 
-use paxos::Now;
-use rules::rule;
-
 use super::Data;
-use super::batching::{BatchedRequest, LARGE_BYTES, RequestKind, own_steps};
-use super::clients::{
-    Call, ClientId, ClientRequest, Exec, HeldRequest, Queue, REQUEST_BYTES, RequestId, Stage,
-    Watches,
-};
+use super::clients::{Call, ClientId, ClientRequest, Exec, Queue};
 use crate::status::metrics::Op;
-use store::commands::{
-    self, ConnectionEffect, Handler, Spec, Transaction, TransactionStep as Step,
-};
-use store::resp::{Args, Command, Reply, longer_than, whole_bytes_max};
-use store::{Limit, PastDeadline, Reading};
+use store::Limit;
+use store::commands::{self, ConnectionEffect, Handler, Transaction, TransactionStep as Step};
+use store::resp::{Command, Reply, longer_than, whole_bytes_max};
 
 const QUEUED: Reply = Reply::Simple(std::borrow::Cow::Borrowed("QUEUED"));
-
-/// Whether a command that waits for the store is `WATCH`. It is confirmed like a read. Otherwise a
-/// follower would watch from an old slot, and `EXEC` would abort without need.
-pub(super) fn is_watch(spec: &Spec) -> bool {
-    matches!(spec.handler, Handler::Transaction(Step::Watch))
-}
 
 impl Data {
     /// Sends an error for a refused command. After `MULTI`, the next `EXEC` then fails too.
@@ -34,7 +19,7 @@ impl Data {
         if let Some(queue) = self.queue_of(id) {
             queue.refused = true;
         }
-        self.answer(id, Op::Invalid, reply);
+        self.clients.answer(id, Op::Invalid, reply);
     }
 
     /// Sends an error for an invalid or forbidden command. If the command is `EXEC`, this also ends
@@ -55,7 +40,7 @@ impl Data {
     }
 
     /// Ends the transaction of this connection without executing it.
-    fn discard(&mut self, id: ClientId, reply: Reply) {
+    pub(super) fn discard(&mut self, id: ClientId, reply: Reply) {
         self.clients.update(id, |client| client.queue = None);
         self.submit(id, ClientRequest::Unwatch(reply));
     }
@@ -74,13 +59,13 @@ impl Data {
             (Step::Watch, true) => "ERR WATCH inside MULTI is not allowed",
             (Step::Multi, false) => {
                 *queue = Some(Queue::default());
-                return self.answer(id, Op::Local, &Reply::OK);
+                return self.clients.answer(id, Op::Local, &Reply::OK);
             }
             (Step::Exec, true) => {
                 let queue = queue.take().unwrap_or_default();
                 if queue.refused {
                     let text = "EXECABORT Transaction discarded because of previous errors.";
-                    self.count_transaction_without_log(id);
+                    self.clients.count_transaction_without_log(id);
                     return self.discard(id, Reply::error(text));
                 }
                 let exec = Exec { queue, watches: None };
@@ -95,7 +80,7 @@ impl Data {
             }
             (Step::Watch, false) => {
                 self.clients.executed_at_once(id, call);
-                return self.request(id, call);
+                return self.submit_command(id, call);
             }
             // After `MULTI`, `UNWATCH` has no effect, because `EXEC` checks the watched keys before
             // it executes the queued commands.
@@ -105,15 +90,7 @@ impl Data {
                 return self.submit(id, ClientRequest::Unwatch(Reply::OK));
             }
         };
-        self.answer(id, Op::Invalid, &Reply::error(error));
-    }
-
-    /// Counts `MULTI` and `EXEC`. For a transaction in the log, the store does this.
-    fn count_transaction_without_log(&mut self, id: ClientId) {
-        let (log, db) = (self.clients.activity.call_log(), self.clients.selected_db(id));
-        Transaction::note_multi(&log, db);
-        Transaction::note_exec(&log, db);
-        self.clients.executed(id, log);
+        self.clients.answer(id, Op::Invalid, &Reply::error(error));
     }
 
     /// Queues or refuses a command after `MULTI`. Returns false for a command that must be executed
@@ -136,28 +113,7 @@ impl Data {
         true
     }
 
-    /// Sends the reply to a command that [`Data::command`] has left to the caller. After `MULTI`,
-    /// the reply is queued, and `EXEC` returns it.
-    pub fn answered(&mut self, now: Now, id: ClientId, spec: &'static Spec, reply: Reply) {
-        self.clients.set_time(now);
-        if self.clients.get(id).is_some_and(|client| client.connection.is_monitor) {
-            self.monitors.add(id, &mut self.clients);
-        }
-        if spec.connection_effect != ConnectionEffect::None {
-            self.update_tracker(id);
-        }
-        match spec.connection_effect {
-            ConnectionEffect::Resets => {
-                self.unsubscribe_all(id);
-                self.discard(id, reply);
-            }
-            ConnectionEffect::Closes => self.answer(id, Op::Local, &reply),
-            _ if self.queue_of(id).is_some() => self.queue_answered(id, reply),
-            _ => self.answer(id, Op::Local, &reply),
-        }
-    }
-
-    fn queue_answered(&mut self, id: ClientId, reply: Reply) {
+    pub(super) fn queue_answered(&mut self, id: ClientId, reply: Reply) {
         self.queue(id, |queue, bytes_max| queue.push_answered(reply, bytes_max));
     }
 
@@ -167,168 +123,11 @@ impl Data {
         let bytes_max = self.command_bytes_max();
         let Some(queue) = self.queue_of(id) else { return };
         if push(queue, whole_bytes_max(bytes_max)) {
-            self.answer(id, Op::Local, &QUEUED);
+            self.clients.answer(id, Op::Local, &QUEUED);
         } else {
             self.clients.count_refusal(Limit::Size);
             let reply = Reply::error(format!("ERR the transaction is {}", longer_than(bytes_max)));
             self.refuse(id, &reply);
         }
-    }
-
-    /// Processes a request, or lets it wait behind earlier requests of its connection.
-    pub(super) fn submit(&mut self, client_id: ClientId, request: ClientRequest) {
-        let op = if matches!(request, ClientRequest::Exec(_)) { Op::Write } else { Op::Local };
-        let bytes = request.len_bytes();
-        let Some(id) = self.clients.add_request(client_id, op, bytes) else { return };
-        let Some(client) = self.clients.get_mut(client_id) else { return };
-        // The database of the next request depends on whether this transaction is executed.
-        if matches!(&request, ClientRequest::Exec(exec) if exec.queue.selected_db.is_some()) {
-            rule!(RequestWaitsForQueuedSelect, client.pause_behind(id.sequence));
-        }
-        let held = HeldRequest { id, request };
-        let left = if client.has_held() { Some(held) } else { self.take_held(held) };
-        if let Some(held) = left {
-            self.clients.hold(held);
-        }
-    }
-
-    /// Processes a request, or returns it if it has to wait.
-    pub(super) fn take_held(&mut self, mut held: HeldRequest) -> Option<HeldRequest> {
-        let id = held.id;
-        // Drop the request if the node has given up an earlier one, because it must not overtake
-        // it.
-        let client = self.clients.get(id.client_id).filter(|client| !client.is_closing())?;
-        // `UNWATCH` and `EXEC` need the watched keys, so they wait for an earlier `WATCH`.
-        let is_reading = client.count_in(Stage::Read) > 0;
-        let is_taken = match &mut held.request {
-            ClientRequest::Command(command) => {
-                !self.has_to_wait(id, command.spec, command.call().len_bytes())
-                    && self.take(id, command.call())
-            }
-            _ if is_reading => false,
-            ClientRequest::Unwatch(reply) => {
-                self.unwatch(id.client_id);
-                self.clients.complete(id, reply);
-                true
-            }
-            ClientRequest::Exec(exec) => {
-                self.answer_without_log(id, exec)
-                    || match self.redirects(id.client_id) {
-                        true => self.redirect(id, exec.hash_slot()),
-                        false => self.standing.service.serves() && self.take_exec(id, exec),
-                    }
-            }
-        };
-        (!is_taken).then_some(held)
-    }
-
-    pub(super) fn unwatch(&mut self, id: ClientId) {
-        self.clients.update(id, |client| client.watches = Watches::default());
-    }
-
-    /// Serves a confirmed `WATCH`: the client's next transaction aborts if one of `keys` changes.
-    pub(super) fn watch(
-        &mut self,
-        id: ClientId,
-        db: u8,
-        keys: Args<'_>,
-        reading: Reading,
-    ) -> Result<Reply, PastDeadline> {
-        if let Some(refusal) = self.refuse_watch(id, keys.clone()) {
-            return Ok(refusal);
-        }
-        // A watched key may have expired by the clock, but not by the time stamps in the log. Its
-        // later deletion would abort the transaction. So the `WATCH` waits for a new time stamp.
-        self.store.check_deadlines(reading, db, keys.clone())?;
-        let slot = self.first_unapplied.previous().0;
-        self.clients.update(id, |client| keys.for_each(|key| client.watches.add(db, key, slot)));
-        Ok(Reply::OK)
-    }
-
-    /// Returns an error if the client would watch too many or too long keys.
-    fn refuse_watch(&mut self, id: ClientId, keys: Args<'_>) -> Option<Reply> {
-        let bytes_max = self.command_bytes_max();
-        let watches = &self.clients.get(id)?.watches;
-        if watches.bytes + keys.map(|key| key.len() + REQUEST_BYTES).sum::<usize>() <= bytes_max {
-            return None;
-        }
-        self.clients.count_refusal(Limit::Size);
-        let refusal = format!("ERR the watched keys are {}", longer_than(bytes_max));
-        self.watch_failed(id);
-        Some(Reply::error(refusal))
-    }
-
-    /// Call this if a `WATCH` gets an error. The next `EXEC` then aborts, because the node would
-    /// not notice changes of these keys.
-    pub(super) fn watch_failed(&mut self, id: ClientId) {
-        self.clients.update(id, |client| client.watches.failed = true);
-    }
-
-    /// Answers an `EXEC` without a log entry, or returns false if it needs one.
-    fn answer_without_log(&mut self, id: RequestId, exec: &mut Exec) -> bool {
-        if exec.watches.is_none() {
-            exec.watches = self.clients.update(id.client_id, |client| {
-                client.count_for(id.sequence, client.watches.bytes);
-                std::mem::take(&mut client.watches)
-            });
-        }
-        let Some(watches) = &exec.watches else { return true };
-        let reply = if watches.failed {
-            Reply::NullArray
-        } else if exec.needs_the_log() {
-            return false;
-        } else {
-            Reply::Array(exec.queue.answered.drain(..).map(|it| it.reply).collect())
-        };
-        self.count_transaction_without_log(id.client_id);
-        self.clients.complete(id, &reply);
-        true
-    }
-
-    /// Adds a transaction to the open batch, or refuses it. Returns false if it has to wait.
-    fn take_exec(&mut self, id: RequestId, exec: &mut Box<Exec>) -> bool {
-        let Some(mode) = self.clients.get(id.client_id).map(|it| it.mode(id.sequence)) else {
-            return true;
-        };
-        let bytes = exec.len_bytes();
-        if self.waits_for_batch(id, bytes) {
-            return false;
-        }
-        // A large transaction does not wait for free memory, because only its execution frees its own.
-        let reads_replies =
-            self.clients.get(id.client_id).is_some_and(|it| it.takes_reply_to(id.sequence));
-        let frees_memory = bytes > LARGE_BYTES && reads_replies;
-        if !(frees_memory || self.has_begun(id) || self.clients.takes_value_in_batch(id)) {
-            return false;
-        }
-        let head = exec.log_command_head();
-        let parts = [head.as_command().encoded(), &exec.queue.data];
-        // The queued commands and the watched keys each have a size limit, but together they form
-        // one command in the log (PITFALLS 66).
-        let bytes_max = self.command_bytes_max();
-        if parts[0].len() + parts[1].len() > whole_bytes_max(bytes_max) {
-            self.clients.count_refusal(Limit::Size);
-            let longer = longer_than(bytes_max);
-            let because = format!("the transaction, together with its watched keys, is {longer}");
-            self.clients.complete(id, &Transaction::discarded(&because));
-            return true;
-        }
-        let may_grow = match self.admit(exec.queue.growth, mode.sender(), &parts) {
-            Ok(may_grow) => may_grow,
-            Err(limit) => {
-                self.clients.complete(id, &Transaction::discarded(&self.refusal(limit)));
-                return true;
-            }
-        };
-        if !self.add_write(id, mode, &parts, may_grow) {
-            return false;
-        }
-        self.clients.set_stage(id, Stage::ValueInBatch, 0);
-        // `bytes` includes the replies to queued commands such as `ECHO`, which the batch keeps.
-        let steps = own_steps(exec.queue.word_count, exec.queue.bytes);
-        exec.queue.data = Vec::new();
-        let kind = RequestKind::Exec(std::mem::take(exec));
-        self.batches.add_request(BatchedRequest { id, kind }, steps);
-        true
     }
 }

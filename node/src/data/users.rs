@@ -10,13 +10,12 @@
 use std::sync::Arc;
 
 use rules::rule;
-use store::commands::{self, Handler, Spec};
 use store::resp::{Command, CommandBuf, Reply};
 use store::{Applying, LoginId, Users, UsersRefusal, UsersRequest};
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind, own_steps};
-use super::clients::{Call, Client, ClientId, NOBODY, RequestId};
+use super::clients::{Client, ClientId, NOBODY, RequestId};
 use crate::exchange::UsersAnswer;
 use crate::log::batch::Mode;
 
@@ -26,11 +25,6 @@ pub struct Deferred {
     pub command: CommandBuf,
     /// The error for the client if the barrier was not confirmed.
     pub(super) failure: Option<Reply>,
-}
-
-/// Whether a request that waits for the store is a barrier. No other such request has this handler.
-pub(super) fn is_barrier(spec: &Spec) -> bool {
-    matches!(spec.handler, Handler::Answer(_))
 }
 
 impl Data {
@@ -83,19 +77,6 @@ impl Data {
         for id in ids {
             self.clients.dismiss_now(id);
         }
-    }
-
-    /// Checks the rights for a waiting request that the store does not execute, such as `WATCH`.
-    pub(super) fn check_rights(&self, id: RequestId, call: Call<'_>) -> Result<(), Reply> {
-        let Some(client) = self.clients.get(id.client_id) else { return Ok(()) };
-        commands::check_rights(&self.users, client.mode(id.sequence).login, call.spec, call.command)
-    }
-
-    /// Keeps a command until this node has all changes of the users that were answered before now.
-    pub(super) fn defer(&mut self, client_id: ClientId, command: Command<'_>) {
-        let Some(id) = self.clients.add_barrier(client_id, command) else { return };
-        let barrier = CommandBuf::of(["PING"]);
-        self.take_or_hold(id, Call::of(barrier.as_command()).expect("PING is a command"));
     }
 
     pub(super) fn end_barrier(&mut self, id: RequestId, failure: Option<Reply>) {

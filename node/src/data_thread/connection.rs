@@ -169,7 +169,7 @@ async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> 
             }
             let is_stranger = client.connection.is_stranger();
             let is_blocked = client.connection.is_blocked && !client.is_ending();
-            let is_stuck = if is_blocked { !client.takes_replies() } else { !client.has_room() };
+            let is_stuck = if is_blocked { !client.reads_replies() } else { !client.has_room() };
             (thread.data.clients.has_room(id), is_stranger, is_blocked, is_stranger || is_stuck)
         };
         if needs_checks && check_at <= Instant::now() {
@@ -401,7 +401,7 @@ impl DataThread {
         if client.connection.is_blocked {
             // The node must notice the end of the connection, or it takes an element for nobody.
             if clients.is_at_limit() { SHORT_READ_BYTES } else { BLOCKED_BYTES_MAX }
-        } else if client.takes_replies() || client.connection.is_stranger() || clients.is_at_limit()
+        } else if client.reads_replies() || client.connection.is_stranger() || clients.is_at_limit()
         {
             0
         } else {

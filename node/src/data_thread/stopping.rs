@@ -33,7 +33,7 @@ impl DataThread {
         );
         if has_no_leader || closing_us >= REFUSES_AFTER_US {
             // The clients then know that these requests were not executed.
-            self.data.refuse_unsent(now);
+            self.data.refuse_unsent();
         }
         self.data.close_sleepers();
         let clients = &mut self.data.clients;

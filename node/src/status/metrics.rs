@@ -106,6 +106,7 @@ impl Metrics {
             (&table::ELECTIONS, table::ELECTION_RESULTS),
             (&table::PROPOSALS, &["chosen", "resent", "unknown", "refused"]),
             (&table::LIMIT_REFUSALS, table::LIMITS),
+            (&table::HELD_REQUESTS, table::HOLD_REASONS),
             (&table::READS, &["lease", "quorum", "follower"]),
             (&table::SUBSCRIBERS_CLOSED, &["gap", "memory"]),
         ] {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use config::Behaviour;
+use node::data::Hold;
 use node::data::clients::ClientId;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -47,6 +48,21 @@ fn waiting_costs_no_log_entry_and_a_push_wakes_only_the_oldest_client() {
     assert_eq!(replies, ["*2 $jobs $a", "*2 $jobs $b", "", "", ""]);
     cluster.wait(100);
     assert_eq!(cluster.nodes[leader].first_unapplied().0, slot + 2, "the push, and both pops");
+}
+
+#[test]
+pub(crate) fn pop_behind_its_own_push_does_not_overtake_a_waiting_client() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    for (place, pop) in [(leader, "BLPOP k 0"), (follower, "BLPOP other k 0")] {
+        let (older, pusher) = (blocked(&mut cluster, place, "BLPOP k 0"), cluster.client(place));
+        cluster.send(place, pusher, "LPUSH k a");
+        cluster.send(place, pusher, pop);
+        cluster.wait(100);
+        assert_eq!([older, pusher].map(|it| cluster.replies(place, it)), ["*2 $k $a", ":1"]);
+        assert_eq!(cluster.nodes[place].data.counts.held[Hold::OlderPops as usize], 1);
+        tell(&mut cluster, place, "LPUSH k b");
+        assert_eq!(cluster.replies(place, pusher), "*2 $k $b");
+    }
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub(super) enum Origin {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::data) struct Turns {
+pub(super) struct Turns {
     losers: BTreeSet<(Awaited, Origin)>,
     /// The keys whose sleepers are delayed, each with the end of its delay.
     delays: BTreeMap<Awaited, u64>,
@@ -60,7 +60,7 @@ impl Turns {
         is_delayed
     }
 
-    pub(in crate::data) fn has_delays(&self) -> bool {
+    pub(super) fn has_delays(&self) -> bool {
         !self.delays.is_empty()
     }
 

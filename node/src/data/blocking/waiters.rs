@@ -11,7 +11,7 @@ use crate::data::clients::{ClientId, Clients, OwnedCommand, RequestId};
 
 /// A blocking command, from its arrival to its reply. A connection has at most one.
 #[derive(Debug)]
-pub(in crate::data) struct Waiter {
+pub(super) struct Waiter {
     pub(super) id: RequestId,
     pub(super) command: OwnedCommand,
     db: u8,
@@ -21,12 +21,13 @@ pub(in crate::data) struct Waiter {
     ticket: u64,
     /// Its places in the queues. Empty until a confirmed read has looked at its keys.
     awaited: Vec<Awaited>,
+    has_slept: bool,
     /// The client whose write has woken it.
     pub(super) cause: Option<ClientId>,
 }
 
 #[derive(Debug, Default)]
-pub(in crate::data) struct Waiters {
+pub(super) struct Waiters {
     by_client: FxHashMap<ClientId, Waiter>,
     /// For each key and ticket: the client, and the position of the key in its command. A waiter keeps
     /// its places while it is awake.
@@ -61,7 +62,8 @@ impl Waiters {
     ) {
         self.last_ticket += 1;
         let (ticket, awaited) = (self.last_ticket, Vec::new());
-        let waiter = Waiter { id, command, db, deadline_us, ticket, awaited, cause: None };
+        let waiter =
+            Waiter { id, command, db, deadline_us, ticket, awaited, has_slept: false, cause: None };
         let former = self.by_client.insert(id.client_id, waiter);
         assert!(former.is_none(), "a request was read from a connection that is blocked");
     }
@@ -71,25 +73,25 @@ impl Waiters {
     }
 
     /// Returns `None` if the request is no blocking command.
-    pub(in crate::data) fn get(&self, id: RequestId) -> Option<&Waiter> {
+    pub(super) fn get(&self, id: RequestId) -> Option<&Waiter> {
         self.of_client(id.client_id).filter(|waiter| waiter.id == id)
     }
 
-    pub(in crate::data) fn has_queues(&self) -> bool {
+    pub(super) fn has_queues(&self) -> bool {
         !self.queues.is_empty()
     }
 
-    pub(in crate::data) fn sleeping_count(&self) -> usize {
+    pub(super) fn sleeping_count(&self) -> usize {
         self.deadlines.len()
     }
 
     /// Returns the sleeping waiter with the earliest deadline.
-    pub(in crate::data) fn first_deadline(&self) -> Option<(u64, ClientId)> {
+    pub(super) fn first_deadline(&self) -> Option<(u64, ClientId)> {
         self.deadlines.first().copied()
     }
 
     /// Whether a waiter that this client has woken is still awake.
-    pub(in crate::data) fn is_cause(&self, id: ClientId) -> bool {
+    pub(super) fn is_cause(&self, id: ClientId) -> bool {
         self.caused_counts.contains_key(&id)
     }
 
@@ -108,6 +110,7 @@ impl Waiters {
     pub(super) fn put_to_sleep(&mut self, id: ClientId) {
         let Some(waiter) = self.by_client.get_mut(&id) else { return };
         self.deadlines.insert((waiter.deadline_us, id));
+        waiter.has_slept = true;
         let cause = waiter.cause.take();
         self.forget_cause(cause);
     }
@@ -145,6 +148,22 @@ impl Waiters {
 
     fn is_asleep(&self, id: ClientId) -> bool {
         self.deadlines.contains(&(self.by_client[&id].deadline_us, id))
+    }
+
+    /// Whether older waiters need all elements of a key of this new pop. A woken pop has had its turn in
+    /// [`Waiters::woken_by`].
+    pub(super) fn would_overtake(&self, waiter: &Waiter, store: &Store) -> bool {
+        if waiter.has_slept || !self.has_queues() {
+            return false;
+        }
+        store.awaited(waiter.call()).into_iter().any(|awaited| {
+            let mut older = self.queues.range((awaited, 0)..(awaited, waiter.ticket));
+            let Some((_, (first, position))) = older.clone().next() else { return false };
+            match store.readiness(self.by_client[first].call(), *position) {
+                Readiness::For(count @ 1..) => older.nth(count - 1).is_some(),
+                _ => false,
+            }
+        })
     }
 
     /// Returns each key that has a queue.
@@ -186,11 +205,11 @@ impl Waiters {
         woken
     }
 
-    pub(in crate::data) fn sleeping_ids(&self) -> impl Iterator<Item = RequestId> {
+    pub(super) fn sleeping_ids(&self) -> impl Iterator<Item = RequestId> {
         self.deadlines.iter().map(|(_, id)| self.by_client[id].id)
     }
 
-    pub(in crate::data) fn check_invariants(&self, clients: &Clients) {
+    pub(super) fn check_invariants(&self, clients: &Clients) {
         let mut caused_counts = FxHashMap::default();
         let mut sleeping_count = 0;
         for (&id, waiter) in &self.by_client {

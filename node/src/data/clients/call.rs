@@ -1,6 +1,6 @@
 //! Commands with their table entries: a [`Call`] refers to the arguments, and an [`OwnedCommand`] keeps them.
 
-use store::commands::{self, Spec};
+use store::commands::{self, Handler, Spec, TransactionStep};
 use store::resp::{Command, CommandBuf, Reply};
 
 /// A known command with its arguments.
@@ -26,6 +26,12 @@ impl<'a> Call<'a> {
     pub fn hash_slot(self) -> Option<u16> {
         let Call { spec, command } = self.carried();
         spec.keys(command).next().map(store::hash_slot)
+    }
+
+    /// Whether this command is `WATCH`. It is confirmed like a read. Otherwise a
+    /// follower would watch from an old slot, and `EXEC` would abort without need.
+    pub fn is_watch(self) -> bool {
+        matches!(self.spec.handler, Handler::Transaction(TransactionStep::Watch))
     }
 
     pub fn len_bytes(self) -> usize {

@@ -1,10 +1,10 @@
 //! The logins of a connection, and its barrier (`data/users.rs`).
 
-use store::LoginId;
-use store::commands::ConnectionState;
-use store::resp::{Command, CommandBuf};
+use store::commands::{self, ConnectionState};
+use store::resp::{Command, CommandBuf, Reply};
+use store::{LoginId, Users};
 
-use super::{Client, ClientId, Clients, RequestId, request_bytes};
+use super::{Call, Client, ClientId, Clients, RequestId, request_bytes};
 use crate::status::metrics::Op;
 
 impl Client {
@@ -25,6 +25,17 @@ impl Client {
 }
 
 impl Clients {
+    /// Checks the rights for a waiting request that the store does not execute, such as `WATCH`.
+    pub(in crate::data) fn check_rights(
+        &self,
+        users: &Users,
+        id: RequestId,
+        call: Call<'_>,
+    ) -> Result<(), Reply> {
+        let Some(client) = self.get(id.client_id) else { return Ok(()) };
+        commands::check_rights(users, client.mode(id.sequence).login, call.spec, call.command)
+    }
+
     /// Adds a request without a reply, behind which `command` waits.
     pub(in crate::data) fn add_barrier(
         &mut self,

@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::reply_buffer::SharedBytes;
-use super::{Client, ClientId, Clients, LONG_REPLY_BYTES, RequestId};
+use super::{Client, ClientId, Clients, LONG_REPLY_BYTES, RequestId, Stage};
 use store::resp::{Reply, ReplyWriter};
 
 /// The node closes a client that reads nothing for this time, while at least `OUT_BYTES_PAUSE`
@@ -167,9 +167,9 @@ impl Clients {
         self.complete(id, &Reply::Null);
     }
 
-    /// Whether a client takes about this many bytes that answer no request. If it reads too slowly, this
+    /// Asks to send about this many bytes that answer no request. If the client reads too slowly, this
     /// function closes it, because the sender cannot wait for it.
-    pub(in crate::data) fn takes_unasked(&mut self, id: ClientId, len_bytes: usize) -> bool {
+    pub(in crate::data) fn admit_unasked(&mut self, id: ClientId, len_bytes: usize) -> bool {
         let Some(client) = self.get(id).filter(|client| !client.is_closing()) else { return false };
         let unread_max = if self.is_at_limit() { LONG_REPLY_BYTES } else { UNASKED_BYTES_MAX };
         let is_short = || len_bytes <= self.short_reply_bytes(id);
@@ -180,7 +180,7 @@ impl Clients {
         takes
     }
 
-    /// Call [`Clients::takes_unasked`] first.
+    /// Call [`Clients::admit_unasked`] first.
     pub(in crate::data) fn send_unasked(&mut self, id: ClientId, bytes: &[u8]) {
         self.change(id, |client| client.push_unasked(bytes));
     }
@@ -231,16 +231,27 @@ impl Clients {
     }
 
     /// Whether the memory limit allows a request of this client with a short reply.
-    pub fn takes_short_reply(&self, id: ClientId) -> bool {
+    pub fn has_memory_for_short_reply(&self, id: ClientId) -> bool {
         !self.budget.is_reached || self.modest_room_bytes(id) > 0
     }
 
-    /// Whether the node may make a long reply to this request now. At the memory limit, this is
+    /// Whether the memory limit lets a read or a transaction of this client join a batch.
+    pub(in crate::data) fn has_memory_for_value(&self, id: ClientId) -> bool {
+        self.has_memory_for_short_reply(id) || self.budget.allows_one_reply
+    }
+
+    /// Call this when a read or a transaction joins a batch.
+    pub(in crate::data) fn expect_value(&mut self, id: RequestId, reply_bytes: usize) {
+        self.budget.allows_one_reply &= self.has_memory_for_short_reply(id.client_id);
+        self.set_stage(id, Stage::ValueInBatch, reply_bytes);
+    }
+
+    /// Asks to make a long reply to this request now. At the memory limit, this is
     /// allowed only once: see `allows_one_reply`.
-    pub fn takes_reply(&mut self, id: RequestId) -> bool {
+    pub fn admit_long_reply(&mut self, id: RequestId) -> bool {
         let client = self.get(id.client_id);
-        let takes = client.is_some_and(|client| client.takes_reply_to(id.sequence));
-        takes && (!self.budget.is_reached || std::mem::take(&mut self.budget.allows_one_reply))
+        let has_room = client.is_some_and(|client| client.has_room_for_reply(id.sequence));
+        has_room && (!self.budget.is_reached || std::mem::take(&mut self.budget.allows_one_reply))
     }
 
     /// Call this whenever the memory of the connection may have changed.
@@ -264,7 +275,7 @@ impl Clients {
         let waited_us = now_us.saturating_sub(client.memory.progress_us);
         if client.is_ending() && waited_us >= CLOSING_US_MAX {
             client.close_now();
-        } else if !client.takes_replies() && waited_us >= UNREAD_US_MAX {
+        } else if !client.reads_replies() && waited_us >= UNREAD_US_MAX {
             self.cut_off(id, "the client has read no reply for a minute");
         }
     }

@@ -113,6 +113,10 @@ impl Exec {
         keys.map(|((db, key), slot)| Watch { db: *db, key: &key[..], slot: *slot })
     }
 
+    pub fn has_failed_watch(&self) -> bool {
+        self.watches.as_ref().is_some_and(|watches| watches.failed)
+    }
+
     /// False if the transaction has neither data commands nor watched keys.
     pub fn needs_the_log(&self) -> bool {
         self.queue.command_count > 0 || self.watched().next().is_some()

@@ -308,7 +308,7 @@ impl Client {
         self.replies.pending.len() < PENDING_MAX
             && self.replies.request_bytes < REQUEST_BYTES_MAX
             && self.replies.front >= self.replies.resumes_at
-            && self.takes_replies()
+            && self.reads_replies()
             && !self.is_ending()
     }
 

@@ -9,7 +9,7 @@ use crate::data::name_index::NameIndex;
 
 /// An index for each topic.
 #[derive(Debug, Default)]
-pub(in crate::data) struct Subscribers([NameIndex; 3]);
+pub(super) struct Subscribers([NameIndex; 3]);
 
 impl Subscribers {
     pub(super) fn of(&self, topic: Topic) -> &NameIndex {

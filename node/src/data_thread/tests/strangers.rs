@@ -140,7 +140,7 @@ fn remove_user_with_waiting_requests(last_request: &str) {
         assert_eq!(ask(&mut removed, &set).await, "+OK\r\n");
         let requests = "GET big\r\n".repeat(200) + "SET planted 1\r\n" + last_request;
         removed.write_all(requests.as_bytes()).await.expect("it is open");
-        let is_stuck = |client: &Client| client.has_held() && !client.takes_replies();
+        let is_stuck = |client: &Client| client.has_held() && !client.reads_replies();
         until(&alone.handle, |thread| thread.data.clients.iter().any(|(_, it)| is_stuck(it))).await;
         alone.administer("user", &["remove", "1", "app"]).await.expect("it exists");
         let _ = removed.read_to_end(&mut Vec::new()).await;

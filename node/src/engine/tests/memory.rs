@@ -490,7 +490,7 @@ fn client_that_leaves_replies_unread_is_closed_after_a_time_limit() {
             clients.close_after_replies(id);
         }
         let reply = store::resp::Reply::Bulk(vec![0; 9 << 20].into());
-        node.engine.data.answer(id, crate::status::metrics::Op::Read, &reply);
+        node.engine.data.clients.answer(id, crate::status::metrics::Op::Read, &reply);
         for (waited_us, has_ended) in [(limit_us - 1_000_000, false), (limit_us, true)] {
             let clients = &mut node.engine.data.clients;
             clients.close_if_unread(id, node.now.mono_us + waited_us);
@@ -556,7 +556,7 @@ fn stranger_that_reads_slowly_takes_no_memory_of_the_users() {
     let reply = store::resp::Reply::error("x".repeat(1_900));
     for _ in 0..5_000 {
         while data.clients.has_room(stranger) {
-            data.answer(stranger, crate::status::metrics::Op::Local, &reply);
+            data.clients.answer(stranger, crate::status::metrics::Op::Local, &reply);
         }
         assert_eq!(data.clients.bytes(), before);
         data.clients.update(stranger, |client| client.has_sent(client.next_write().len().min(100)));

@@ -7,9 +7,9 @@
 use rand::RngCore;
 use store::Part;
 
-use super::Data;
-use super::batching::{BatchedRequest, RequestKind, own_steps};
-use super::clients::{NOBODY, RequestId};
+use super::{BatchedRequest, Batches, RequestKind, own_steps};
+use crate::data::clients::{Clients, NOBODY, RequestId};
+use crate::data::hold::Hold;
 use crate::log::batch::Mode;
 
 /// The long write whose first parts are in batches.
@@ -20,58 +20,58 @@ pub(super) struct LongWrite {
     added_bytes: usize,
 }
 
-impl Data {
-    pub(super) fn is_long(&self, bytes: usize) -> bool {
-        bytes > self.standing.batch_bytes_max
+impl Batches {
+    pub(in crate::data) fn is_long(&self, bytes: usize) -> bool {
+        bytes > self.bytes_max
     }
 
     /// Whether the first parts of this request are in batches. It must then not wait for its client,
     /// because all other long writes wait for it.
-    pub(super) fn has_begun(&self, id: RequestId) -> bool {
+    pub(in crate::data) fn has_begun(&self, id: RequestId) -> bool {
         self.long_write.is_some_and(|write| write.request == id)
     }
 
     /// Whether the cluster works on a write whose execution will free much memory of a client.
-    pub(super) fn has_large_write(&self) -> bool {
-        self.batches.large_bytes() > 0
-            || self.long_write.is_some_and(|write| self.clients.holds_first(write.request))
+    pub(in crate::data) fn has_large_write(&self, clients: &Clients) -> bool {
+        self.large_bytes() > 0 || self.long_writer(clients).is_some()
     }
 
-    /// Whether a write of this size has to wait until another one has added its last part. A request that
-    /// was refused, or whose connection was closed, is no longer held.
-    pub(super) fn waits_for_long_write(&self, id: RequestId, bytes: usize) -> bool {
-        let is_other =
-            |write: LongWrite| write.request != id && self.clients.holds_first(write.request);
-        self.is_long(bytes) && self.long_write.is_some_and(is_other)
+    /// Returns the request whose parts are being added. Other long writes wait for it. A request that was
+    /// refused, or whose connection was closed, is no longer held.
+    pub(in crate::data) fn long_writer(&self, clients: &Clients) -> Option<RequestId> {
+        self.long_write.map(|write| write.request).filter(|id| clients.holds_first(*id))
     }
 
-    /// Adds the `encoded` write, or its next part. Returns true if nothing is left. The caller must then add
+    /// Adds the `encoded` write, or its next part. Succeeds if nothing is left. The caller must then add
     /// the request to the batch. Otherwise it must hold the request, and try again with the same bytes.
-    pub(super) fn add_write(
+    pub(in crate::data) fn add_write(
         &mut self,
+        clients: &Clients,
+        random: &mut impl RngCore,
         id: RequestId,
         mode: Mode,
         encoded: &[&[u8]],
         may_grow: bool,
-    ) -> bool {
+    ) -> Result<(), Hold> {
         let total_bytes = encoded.iter().map(|slice| slice.len()).sum();
         let write = match self.long_write.take_if(|write| write.request == id) {
             Some(write) => write,
             None if !self.is_long(total_bytes) => {
-                self.batches.add_command(mode, encoded, may_grow);
-                return true;
+                self.add_command(mode, encoded, may_grow);
+                return Ok(());
             }
-            None if self.waits_for_long_write(id, total_bytes) => return false,
-            None => LongWrite { request: id, write_id: self.random.next_u64(), added_bytes: 0 },
+            None if self.long_writer(clients).is_some() => return Err(Hold::LongWrite),
+            None => LongWrite { request: id, write_id: random.next_u64(), added_bytes: 0 },
         };
-        let end = total_bytes.min(write.added_bytes + self.standing.batch_bytes_max);
+        let end = total_bytes.min(write.added_bytes + self.bytes_max);
         let part = Part::command(write.write_id, encoded, write.added_bytes..end);
-        self.batches.add_command(mode, &[part.as_command().encoded()], may_grow);
+        self.add_command(mode, &[part.as_command().encoded()], may_grow);
         if end < total_bytes {
             let request = BatchedRequest { id: NOBODY, kind: RequestKind::Write };
-            self.batches.add_request(request, own_steps(0, end - write.added_bytes));
+            self.add_request(request, own_steps(0, end - write.added_bytes));
             self.long_write = Some(LongWrite { added_bytes: end, ..write });
+            return Err(Hold::LongWrite);
         }
-        end == total_bytes
+        Ok(())
     }
 }

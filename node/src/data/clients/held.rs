@@ -1,0 +1,111 @@
+//! The held requests of each connection, in the order of their arrival.
+
+use std::collections::VecDeque;
+
+use store::resp::Reply;
+
+use super::{
+    Call, ClientId, Clients, Exec, OwnedCommand, REQUEST_BYTES, RequestId, Stage, request_bytes,
+};
+use crate::data::hold::Hold;
+
+/// A request that has to wait, for example because the cluster has no leader.
+#[derive(Clone, Debug)]
+pub struct HeldRequest {
+    pub id: RequestId,
+    pub request: ClientRequest,
+    /// The last reason that the metrics have counted for this request.
+    pub counted: Option<Hold>,
+}
+
+#[derive(Clone, Debug)]
+pub enum ClientRequest {
+    /// A command that reads, writes or watches keys.
+    Command(OwnedCommand),
+    /// `UNWATCH`, or another command that ends the watching of keys, with its reply.
+    Unwatch(Reply),
+    Exec(Box<Exec>),
+    /// Stands for a command that waits for the current users (`data/users.rs`).
+    Barrier,
+}
+
+/// A borrowed [`ClientRequest`]. So a command is copied only if it has to wait.
+pub enum Request<'a> {
+    Command(Call<'a>),
+    Unwatch(&'a Reply),
+    Exec(&'a mut Box<Exec>),
+    Barrier,
+}
+
+impl ClientRequest {
+    pub fn as_request(&mut self) -> Request<'_> {
+        match self {
+            ClientRequest::Command(command) => Request::Command(command.call()),
+            ClientRequest::Unwatch(reply) => Request::Unwatch(reply),
+            ClientRequest::Exec(exec) => Request::Exec(exec),
+            ClientRequest::Barrier => Request::Barrier,
+        }
+    }
+
+    pub fn len_bytes(&self) -> usize {
+        match self {
+            ClientRequest::Command(command) => request_bytes(command.call().command),
+            ClientRequest::Unwatch(_) | ClientRequest::Barrier => REQUEST_BYTES,
+            ClientRequest::Exec(exec) => exec.len_bytes() + REQUEST_BYTES,
+        }
+    }
+}
+
+impl Clients {
+    /// Holds a request that was on its way already, so that it is routed again.
+    pub(in crate::data) fn restart(&mut self, id: RequestId, request: ClientRequest) {
+        self.set_stage(id, Stage::Waiting, 0);
+        self.hold(HeldRequest { id, request, counted: None });
+    }
+
+    /// Adds a request that has to wait. The waiting requests of a connection stay in the order of
+    /// arrival. So a read that has to begin again comes before newer requests.
+    pub fn hold(&mut self, held: HeldRequest) {
+        let client_id = held.id.client_id;
+        let Some(client) = self.by_id.get_mut(&client_id) else { return };
+        if client.held.is_empty() {
+            self.holding.push_back(client_id);
+        }
+        let is_older = |other: &HeldRequest| other.id.sequence < held.id.sequence;
+        client.held.insert(client.held.partition_point(is_older), held);
+    }
+
+    /// Puts requests back that [`Clients::remove_next_held`] has removed.
+    pub fn put_back(&mut self, id: ClientId, mut requests: VecDeque<HeldRequest>) {
+        if let Some(client) = self.by_id.get_mut(&id).filter(|_| !requests.is_empty()) {
+            requests.append(&mut client.held);
+            client.held = requests;
+            self.holding.push_back(id);
+        }
+    }
+
+    pub fn remove_held(&mut self, id: ClientId) -> VecDeque<HeldRequest> {
+        self.by_id.get_mut(&id).map(|client| std::mem::take(&mut client.held)).unwrap_or_default()
+    }
+
+    /// Removes and returns the waiting requests of the next connection, to retry them.
+    pub fn remove_next_held(&mut self) -> Option<(ClientId, VecDeque<HeldRequest>)> {
+        let id = self.holding.pop_front()?;
+        Some((id, self.remove_held(id)))
+    }
+
+    /// Whether this is the first waiting request of its connection.
+    pub(in crate::data) fn holds_first(&self, id: RequestId) -> bool {
+        self.get(id.client_id)
+            .and_then(|client| client.held.front())
+            .is_some_and(|held| held.id == id)
+    }
+
+    pub fn holding_count(&self) -> usize {
+        self.holding.len()
+    }
+
+    pub(in crate::data) fn held_ids(&self) -> impl Iterator<Item = RequestId> {
+        self.by_id.values().flat_map(|client| &client.held).map(|held| held.id)
+    }
+}

@@ -1,0 +1,147 @@
+//! Sends a request on its [`Route`], or holds it. New requests and retries take the same way.
+
+use rules::rule;
+use store::commands;
+use store::resp::Reply;
+
+use super::Data;
+use super::batching::{BatchedRequest, RequestKind, own_steps};
+use super::clients::{
+    Call, ClientId, ClientRequest, HeldRequest, Request, RequestId, Stage, request_bytes,
+};
+use super::hold::Hold;
+use super::route::Route;
+use crate::status::metrics::Op;
+
+impl Data {
+    /// Adds a request for a command that reads, writes or watches keys.
+    pub(super) fn submit_command(&mut self, client_id: ClientId, call: Call<'_>) {
+        let op = if call.spec.is_write() { Op::Write } else { Op::Read };
+        if let Some(id) = self.clients.add_request(client_id, op, request_bytes(call.command)) {
+            self.begin_command(id, call);
+        }
+    }
+
+    /// Adds a request that ends a transaction, or the watching of keys.
+    pub(super) fn submit(&mut self, client_id: ClientId, request: ClientRequest) {
+        let op = if matches!(request, ClientRequest::Exec(_)) { Op::Write } else { Op::Local };
+        let bytes = request.len_bytes();
+        let Some(id) = self.clients.add_request(client_id, op, bytes) else { return };
+        let Some(client) = self.clients.get_mut(client_id) else { return };
+        // The database of the next request depends on whether this transaction is executed.
+        if matches!(&request, ClientRequest::Exec(exec) if exec.queue.selected_db.is_some()) {
+            rule!(RequestWaitsForQueuedSelect, client.pause_behind(id.sequence));
+        }
+        self.begin(id, request);
+    }
+
+    /// Like [`Data::begin`], but copies the command only if it is held.
+    pub(super) fn begin_command(&mut self, id: RequestId, call: Call<'_>) {
+        if let Err(reason) = self.dispatch(id, Request::Command(call)) {
+            self.counts.held[reason as usize] += 1;
+            let request = ClientRequest::Command(call.into_owned());
+            self.clients.hold(HeldRequest { id, request, counted: Some(reason) });
+        }
+    }
+
+    /// Dispatches or holds a new request.
+    pub(super) fn begin(&mut self, id: RequestId, request: ClientRequest) {
+        let mut held = HeldRequest { id, request, counted: None };
+        if self.attempt(&mut held).is_err() {
+            self.clients.hold(held);
+        }
+    }
+
+    /// Dispatches a request that is in no queue. After an error, the caller must hold it.
+    pub(super) fn attempt(&mut self, held: &mut HeldRequest) -> Result<(), Hold> {
+        self.collect_watches(held);
+        self.dispatch(held.id, held.request.as_request()).inspect_err(|&reason| {
+            if held.counted.replace(reason) != Some(reason) {
+                self.counts.held[reason as usize] += 1;
+            }
+        })
+    }
+
+    /// Moves the watched keys of a connection into its `EXEC`, as soon as no earlier `WATCH` can add more.
+    pub(super) fn collect_watches(&mut self, held: &mut HeldRequest) {
+        let ClientRequest::Exec(exec) = &mut held.request else { return };
+        self.clients.update(held.id.client_id, |client| {
+            if exec.watches.is_none() && !client.has_held() && !client.is_reading() {
+                client.count_for(held.id.sequence, client.watches.bytes);
+                exec.watches = Some(std::mem::take(&mut client.watches));
+            }
+        });
+    }
+
+    fn dispatch(&mut self, id: RequestId, request: Request<'_>) -> Result<(), Hold> {
+        // Drop the request if the node has given up an earlier one, because it must not overtake it.
+        let Some(client) = self.clients.get(id.client_id).filter(|it| !it.is_closing()) else {
+            return Ok(());
+        };
+        let (route, bytes_max) = (self.route(id, client, request)?, self.command_bytes_max());
+        let Data { clients, batches, random, .. } = self;
+        match route {
+            Route::Write { call, mode, may_grow } => {
+                batches.add_write(
+                    clients,
+                    random,
+                    id,
+                    mode,
+                    &[call.command.encoded()],
+                    may_grow,
+                )?;
+                clients.set_stage(id, Stage::InBatch, 0);
+                batches.note_once(commands::once_number(call.spec, call.command));
+                let steps = own_steps(call.command.len(), call.len_bytes());
+                batches.add_request(BatchedRequest { id, kind: RequestKind::Write }, steps);
+            }
+            Route::Exec { exec, head, mode, may_grow } => {
+                let parts = [head.as_command().encoded(), &exec.queue.data];
+                batches.add_write(clients, random, id, mode, &parts, may_grow)?;
+                clients.expect_value(id, 0);
+                // `bytes` includes the replies to queued commands such as `ECHO`, which the batch keeps.
+                let steps = own_steps(exec.queue.word_count, exec.queue.bytes);
+                exec.queue.data = Vec::new();
+                let kind = RequestKind::Exec(std::mem::take(exec));
+                batches.add_request(BatchedRequest { id, kind }, steps);
+            }
+            Route::ReadInBatch { call, steps, reply_bytes } => {
+                clients.expect_value(id, reply_bytes);
+                let steps = steps.max(own_steps(call.command.len(), call.len_bytes()));
+                let kind = RequestKind::Read(call.into_owned());
+                batches.add_request(BatchedRequest { id, kind }, steps);
+            }
+            Route::Read(call) => self.reads.add(clients, id, call),
+            Route::Subscription(call, change) => {
+                self.messages.request(clients, batches, id, call, change, bytes_max);
+            }
+            Route::Sleep => self.blocking.sleep(clients, &self.store, id),
+            Route::LocalExec(exec) => {
+                let reply = match exec.has_failed_watch() {
+                    true => Reply::NullArray,
+                    false => {
+                        Reply::Array(exec.queue.answered.drain(..).map(|it| it.reply).collect())
+                    }
+                };
+                clients.count_transaction_without_log(id.client_id);
+                clients.complete(id, &reply);
+            }
+            Route::Unwatch(reply) => {
+                clients.unwatch(id.client_id);
+                clients.complete(id, reply);
+            }
+            Route::Redirect { reply, is_watch } => {
+                if is_watch {
+                    clients.watch_failed(id.client_id);
+                }
+                clients.complete(id, &reply);
+            }
+            Route::Answer(reply) => clients.complete(id, &reply),
+            Route::Refuse(limit, reply) => {
+                clients.count_refusal(limit);
+                clients.complete(id, &reply);
+            }
+        }
+        Ok(())
+    }
+}

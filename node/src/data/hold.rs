@@ -1,0 +1,97 @@
+//! Why a request is held. The reason decides the deadline, the error and the label in the metrics.
+
+use store::resp::Reply;
+
+use crate::exchange::Service;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hold {
+    /// This node cannot serve, or its leader does not answer.
+    NoLeader,
+    /// An earlier request of the connection is held, or must be answered first.
+    EarlierRequest,
+    /// An earlier read of the connection must not see this write.
+    EarlierRead,
+    /// The request must see earlier writes of its connection, and cannot follow them into a batch.
+    EarlierWrite,
+    FullBatch,
+    /// Other large writes are in batches, and each small write has to wait for all of them.
+    LargeWrites,
+    /// The write goes in parts, and waits for the next batch or for another such write.
+    LongWrite,
+    /// The client must first read its earlier replies.
+    UnreadReplies,
+    /// All clients together have reached their memory limit.
+    ClientMemory,
+    /// Blocked clients must first get their elements. In Redis, a push and these pops are one step.
+    OlderPops,
+}
+
+impl Hold {
+    pub const ALL: [Hold; 10] = [
+        Hold::NoLeader,
+        Hold::EarlierRequest,
+        Hold::EarlierRead,
+        Hold::EarlierWrite,
+        Hold::FullBatch,
+        Hold::LargeWrites,
+        Hold::LongWrite,
+        Hold::UnreadReplies,
+        Hold::ClientMemory,
+        Hold::OlderPops,
+    ];
+
+    pub fn label(self) -> &'static str {
+        match self {
+            Hold::NoLeader => "no_leader",
+            Hold::EarlierRequest => "earlier_request",
+            Hold::EarlierRead => "earlier_read",
+            Hold::EarlierWrite => "earlier_write",
+            Hold::FullBatch => "full_batch",
+            Hold::LargeWrites => "large_writes",
+            Hold::LongWrite => "long_write",
+            Hold::UnreadReplies => "unread_replies",
+            Hold::ClientMemory => "client_memory",
+            Hold::OlderPops => "older_pops",
+        }
+    }
+
+    /// Returns when the request is refused. `served_us` is when this node has last been able to serve.
+    /// Returns `None` if the request waits for other requests or for its client, which have their own limits.
+    pub(super) fn deadline_us(self, arrived_us: u64, served_us: u64, hold_us: u64) -> Option<u64> {
+        match self {
+            Hold::NoLeader | Hold::FullBatch | Hold::ClientMemory => Some(arrived_us + hold_us),
+            // On a slow link, the parts may take any time.
+            Hold::LongWrite => Some(arrived_us.max(served_us) + hold_us),
+            Hold::EarlierRequest
+            | Hold::EarlierRead
+            | Hold::EarlierWrite
+            | Hold::LargeWrites
+            | Hold::UnreadReplies
+            | Hold::OlderPops => None,
+        }
+    }
+
+    /// Returns the error for a request that is refused while it waits for this reason.
+    pub(super) fn refusal(self, service: Service) -> Reply {
+        const OVERLOADED: &str = "TRYAGAIN The cluster is overloaded, the command was not executed";
+        let why = match service.why_not() {
+            Some(why) => why,
+            None if self == Hold::NoLeader && service == Service::Follows => {
+                "The leader does not answer this node"
+            }
+            None => return Reply::error(OVERLOADED),
+        };
+        Reply::error(format!("CLUSTERDOWN {why}, the command was not executed: use another node"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reason_has_its_series_in_the_metrics() {
+        assert_eq!(Hold::ALL.map(Hold::label), monitoring::metrics::HOLD_REASONS);
+    }
+}

@@ -1,0 +1,178 @@
+//! The confirmed reads of each connection, and the queues in which the connections wait for their turn.
+
+use std::collections::VecDeque;
+
+use paxos::Slot;
+use rustc_hash::FxHashMap;
+
+use crate::data::clients::{ClientId, OwnedCommand, RequestId};
+
+#[derive(Debug)]
+pub(in crate::data) struct WaitingRead {
+    pub(in crate::data) id: RequestId,
+    /// `None` for a barrier (`users.rs`).
+    pub(in crate::data) command: Option<OwnedCommand>,
+    pub(in crate::data) path: ReadPath,
+    /// When the node began to confirm the read.
+    pub(in crate::data) accepted_us: u64,
+    /// The leader's log time when the read was confirmed.
+    pub(in crate::data) clock_ms: u64,
+    /// Set if the read has found a key that has expired by `clock_ms`, but not in the log. The read
+    /// is tried again when this slot is applied. It must not wait for the deadline itself: if the
+    /// slot renews the key, the leader proposes no time mark.
+    pub(in crate::data) retry_after: Option<Slot>,
+    /// Set if the read has turned out to be too long for the data thread.
+    pub(in crate::data) is_long: bool,
+}
+
+/// How a read is confirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::data) enum ReadPath {
+    /// By a quorum round of the leader.
+    Round,
+    /// By the leader's lease.
+    Lease,
+    /// By a question of this follower to the leader.
+    Follower,
+}
+
+/// What the next read of a connection waits for. Each variant has a queue in [`ConfirmedReads`].
+#[derive(Clone, Copy, Debug)]
+pub(in crate::data) enum Wait {
+    Turn,
+    Client,
+    TimeMark,
+    OtherThread,
+}
+
+/// Each connection in `reads` is in exactly one of the other fields.
+#[derive(Debug, Default)]
+pub(in crate::data) struct ConfirmedReads {
+    reads: FxHashMap<ClientId, VecDeque<WaitingRead>>,
+    ready: VecDeque<ClientId>,
+    /// Connections that wait until their client reads earlier replies. Each tick retries them.
+    set_aside: VecDeque<ClientId>,
+    /// Connections whose next read needs a newer time stamp in the log: see
+    /// [`WaitingRead::retry_after`].
+    past_deadline: VecDeque<ClientId>,
+    /// Connections whose next read is long.
+    long: VecDeque<ClientId>,
+    /// The connection whose next read is being served by the other thread. There is at most one,
+    /// because each copy of the store keeps replaced values in memory.
+    serving: Option<ClientId>,
+}
+
+impl ConfirmedReads {
+    pub(in crate::data) fn push(&mut self, read: WaitingRead) {
+        let reads = self.reads.entry(read.id.client_id).or_default();
+        if reads.is_empty() {
+            self.ready.push_back(read.id.client_id);
+        }
+        reads.push_back(read);
+    }
+
+    /// Removes the reads of the connection whose turn it is.
+    pub(in crate::data) fn next_turn(&mut self) -> Option<VecDeque<WaitingRead>> {
+        self.reads.remove(&self.ready.pop_front()?)
+    }
+
+    /// Puts the remaining reads of a connection back.
+    pub(in crate::data) fn put_back(&mut self, reads: VecDeque<WaitingRead>, wait: Wait) {
+        let Some(id) = reads.front().map(|read| read.id.client_id) else { return };
+        self.reads.insert(id, reads);
+        match wait {
+            Wait::Turn => self.ready.push_back(id),
+            Wait::Client => self.set_aside.push_back(id),
+            Wait::TimeMark => self.past_deadline.push_back(id),
+            Wait::OtherThread => self.long.push_back(id),
+        }
+    }
+
+    /// Returns the next long read for which `admit` returns true, if the other thread is free.
+    pub(in crate::data) fn begin_long(
+        &mut self,
+        mut admit: impl FnMut(RequestId) -> bool,
+    ) -> Option<&WaitingRead> {
+        while self.serving.is_none() {
+            let id = self.long.pop_front()?;
+            let read = self.reads[&id].front().expect("a listed connection has a read");
+            if admit(read.id) {
+                self.serving = Some(id);
+                return Some(read);
+            }
+            self.set_aside.push_back(id);
+        }
+        None
+    }
+
+    /// Removes the reads of the connection that the other thread has served. The long read is the first.
+    pub(in crate::data) fn end_long(&mut self) -> VecDeque<WaitingRead> {
+        let id = self.serving.take().expect("a long read has begun");
+        self.reads.remove(&id).unwrap_or_default()
+    }
+
+    /// Removes the reads of a closed connection. A long read that has begun stays, because
+    /// [`ConfirmedReads::end_long`] needs it.
+    pub(in crate::data) fn forget(&mut self, id: ClientId) {
+        if self.serving == Some(id) {
+            self.reads.entry(id).and_modify(|reads| reads.truncate(1));
+            return;
+        }
+        self.reads.remove(&id);
+        for ids in [&mut self.ready, &mut self.set_aside, &mut self.past_deadline, &mut self.long] {
+            ids.retain(|other| *other != id);
+        }
+    }
+
+    /// Makes the reads ready that waited for a new time stamp. If it is still too old for a read,
+    /// the read waits again.
+    pub(in crate::data) fn retry_past_deadline(&mut self) {
+        self.ready.append(&mut self.past_deadline);
+    }
+
+    pub(in crate::data) fn retry_set_aside(&mut self) {
+        self.ready.append(&mut self.set_aside);
+    }
+
+    /// Returns the first read of each connection that waits for a new time stamp.
+    pub(in crate::data) fn past_deadline(&self) -> impl Iterator<Item = &WaitingRead> {
+        self.past_deadline.iter().filter_map(|id| self.reads.get(id)?.front())
+    }
+
+    pub(in crate::data) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    pub(in crate::data) fn is_empty(&self) -> bool {
+        self.reads.is_empty()
+    }
+
+    /// Removes all reads, except the one that the other thread is serving. Its connection still
+    /// waits for it.
+    pub(in crate::data) fn take_all(&mut self) -> impl Iterator<Item = WaitingRead> + use<> {
+        let ConfirmedReads { mut reads, serving, .. } = std::mem::take(self);
+        if let Some(read) = serving.and_then(|id| reads.get_mut(&id)?.pop_front()) {
+            self.serving = serving;
+            self.reads.insert(read.id.client_id, VecDeque::from([read]));
+        }
+        reads.into_values().flatten()
+    }
+
+    pub(in crate::data) fn iter(&self) -> impl Iterator<Item = &WaitingRead> {
+        self.reads.values().flatten()
+    }
+
+    pub(in crate::data) fn check_invariants(&self) {
+        let queues = [&self.ready, &self.set_aside, &self.past_deadline, &self.long];
+        let mut queued = Vec::from_iter(queues.into_iter().flatten().chain(&self.serving));
+        let mut reading = Vec::from_iter(self.reads.keys());
+        queued.sort_unstable();
+        reading.sort_unstable();
+        assert_eq!(queued, reading, "each connection with confirmed reads must be in one queue");
+        for (id, reads) in &self.reads {
+            assert!(!reads.is_empty(), "{id:?} is in a queue without a confirmed read");
+            let is_in_order = reads.iter().is_sorted_by_key(|read| read.id.sequence);
+            assert!(is_in_order, "the confirmed reads of {id:?} are out of order");
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! Decides where a request goes next, or why it is held. This file changes no state: `dispatch.rs` does.
+//!
+//! A held request is routed again in each iteration, and it may have a million arguments. So the
+//! checks that need only its size come first.
+
+use rules::rule;
+use store::activity::CallLog;
+use store::commands::{self, SubscriptionChange, Transaction};
+use store::resp::{CommandBuf, Reply, longer_than, whole_bytes_max};
+use store::{Limit, Reading};
+
+use super::Data;
+use super::batching::LARGE_BYTES;
+use super::blocking::Attempt;
+use super::clients::{Call, Client, Exec, Growth, LONG_REPLY_BYTES, Request, RequestId};
+use super::hold::Hold;
+use super::messages::change_of;
+use crate::exchange::Service;
+use crate::log::batch::Mode;
+
+/// A read with more steps than this waits until the earlier writes of its connection are applied.
+const BATCHED_READ_STEPS_MAX: usize = 1_024;
+
+pub(super) enum Route<'a> {
+    /// The write joins the open batch. For `may_grow`, see [`Data::admit`].
+    Write {
+        call: Call<'a>,
+        mode: Mode,
+        may_grow: bool,
+    },
+    /// The transaction joins the open batch as one command, which begins with `head`.
+    Exec {
+        exec: &'a mut Box<Exec>,
+        head: CommandBuf,
+        mode: Mode,
+        may_grow: bool,
+    },
+    /// The read joins the open batch, so that it sees the earlier writes of its connection.
+    ReadInBatch {
+        call: Call<'a>,
+        steps: usize,
+        reply_bytes: usize,
+    },
+    /// The request is confirmed, and then served from the store. A barrier has no command.
+    Read(Option<Call<'a>>),
+    Subscription(Call<'a>, SubscriptionChange),
+    /// The blocking command waits for its keys.
+    Sleep,
+    /// The transaction needs no log entry.
+    LocalExec(&'a mut Exec),
+    Unwatch(&'a Reply),
+    /// The client must ask the leader.
+    Redirect {
+        reply: Reply,
+        is_watch: bool,
+    },
+    Answer(Reply),
+    Refuse(Limit, Reply),
+}
+
+/// If a request has several reasons to wait, the result is the one with the latest deadline.
+type Routed<'a> = Result<Route<'a>, Hold>;
+
+fn hold_if(condition: bool, reason: Hold) -> Result<(), Hold> {
+    if condition { Err(reason) } else { Ok(()) }
+}
+
+impl Data {
+    /// Routes a new request, or a held one that the caller has removed from its queue.
+    pub(super) fn route<'a>(
+        &self,
+        id: RequestId,
+        client: &Client,
+        request: Request<'a>,
+    ) -> Routed<'a> {
+        hold_if(client.has_held(), Hold::EarlierRequest)?;
+        match request {
+            Request::Command(call) => match change_of(call.spec) {
+                Some(change) => {
+                    self.check_alone(id, client, call.len_bytes())?;
+                    Ok(Route::Subscription(call, change))
+                }
+                None if self.redirects(client) => {
+                    self.route_to_leader(|| call.hash_slot().unwrap_or(0), call.is_watch())
+                }
+                None if client.awaits_alone(id.sequence) => self.route_blocking(id, client, call),
+                None if call.spec.is_write() => {
+                    self.check_write(id, client, call.len_bytes())?;
+                    self.route_write(client.mode(id.sequence), call)
+                }
+                None => self.route_read(id, client, call),
+            },
+            Request::Barrier => {
+                self.check_alone(id, client, 0)?;
+                Ok(Route::Read(None))
+            }
+            // These requests need the watched keys, and the earlier read may be a `WATCH`.
+            Request::Unwatch(_) | Request::Exec(_) if client.is_reading() => Err(Hold::EarlierRead),
+            Request::Unwatch(reply) => Ok(Route::Unwatch(reply)),
+            Request::Exec(exec) => self.route_exec(id, client, exec),
+        }
+    }
+
+    /// Checks whether a write or a transaction of this size can join the open batch.
+    fn check_write(&self, id: RequestId, client: &Client, bytes: usize) -> Result<(), Hold> {
+        hold_if(client.is_reading(), Hold::EarlierRead)?;
+        let has_room = client.has_room_for_reply(id.sequence) || self.batches.has_begun(id);
+        hold_if(!has_room, Hold::UnreadReplies)?;
+        self.check_batch(id, bytes)
+    }
+
+    /// Checks whether a request can begin that its connection executes alone. It does not wait until its
+    /// client reads, because other clients wait behind a woken pop.
+    fn check_alone(&self, id: RequestId, client: &Client, bytes: usize) -> Result<(), Hold> {
+        hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
+        self.check_batch(id, bytes)
+    }
+
+    fn check_batch(&self, id: RequestId, bytes: usize) -> Result<(), Hold> {
+        let (batches, serves) = (&self.batches, self.standing.service.serves());
+        hold_if(batches.holds_back(bytes), Hold::LargeWrites)?;
+        if batches.is_long(bytes) {
+            let is_behind_other = batches.long_writer(&self.clients).is_some_and(|it| it != id);
+            return hold_if(is_behind_other || !serves || batches.is_full(), Hold::LongWrite);
+        }
+        hold_if(!serves, Hold::NoLeader)?;
+        hold_if(batches.is_full(), Hold::FullBatch)
+    }
+
+    /// Checks whether a batch can take another request whose reply may be long.
+    fn check_value(&self, id: RequestId, client: &Client) -> Result<(), Hold> {
+        hold_if(!client.has_room_for_value(), Hold::EarlierWrite)?;
+        hold_if(!self.clients.has_memory_for_value(id.client_id), Hold::ClientMemory)
+    }
+
+    fn route_write<'a>(&self, mode: Mode, call: Call<'a>) -> Routed<'a> {
+        let carried = call.carried();
+        match self.admit(Growth::of(carried.spec), mode.sender(), &[carried.command.encoded()]) {
+            Ok(may_grow) => Ok(Route::Write { call, mode, may_grow }),
+            Err(limit) => {
+                // The retry of a `ONCE` command gets the first reply, because a refusal says "not
+                // executed". So the retry waits if the first attempt is in flight.
+                if let Some(once) = commands::once_number(call.spec, call.command) {
+                    hold_if(self.batches.has_once(once), Hold::EarlierWrite)?;
+                    if let Some(reply) =
+                        self.store.settled_once(once, (mode.sender(), carried.command))
+                    {
+                        return Ok(Route::Answer(reply));
+                    }
+                }
+                Ok(Route::Refuse(limit, Reply::error(self.store.refusal(limit))))
+            }
+        }
+    }
+
+    fn route_read<'a>(&self, id: RequestId, client: &Client, call: Call<'a>) -> Routed<'a> {
+        hold_if(self.blocking.has_pops_woken_by(id.client_id), Hold::OlderPops)?;
+        if rule!(ReadWaitsForEarlierWrites, client.count_in_batches() > 0) {
+            return self.route_read_behind_write(id, client, call);
+        }
+        if !self.standing.service.serves() {
+            return Err(hold_of_unconfirmed(id, client));
+        }
+        Ok(Route::Read(Some(call)))
+    }
+
+    /// A long read joins no batch, because it would delay all other clients. A trial on the current data
+    /// shows whether it is long.
+    fn route_read_behind_write<'a>(
+        &self,
+        id: RequestId,
+        client: &Client,
+        call: Call<'a>,
+    ) -> Routed<'a> {
+        hold_if(call.is_watch() || call.len_bytes() > LARGE_BYTES, Hold::EarlierWrite)?;
+        self.check_write(id, client, 0)?;
+        self.check_value(id, client)?;
+        let (mode, reply) = (client.mode(id.sequence), &mut *self.trial_reply.borrow_mut());
+        reply.restart(mode.protocol, LONG_REPLY_BYTES);
+        let (reading, read) = (Reading { clock_ms: 0, seed: 0 }, (mode.sender(), call.command));
+        let log = &CallLog::default();
+        match self.store.read_command(reading, read, BATCHED_READ_STEPS_MAX, log, reply) {
+            Ok(steps) if reply.is_complete() => {
+                Ok(Route::ReadInBatch { call, steps, reply_bytes: reply.len_bytes() })
+            }
+            _ => Err(Hold::EarlierWrite),
+        }
+    }
+
+    fn route_blocking<'a>(&self, id: RequestId, client: &Client, call: Call<'a>) -> Routed<'a> {
+        self.check_alone(id, client, call.len_bytes())?;
+        match self.blocking.next_attempt(&self.store, id) {
+            Attempt::Execute => self.route_write(client.mode(id.sequence), call),
+            Attempt::Look => Ok(Route::Read(Some(call))),
+            Attempt::Sleep => Ok(Route::Sleep),
+            Attempt::Yield => Err(Hold::OlderPops),
+        }
+    }
+
+    fn route_exec<'a>(
+        &self,
+        id: RequestId,
+        client: &Client,
+        exec: &'a mut Box<Exec>,
+    ) -> Routed<'a> {
+        if exec.has_failed_watch() || !exec.needs_the_log() {
+            return Ok(Route::LocalExec(exec));
+        }
+        if self.redirects(client) {
+            return self.route_to_leader(|| exec.hash_slot(), false);
+        }
+        self.check_write(id, client, exec.len_bytes())?;
+        // A large transaction does not wait for free memory, because only its execution frees its own.
+        if exec.len_bytes() <= LARGE_BYTES && !self.batches.has_begun(id) {
+            self.check_value(id, client)?;
+        }
+        let (head, mode) = (exec.log_command_head(), client.mode(id.sequence));
+        let parts = [head.as_command().encoded(), &exec.queue.data];
+        // The queued commands and the watched keys each have a size limit, but together they form
+        // one command in the log (PITFALLS 66).
+        let bytes_max = self.command_bytes_max();
+        if parts[0].len() + parts[1].len() > whole_bytes_max(bytes_max) {
+            let longer = longer_than(bytes_max);
+            let because = format!("the transaction, together with its watched keys, is {longer}");
+            return Ok(Route::Refuse(Limit::Size, Transaction::discarded(&because)));
+        }
+        Ok(match self.admit(exec.queue.growth, mode.sender(), &parts) {
+            Ok(may_grow) => Route::Exec { exec, head, mode, may_grow },
+            Err(limit) => Route::Refuse(limit, Transaction::discarded(&self.store.refusal(limit))),
+        })
+    }
+
+    /// Whether this node leaves a client to the leader, because of the setting `redirect`.
+    fn redirects(&self, client: &Client) -> bool {
+        self.behaviour.redirect
+            && self.standing.service != Service::Leads
+            && !client.connection.is_link
+    }
+
+    fn route_to_leader<'a>(&self, hash_slot: impl FnOnce() -> u16, is_watch: bool) -> Routed<'a> {
+        let address = self.standing.redirect_to.as_ref().ok_or(Hold::NoLeader)?;
+        Ok(Route::Redirect { reply: commands::moved(hash_slot(), address), is_watch })
+    }
+}
+
+/// Returns why a read waits that no leader confirms. It may have spent its time behind unread replies.
+pub(super) fn hold_of_unconfirmed(id: RequestId, client: &Client) -> Hold {
+    if client.has_room_for_reply(id.sequence) { Hold::NoLeader } else { Hold::UnreadReplies }
+}
