@@ -6,6 +6,7 @@ pub mod connection;
 mod connection_scheduler;
 mod connections;
 mod encryption;
+mod next_step;
 mod replies;
 mod stopping;
 mod transport;

@@ -2,7 +2,7 @@
 //! writes the replies, and the task writes the rest if the socket does not take all of them.
 
 use std::cell::{Cell, RefCell};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -13,7 +13,9 @@ use paxos::Now;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep_until};
 
+use super::connection_scheduler::WorkPermit;
 use super::connections::ClientSocket;
+use super::next_step::{Intake, NextStep, READ_BYTES, SHORT_READ_BYTES, Unparsed, next_step};
 use super::stopping::close_if_all_is_read;
 use super::transport::Transport;
 use super::view::NodeView;
@@ -27,14 +29,8 @@ use store::resp::{Command, ProtocolError, Reply, RequestLimits, RequestParser};
 
 /// After the last reply, the node waits this long for the client to close the connection.
 const PATIENCE: Duration = Duration::from_secs(10);
-const READ_BYTES: usize = 64 << 10;
-/// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
-/// other strangers need not wait for long. At the memory limit, it applies outside of arguments.
-const SHORT_READ_BYTES: usize = 1 << 10;
 /// Like `READ_BYTES`, for the heartbeats of a gateway. It is enough for one of them in a record of TLS.
 const HEARTBEAT_READ_BYTES: usize = 64;
-/// The node reads at most this much of the requests behind a blocked one.
-const BLOCKED_BYTES_MAX: usize = 1 << 20;
 /// A client that has not logged in is disconnected after this time without a complete request. A
 /// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough, or
 /// has subscribed.
@@ -124,7 +120,7 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     let handle = Rc::clone(handle);
     tokio::task::spawn_local(async move {
         let until_closed = async {
-            let ended_here = serve(&handle, id, &connection).await;
+            let ended_here = Task::new(&handle, id, &connection).serve().await.is_ok();
             // If a command was too long, the client sends the rest of it before it reads the error.
             // Before login, commands must be short, so the node ignores only few bytes.
             let ignored_bytes_max = 4 * handle.thread.borrow().request_limits(id).command_bytes_max;
@@ -144,176 +140,212 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     });
 }
 
-/// Serves one client. Returns true if all replies were sent and the caller has to close the
-/// connection, and false if the connection was lost or has timed out.
-async fn serve(handle: &Rc<Handle>, id: ClientId, connection: &ClientSocket) -> bool {
-    let ClientSocket { stream, transport, .. } = connection;
-    // The received bytes of an incomplete request.
-    let mut rest = BytesMut::new();
-    let mut parser = RequestParser::default();
-    // True if `parse_requests` has stopped early, so that `rest` may hold complete requests.
-    let mut has_requests = false;
-    // True if the client has closed its sending side behind the requests in `rest`.
-    let mut has_sent_all = false;
-    let next_heartbeat_us = &Cell::new(0);
-    let mut check_at = Instant::now() + CHECK_INTERVAL;
-    // If a login has already arrived, read it before the next connections are accepted. Otherwise, the
-    // node would accept faster than clients can log in, and they would displace each other.
-    let mut is_early = rustix::io::ioctl_fionread(&connection.stream).is_ok_and(|bytes| bytes > 0);
-    loop {
-        let (has_room, is_stranger, is_blocked, needs_checks) = {
-            let thread = handle.thread.borrow();
-            let Some(client) = thread.data.clients.get(id) else { return false };
-            if client.has_ended() {
-                return true;
-            }
-            let is_stranger = client.connection.is_stranger();
-            let is_blocked = client.connection.is_blocked && !client.is_ending();
-            let is_stuck = if is_blocked { !client.reads_replies() } else { !client.has_room() };
-            (thread.data.clients.has_room(id), is_stranger, is_blocked, is_stranger || is_stuck)
-        };
-        if needs_checks && check_at <= Instant::now() {
-            let clients = &mut handle.thread.borrow_mut().data.clients;
-            let is_idle = connection.last_request_at.get().elapsed() >= STRANGER_IDLE_MAX
-                && clients.get(id).is_some_and(|client| !client.connection.is_subscriber());
-            if is_stranger && is_idle {
-                return false;
-            }
-            clients.close_if_unread(id, clock::mono_us());
-            check_at = Instant::now() + CHECK_INTERVAL;
-            continue;
-        }
-        let is_heartbeat = is_stranger && handle.thread.borrow().connections.is_heartbeat(id);
-        let take_turn = async move || match is_stranger {
-            true if is_heartbeat => handle.scheduler.enter_as_heartbeat(next_heartbeat_us).await,
-            true if is_early => handle.scheduler.enter_as_stranger(&Default::default()).await,
-            true => handle.scheduler.enter_as_stranger(&connection.turns).await,
-            false => handle.scheduler.enter_as_user(connection.last_requests.get()).await,
-        };
-        let reads_ahead = !has_room
-            && (is_blocked || !has_sent_all)
-            && rest.len() < handle.thread.borrow().read_ahead_bytes_max(id);
-        connection.paused.set(!has_room);
-        tokio::select! {
-            () = std::future::ready(()), if has_room && has_requests => {
-                let _pass = take_turn().await;
-                has_requests = parse_requests(handle, id, connection, &mut parser, &mut rest, &[]);
-            }
-            ready = transport.readable(stream), if has_room && !has_requests => {
-                if ready.is_err() {
-                    return false;
-                }
-                let mut pass = take_turn().await;
-                // Check the memory limit again: other connections may have reached it while this
-                // task waited.
-                if !handle.thread.borrow().data.clients.has_room(id) {
-                    continue;
-                }
-                is_early = false;
-                if transport.is_in_handshake() {
-                    pass.use_for_handshake();
-                }
-                if transport.is_undecided() {
-                    match handle.thread.borrow_mut().choose_transport(id, connection) {
-                        Ok(true) => {}
-                        Err(error) if error.kind() != ErrorKind::WouldBlock => return false,
-                        Ok(false) | Err(_) => {
-                            handle.mailboxes.wake_data.notify_one();
-                            continue;
-                        }
-                    }
-                }
-                // A long read would let each modest client exceed the memory limit by much.
-                let is_at_limit = handle.thread.borrow().data.clients.limits_reading(id);
-                let read_bytes = match (is_stranger, is_at_limit) {
-                    (true, _) if is_heartbeat => HEARTBEAT_READ_BYTES,
-                    (true, _) => SHORT_READ_BYTES,
-                    (false, true) => parser.lacking_bytes().clamp(SHORT_READ_BYTES, READ_BYTES),
-                    (false, false) => READ_BYTES,
-                };
-                let read = SCRATCH.with_borrow_mut(|scratch| {
-                    let scratch = &mut scratch[..read_bytes];
-                    let count = transport.try_read(stream, scratch)?;
-                    let bytes = &scratch[..count];
-                    has_requests =
-                        parse_requests(handle, id, connection, &mut parser, &mut rest, bytes);
-                    Ok::<usize, std::io::Error>(count)
-                });
-                match read {
-                    Ok(0) => { parser = RequestParser::default(); end_of_input(handle, id, &mut rest); }
-                    Err(error) if error.kind() == ErrorKind::InvalidData => {
-                        handle.thread.borrow_mut().connections.trace_tls_failure(connection, error);
-                        return false;
-                    }
-                    Err(error) if error.kind() != ErrorKind::WouldBlock => return false,
-                    _ => {}
-                }
-            }
-            ready = transport.readable(stream), if reads_ahead => {
-                let _pass = take_turn().await;
-                let Ok(has_ended) = ready.and_then(|()| read_ahead(handle, id, connection, &parser, &mut rest)) else {
-                    return false;
-                };
-                has_sent_all = has_ended;
-                has_requests = !rest.is_empty();
-            }
-            ready = connection.stream.writable(), if connection.backlog.get() => {
-                if ready.is_err() {
-                    return false;
-                }
-                let _pass = take_turn().await;
-                connection.backlog.set(false);
-                handle.thread.borrow_mut().flush_replies(id);
-            }
-            ready = stream.writable(), if transport.has_unsent_handshake() => {
-                if ready.and_then(|()| transport.send_handshake(stream)).is_err() {
-                    return false;
-                }
-            }
-            () = connection.wake.notified() => {}
-            () = async { sleep_until(check_at).await }, if needs_checks => {}
-        }
-    }
-}
-
-/// Keeps requests in `rest` that the node cannot take yet. Returns true at the end of the input.
-fn read_ahead(
-    handle: &Rc<Handle>,
+/// The state of the task that serves one client.
+struct Task<'a> {
+    handle: &'a Rc<Handle>,
     id: ClientId,
-    connection: &ClientSocket,
-    parser: &RequestParser,
-    rest: &mut BytesMut,
-) -> std::io::Result<bool> {
-    let mut bytes = [0; READ_BYTES];
-    let mut thread = handle.thread.borrow_mut();
-    let read_bytes = if thread.data.clients.is_at_limit() { SHORT_READ_BYTES } else { READ_BYTES };
-    match connection.transport.try_read(&connection.stream, &mut bytes[..read_bytes]) {
-        Ok(0) if thread.data.is_blocked(id) => {
-            thread.data.unblock(id, &Reply::NullArray);
-            drop(thread);
-            end_of_input(handle, id, rest);
-        }
-        Ok(0) => return Ok(true),
-        Ok(count) => {
-            rest.extend_from_slice(&bytes[..count]);
-            thread.data.clients.activity.totals.received_bytes += count as u64;
-            thread.data.clients.received(id, rest.len() + parser.released_bytes());
-        }
-        Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-        Err(error) => return Err(error),
-    }
-    Ok(false)
+    connection: &'a ClientSocket,
+    parser: RequestParser,
+    /// The received bytes that are not passed on yet.
+    rest: BytesMut,
+    /// True if `parse_requests` has stopped early, so that `rest` may hold complete requests.
+    has_requests: bool,
+    /// True if the client has closed its sending side behind the requests in `rest`.
+    has_sent_all: bool,
+    /// True if a login has arrived with the connection. It is read before the next connections are
+    /// accepted. Otherwise clients could not log in fast enough, and would displace each other.
+    is_early: bool,
+    next_heartbeat_us: Cell<u64>,
 }
 
-/// Called when the client has closed its sending side. The client may still read, as `nc -N` does,
-/// so close the connection only when all replies are sent.
-fn end_of_input(handle: &Rc<Handle>, id: ClientId, rest: &mut BytesMut) {
-    *rest = BytesMut::new();
-    let mut thread = handle.thread.borrow_mut();
-    thread.data.clients.received(id, 0);
-    thread.data.clients.announced(id, 0);
-    thread.data.clients.close_after_replies(id);
-    handle.mailboxes.wake_data.notify_one();
+impl<'a> Task<'a> {
+    fn new(handle: &'a Rc<Handle>, id: ClientId, connection: &'a ClientSocket) -> Task<'a> {
+        Task {
+            handle,
+            id,
+            connection,
+            parser: RequestParser::default(),
+            rest: BytesMut::new(),
+            has_requests: false,
+            has_sent_all: false,
+            is_early: rustix::io::ioctl_fionread(&connection.stream).is_ok_and(|bytes| bytes > 0),
+            next_heartbeat_us: Cell::new(0),
+        }
+    }
+
+    /// Succeeds when all replies are sent, and the caller has to close the connection. Fails if the
+    /// connection was lost or has timed out.
+    async fn serve(mut self) -> io::Result<()> {
+        let ClientSocket { stream, transport, backlog, paused, wake, .. } = self.connection;
+        let mut check_at = Instant::now() + CHECK_INTERVAL;
+        while let Some(NextStep { intake, is_stranger, needs_checks }) = self.next_step()? {
+            if needs_checks && check_at <= Instant::now() {
+                self.check_time_limits(is_stranger)?;
+                check_at = Instant::now() + CHECK_INTERVAL;
+                continue;
+            }
+            paused.set(matches!(intake, Intake::ReadAhead | Intake::Pause));
+            let input = async {
+                if intake == Intake::Parse { Ok(()) } else { transport.readable(stream).await }
+            };
+            tokio::select! {
+                ready = input, if intake != Intake::Pause => {
+                    ready?;
+                    self.receive(intake, is_stranger).await?;
+                }
+                ready = stream.writable(), if backlog.get() => {
+                    ready?;
+                    let _pass = self.wait_for_turn(is_stranger).await;
+                    backlog.set(false);
+                    self.handle.thread.borrow_mut().flush_replies(self.id);
+                }
+                ready = stream.writable(), if transport.has_unsent_handshake() => {
+                    ready?;
+                    transport.send_handshake(stream)?;
+                }
+                () = wake.notified() => {}
+                () = async { sleep_until(check_at).await }, if needs_checks => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `None` after the last reply.
+    fn next_step(&self) -> io::Result<Option<NextStep>> {
+        let data = &self.handle.thread.borrow().data;
+        let client = data.clients.get(self.id).ok_or(ErrorKind::NotConnected)?;
+        let unparsed = Unparsed {
+            bytes: self.rest.len(),
+            has_requests: self.has_requests,
+            is_last: self.has_sent_all,
+        };
+        let step = next_step(&data.clients, (self.id, client), unparsed, data.command_bytes_max());
+        Ok((!client.has_ended()).then_some(step))
+    }
+
+    fn check_time_limits(&self, is_stranger: bool) -> io::Result<()> {
+        let clients = &mut self.handle.thread.borrow_mut().data.clients;
+        let is_idle = self.connection.last_request_at.get().elapsed() >= STRANGER_IDLE_MAX
+            && clients.get(self.id).is_some_and(|client| !client.connection.is_subscriber());
+        if is_stranger && is_idle {
+            return Err(ErrorKind::TimedOut.into());
+        }
+        clients.close_if_unread(self.id, clock::mono_us());
+        Ok(())
+    }
+
+    fn is_heartbeat(&self) -> bool {
+        self.handle.thread.borrow().connections.is_heartbeat(self.id)
+    }
+
+    async fn wait_for_turn(&self, is_stranger: bool) -> WorkPermit<'a> {
+        let scheduler = &self.handle.scheduler;
+        match is_stranger {
+            true if self.is_heartbeat() => {
+                scheduler.enter_as_heartbeat(&self.next_heartbeat_us).await
+            }
+            true if self.is_early => scheduler.enter_as_stranger(&Default::default()).await,
+            true => scheduler.enter_as_stranger(&self.connection.turns).await,
+            false => scheduler.enter_as_user(self.connection.last_requests.get()).await,
+        }
+    }
+
+    async fn receive(&mut self, intake: Intake, is_stranger: bool) -> io::Result<()> {
+        let mut pass = self.wait_for_turn(is_stranger).await;
+        let outcome = match intake {
+            Intake::Parse => {
+                self.parse(&[]);
+                Ok(())
+            }
+            Intake::Read => self.read(&mut pass, is_stranger),
+            Intake::ReadAhead => self.read_ahead(),
+            Intake::Pause => Ok(()),
+        };
+        match outcome {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                let connections = &mut self.handle.thread.borrow_mut().connections;
+                connections.trace_tls_failure(self.connection, error);
+                Err(ErrorKind::InvalidData.into())
+            }
+            outcome => outcome,
+        }
+    }
+
+    fn parse(&mut self, bytes: &[u8]) {
+        let Task { handle, id, connection, parser, rest, .. } = self;
+        self.has_requests = parse_requests(handle, *id, connection, parser, rest, bytes);
+    }
+
+    fn read(&mut self, pass: &mut WorkPermit<'_>, is_stranger: bool) -> io::Result<()> {
+        let Task { handle, id, connection, .. } = *self;
+        let ClientSocket { stream, transport, .. } = connection;
+        // Other connections may have reached the memory limit while this task waited for its turn.
+        if !handle.thread.borrow().data.clients.has_room(id) {
+            return Ok(());
+        }
+        self.is_early = false;
+        if transport.is_in_handshake() {
+            pass.use_for_handshake();
+        }
+        if transport.is_undecided()
+            && !handle.thread.borrow_mut().choose_transport(id, connection)?
+        {
+            handle.mailboxes.wake_data.notify_one();
+            return Ok(());
+        }
+        // A long read would let each modest client exceed the memory limit by much.
+        let is_at_limit = handle.thread.borrow().data.clients.limits_reading(id);
+        let read_bytes = match (is_stranger, is_at_limit) {
+            (true, _) if self.is_heartbeat() => HEARTBEAT_READ_BYTES,
+            (true, _) => SHORT_READ_BYTES,
+            (false, true) => self.parser.lacking_bytes().clamp(SHORT_READ_BYTES, READ_BYTES),
+            (false, false) => READ_BYTES,
+        };
+        SCRATCH.with_borrow_mut(|scratch| {
+            let count = transport.try_read(stream, &mut scratch[..read_bytes])?;
+            self.parse(&scratch[..count]);
+            if count == 0 {
+                self.end_input();
+            }
+            Ok(())
+        })
+    }
+
+    /// Keeps requests in `rest` that the node cannot begin yet.
+    fn read_ahead(&mut self) -> io::Result<()> {
+        let mut bytes = [0; READ_BYTES];
+        let mut thread = self.handle.thread.borrow_mut();
+        let (data, ClientSocket { stream, transport, .. }) = (&mut thread.data, self.connection);
+        let read_bytes = if data.clients.is_at_limit() { SHORT_READ_BYTES } else { READ_BYTES };
+        match transport.try_read(stream, &mut bytes[..read_bytes])? {
+            0 if data.is_blocked(self.id) => {
+                data.unblock(self.id, &Reply::NullArray);
+                drop(thread);
+                self.end_input();
+            }
+            0 => self.has_sent_all = true,
+            count => {
+                self.rest.extend_from_slice(&bytes[..count]);
+                data.clients.activity.totals.received_bytes += count as u64;
+                data.clients.received(self.id, self.rest.len() + self.parser.released_bytes());
+            }
+        }
+        self.has_requests = !self.rest.is_empty();
+        Ok(())
+    }
+
+    /// Called when the client has closed its sending side. The client may still read, as `nc -N` does,
+    /// so close the connection only when all replies are sent.
+    fn end_input(&mut self) {
+        self.parser = RequestParser::default();
+        self.rest = BytesMut::new();
+        let clients = &mut self.handle.thread.borrow_mut().data.clients;
+        clients.received(self.id, 0);
+        clients.announced(self.id, 0);
+        clients.close_after_replies(self.id);
+        self.handle.mailboxes.wake_data.notify_one();
+    }
 }
 
 /// Passes on the received requests. Stops early if the event loop has to run, or if the
@@ -394,22 +426,6 @@ pub(super) fn parse_requests(
 }
 
 impl DataThread {
-    /// Returns how many bytes the node reads although it takes no request of this client now.
-    fn read_ahead_bytes_max(&self, id: ClientId) -> usize {
-        let clients = &self.data.clients;
-        let Some(client) = clients.get(id).filter(|client| !client.is_ending()) else { return 0 };
-        if client.connection.is_blocked {
-            // The node must notice the end of the connection, or it takes an element for nobody.
-            if clients.is_at_limit() { SHORT_READ_BYTES } else { BLOCKED_BYTES_MAX }
-        } else if client.reads_replies() || client.connection.is_stranger() || clients.is_at_limit()
-        {
-            0
-        } else {
-            // Many libraries send a whole pipeline before they read its first reply.
-            self.data.command_bytes_max()
-        }
-    }
-
     fn request_limits(&self, id: ClientId) -> RequestLimits {
         let client = self.data.clients.get(id);
         let authenticated = client.is_some_and(|client| !client.connection.is_stranger());

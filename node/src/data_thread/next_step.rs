@@ -1,0 +1,130 @@
+//! Decides what the task of a connection may do next. This file does no I/O.
+
+use crate::data::clients::{Client, ClientId, Clients};
+
+pub(super) const READ_BYTES: usize = 64 << 10;
+/// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
+/// other strangers need not wait for long. At the memory limit, it applies outside of arguments.
+pub(super) const SHORT_READ_BYTES: usize = 1 << 10;
+/// The node reads at most this much of the requests behind a blocked one.
+const BLOCKED_BYTES_MAX: usize = 1 << 20;
+
+/// What the task has received, but not passed on.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Unparsed {
+    pub(super) bytes: usize,
+    /// Whether these bytes may hold complete requests.
+    pub(super) has_requests: bool,
+    /// Whether the client has closed its sending side behind them.
+    pub(super) is_last: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Intake {
+    /// Pass on the requests that were received earlier.
+    Parse,
+    /// Read from the socket, and pass on its requests.
+    Read,
+    /// Read from the socket, but keep the bytes.
+    ReadAhead,
+    Pause,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct NextStep {
+    pub(super) intake: Intake,
+    pub(super) is_stranger: bool,
+    /// Whether a time limit runs: for a stranger, or for a client that may leave its replies unread.
+    pub(super) needs_checks: bool,
+}
+
+pub(super) fn next_step(
+    clients: &Clients,
+    (id, client): (ClientId, &Client),
+    unparsed: Unparsed,
+    command_bytes_max: usize,
+) -> NextStep {
+    let is_stranger = client.connection.is_stranger();
+    let is_blocked = client.connection.is_blocked && !client.is_ending();
+    let ahead_bytes_max = if is_blocked {
+        // The node must notice the end of the connection, or it takes an element for nobody.
+        if clients.is_at_limit() { SHORT_READ_BYTES } else { BLOCKED_BYTES_MAX }
+    } else if client.reads_replies()
+        || client.is_ending()
+        || unparsed.is_last
+        || is_stranger
+        || clients.is_at_limit()
+    {
+        0
+    } else {
+        // Many libraries send a whole pipeline before they read its first reply.
+        command_bytes_max
+    };
+    let intake = match clients.has_room(id) {
+        true if unparsed.has_requests => Intake::Parse,
+        true => Intake::Read,
+        false if unparsed.bytes < ahead_bytes_max => Intake::ReadAhead,
+        false => Intake::Pause,
+    };
+    let is_stuck = if is_blocked { !client.reads_replies() } else { !client.has_room() };
+    NextStep { intake, is_stranger, needs_checks: is_stranger || is_stuck }
+}
+
+#[cfg(test)]
+mod tests {
+    use store::commands::ConnectionState;
+    use store::resp::Reply;
+
+    use super::*;
+    use crate::data::clients::OUT_BYTES_PAUSE;
+    use crate::status::metrics::Op;
+
+    const COMMAND_BYTES_MAX: usize = 4 << 20;
+
+    fn connected(is_open: bool) -> (Clients, ClientId) {
+        let mut clients = Clients::default();
+        clients.limit_bytes(0);
+        let id = clients.open(|id| ConnectionState::new(id, "".into(), "".into(), is_open, 0));
+        (clients, id)
+    }
+
+    fn with_unread_replies(is_open: bool) -> (Clients, ClientId) {
+        let (mut clients, id) = connected(is_open);
+        clients.answer(id, Op::Read, &Reply::bulk(vec![0; OUT_BYTES_PAUSE]));
+        (clients, id)
+    }
+
+    fn intake(clients: &Clients, id: ClientId, bytes: usize, is_last: bool) -> Intake {
+        let unparsed = Unparsed { bytes, has_requests: bytes > 0, is_last };
+        next_step(clients, (id, clients.get(id).unwrap()), unparsed, COMMAND_BYTES_MAX).intake
+    }
+
+    #[test]
+    fn received_requests_come_before_the_socket() {
+        let (clients, id) = connected(true);
+        assert_eq!(intake(&clients, id, 0, false), Intake::Read);
+        assert_eq!(intake(&clients, id, 9, false), Intake::Parse);
+    }
+
+    #[test]
+    fn pipeline_behind_unread_replies_is_read_ahead_only_within_limits() {
+        let (mut clients, id) = with_unread_replies(true);
+        assert_eq!(intake(&clients, id, COMMAND_BYTES_MAX - 1, false), Intake::ReadAhead);
+        assert_eq!(intake(&clients, id, COMMAND_BYTES_MAX, false), Intake::Pause);
+        assert_eq!(intake(&clients, id, 0, true), Intake::Pause);
+        clients.limit_bytes(1 << 20);
+        assert_eq!(intake(&clients, id, 0, false), Intake::Pause);
+        let (clients, stranger) = with_unread_replies(false);
+        assert_eq!(intake(&clients, stranger, 0, false), Intake::Pause);
+    }
+
+    #[test]
+    fn end_of_a_blocked_client_is_read_even_at_the_memory_limit() {
+        let (mut clients, id) = with_unread_replies(true);
+        clients.update(id, |client| client.connection.is_blocked = true);
+        assert_eq!(intake(&clients, id, BLOCKED_BYTES_MAX, false), Intake::Pause);
+        clients.limit_bytes(1 << 20);
+        assert_eq!(intake(&clients, id, 0, true), Intake::ReadAhead);
+        assert_eq!(intake(&clients, id, SHORT_READ_BYTES, false), Intake::Pause);
+    }
+}
