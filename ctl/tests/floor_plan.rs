@@ -277,6 +277,59 @@ fn modules_import_only_modules_of_lower_layers() {
     }
 }
 
+/// One `impl` in many files can hide a circle from the test above, because a call needs no import.
+#[test]
+fn files_of_the_data_half_call_each_other_in_one_direction() {
+    let mut files = sources("node/src/data");
+    files.extend(sources("node/src/data.rs"));
+    let uses = uses_in_data_half(&files);
+    assert!(uses["requests"].contains_key("dispatch"), "the test finds no calls: {uses:?}");
+    let found = cycle(uses);
+    assert!(found.is_empty(), "files of the data half use each other:\n{}", found.join("\n"));
+
+    let parts = ["batching", "blocking", "clients", "messages", "monitors", "reads", "tracking"];
+    for (file, text) in &files {
+        let is_part = parts.contains(&module_in_data_half(file).as_str());
+        assert!(!is_part || !names(&code(text), "Data"), "{file} must not know `Data`");
+    }
+
+    files.push(("node/src/data/route.rs".into(), "\nimpl Data { self\n.retry_held() }".into()));
+    assert!(!cycle(uses_in_data_half(&files)).is_empty(), "the test misses a call upwards");
+}
+
+fn module_in_data_half(file: &str) -> String {
+    file.strip_prefix("node/src/data/").map_or("data".to_owned(), module_of)
+}
+
+/// Finds the imports between the modules of the data half, and their calls of methods of `Data`.
+fn uses_in_data_half(files: &[(String, String)]) -> Imports {
+    let mut below_data = Vec::new();
+    let mut blocks = Vec::new();
+    for (file, text) in files {
+        if let Some(path) = file.strip_prefix("node/src/data/") {
+            let text = text.replace("crate::", "node::").replace("node::data::", "crate::");
+            below_data.push((path.to_owned(), text));
+        }
+        for rest in code(text).split("\nimpl Data {").skip(1) {
+            let block = rest.split("\n}").next().unwrap_or_default();
+            blocks.push((module_in_data_half(file), block.to_owned()));
+        }
+    }
+    let mut uses = imports(&below_data);
+    for (caller, calls) in &blocks {
+        let calls: String = calls.split_whitespace().collect();
+        for (callee, methods) in blocks.iter().filter(|(callee, _)| callee != caller) {
+            for (_, method) in names_behind("fn ", methods) {
+                if ["self.", "data."].iter().any(|it| calls.contains(&format!("{it}{method}("))) {
+                    let of_caller = uses.entry(caller.clone()).or_default();
+                    of_caller.entry(callee.clone()).or_default().push(method.to_owned());
+                }
+            }
+        }
+    }
+    uses
+}
+
 /// The modules that each module imports, with the places of these imports.
 type Imports = BTreeMap<String, BTreeMap<String, Vec<String>>>;
 
