@@ -115,6 +115,7 @@ pub struct Consensus {
     lag: Lag,
     /// When this node last had a leader from which its writes could get an answer.
     contact_us: u64,
+    is_stopping: bool,
     /// The new outcomes of this node's proposals.
     outcomes: Vec<(BatchId, ProposalOutcome)>,
     log_time: LogTimeTracker,
@@ -154,6 +155,7 @@ impl Consensus {
             waits_for_memory: false,
             lag: Lag::default(),
             contact_us: 0,
+            is_stopping: false,
             outcomes: Vec::new(),
             log_time: LogTimeTracker::new(now),
             data_limit: DataLimit::default(),

@@ -61,7 +61,7 @@ use self::monitors::Monitors;
 use self::reads::{PendingReads, ReadPath};
 use self::tracking::Trackers;
 pub use self::users::Deferred;
-use crate::exchange::{Event, Lease, Report, Service, Standing, ToConsensus, ToData};
+use crate::exchange::{Event, Lease, Report, Standing, ToConsensus, ToData};
 use crate::os::crash;
 use store::commands::TrackingFigures;
 use store::resp::{Reply, ReplyWriter};
@@ -361,7 +361,7 @@ impl Data {
             Event::StoreVersion(version) => self.store.set_version(version),
             Event::NewLeader => self.reads.restart_all(&mut self.clients),
             Event::RoundConfirmed { round, clock_ms } => {
-                self.reads.confirm_round(round, clock_ms, self.standing.service == Service::Leads)
+                self.reads.confirm_round(round, clock_ms, self.standing.service.leads())
             }
             Event::RoundRefused(round) => self.reads.refuse_round(&mut self.clients, round),
             Event::GaveUp { unknown } => self.give_up_batches(unknown),
@@ -408,7 +408,7 @@ impl Data {
     fn tick(&mut self, now: Now, spare_bytes: Option<u64>) {
         self.last_tick_us = now.mono_us;
         self.reads.confirmed.retry_set_aside();
-        if self.standing.service != Service::Leads {
+        if !self.standing.service.leads() {
             self.reads.restart_overdue(&mut self.clients, &self.behaviour, now);
         }
         self.blocking.end_overdue_turns(now.mono_us);

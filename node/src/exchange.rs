@@ -103,7 +103,17 @@ pub struct Standing {
 
 /// Whether this node serves its clients, or why not (`consensus/service.rs`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Service {
+pub struct Service {
+    pub contact: Contact,
+    /// True from the order to stop. The node still executes the requests that arrive, so that none fails.
+    pub is_stopping: bool,
+    /// Whether the data thread has not reported for seconds. It executes its requests when it continues.
+    pub is_stalled: bool,
+}
+
+/// Whether this node can get requests through the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Contact {
     Leads,
     Follows,
     /// This node has just lost its leader, but it reaches a quorum. So it will soon have the next one.
@@ -181,23 +191,37 @@ impl std::fmt::Debug for UsersAnswer {
 }
 
 impl Service {
+    pub fn leads(self) -> bool {
+        self.contact == Contact::Leads
+    }
+
+    /// Whether new clients should use this node.
+    pub fn is_ready(self) -> bool {
+        self.why_not().is_none()
+    }
+
+    /// Whether this node executes the requests that it has received.
     pub fn serves(self) -> bool {
-        matches!(self, Service::Leads | Service::Follows)
+        matches!(self.contact, Contact::Leads | Contact::Follows)
     }
 
     /// Whether the clients of this node should move to another node.
     pub fn sends_clients_away(self) -> bool {
-        !self.serves() && self != Service::Electing
+        self.is_stopping || self.is_stalled || !(self.serves() || self.contact == Contact::Electing)
     }
 
-    /// Returns `None` if this node serves.
+    /// Returns `None` if this node is ready.
     pub fn why_not(self) -> Option<&'static str> {
-        match self {
-            Service::Leads | Service::Follows => None,
-            Service::Electing | Service::NoLeader => Some("This node reaches no leader"),
-            Service::Behind => Some("This node is behind the leader"),
-            Service::DiskIsFull => Some("The disk of this node is full"),
-            Service::Removed => Some("This node was removed from the cluster"),
+        match self.contact {
+            _ if self.is_stopping && self.contact != Contact::Removed => {
+                Some("This node is stopping")
+            }
+            _ if self.is_stalled => Some("The data thread does not answer"),
+            Contact::Leads | Contact::Follows => None,
+            Contact::Electing | Contact::NoLeader => Some("This node reaches no leader"),
+            Contact::Behind => Some("This node is behind the leader"),
+            Contact::DiskIsFull => Some("The disk of this node is full"),
+            Contact::Removed => Some("This node was removed from the cluster"),
         }
     }
 }

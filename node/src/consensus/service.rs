@@ -1,18 +1,20 @@
-//! Decides whether this node can serve its clients. Requests, `/readyz`, `SENTINEL` and `CLUSTER` all
-//! follow this one verdict, the [`Service`].
+//! Decides whether this node can serve its clients. Requests, `/readyz`, `SENTINEL`, `CLUSTER` and
+//! gateways all follow this one verdict, the [`Service`].
 
 use monitoring::status::LAG_SLOTS_MAX;
 use paxos::{Now, Slot};
 use rules::required;
 
 use super::Consensus;
-use crate::exchange::Service;
+use crate::exchange::{Contact, Service};
 
 /// A node without a leader expects one for this long. The leadership moves earlier if only the link to
 /// the leader is down.
 const ELECTION_US_MAX: u64 = 5_000_000;
 /// A follower may always lag by this time, even if `hold_ms` is short.
 const LAG_US_MIN: u64 = 1_000_000;
+/// An idle data thread reports once in a second.
+const DATA_SILENCE_US_MAX: u64 = 3_000_000;
 
 /// Measures the lag of a follower as a time, because a few slots can hold hundreds of megabytes.
 #[derive(Debug, Default)]
@@ -40,7 +42,7 @@ impl Consensus {
         // On a slow link, a follower can lag for long. Its sent writes still get their answers.
         let is_only_late = self.serving_leader(now).is_some() && !self.lag.lacks_too_many_slots;
         let service = self.service(now);
-        if service.serves() || (service == Service::Behind && is_only_late) {
+        if service.serves() || (service.contact == Contact::Behind && is_only_late) {
             self.contact_us = now.mono_us;
         }
     }
@@ -60,19 +62,29 @@ impl Consensus {
         lag.lacks_too_many_slots = of_leader.0 > self.replica.first_unchosen().0 + lag_slots_max;
     }
 
+    /// Sends the clients to other nodes from now on.
+    pub fn announce_stop(&mut self) {
+        self.is_stopping = true;
+    }
+
     pub(super) fn service(&self, now: Now) -> Service {
+        let is_stalled = now.mono_us > self.report.at_us + DATA_SILENCE_US_MAX;
+        Service { contact: self.contact(now), is_stopping: self.is_stopping, is_stalled }
+    }
+
+    fn contact(&self, now: Now) -> Contact {
         let me = self.replica.id();
         // A write to a leader that does not hear this node would leave its client in doubt.
         let has_leader = self.replica.happy_with(now).is_some_and(|leader| leader != me)
             && required!(UnheardNodeDoesNotServe, self.replica.is_heard_by_leader(now));
         match self.serving_leader(now) {
-            Some(leader) if leader.node == me => Service::Leads,
-            _ if self.configuration().removed.contains(&me) => Service::Removed,
-            _ if !has_leader && self.expects_leader(now) => Service::Electing,
-            _ if !has_leader => Service::NoLeader,
-            _ if self.data_limit.is_stuck_on_full_disk => Service::DiskIsFull,
-            Some(_) if !self.lag.is_too_old && !self.lag.lacks_too_many_slots => Service::Follows,
-            _ => Service::Behind,
+            Some(leader) if leader.node == me => Contact::Leads,
+            _ if self.configuration().removed.contains(&me) => Contact::Removed,
+            _ if !has_leader && self.expects_leader(now) => Contact::Electing,
+            _ if !has_leader => Contact::NoLeader,
+            _ if self.data_limit.is_stuck_on_full_disk => Contact::DiskIsFull,
+            Some(_) if !self.lag.is_too_old && !self.lag.lacks_too_many_slots => Contact::Follows,
+            _ => Contact::Behind,
         }
     }
 

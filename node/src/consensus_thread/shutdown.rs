@@ -1,5 +1,5 @@
 //! How a node ends. After a failure, it stops at once. A planned stop has three steps:
-//! 1. The page `/readyz` fails, so that load balancers send no new clients.
+//! 1. The node is no longer ready (`consensus/service.rs`), so new clients and gateways use other nodes.
 //! 2. A leader transfers its leadership. The node still serves its clients.
 //! 3. The data thread answers the remaining requests and closes the connections
 //!    (`data_thread/stopping.rs`). The node exits after one second in any case.
@@ -41,7 +41,8 @@ pub struct NodeShutdown {
 
 impl NodeShutdown {
     /// Begins to stop the node. If it leads, the next tick transfers its leadership.
-    pub fn begin(&mut self, consensus: &Consensus, now: Now) {
+    pub fn begin(&mut self, consensus: &mut Consensus, now: Now) {
+        consensus.announce_stop();
         if self.by_us.is_none() {
             self.by_us = Some(now.mono_us + LEAVE_US_MAX);
             self.awaits_leader =
@@ -120,8 +121,7 @@ fn others_are_enough(consensus: &Consensus, now: Now) -> bool {
 impl ConsensusThread {
     pub(super) fn begin_shutdown(&mut self, now: Now) {
         tracing::info!("stopping; if this node leads, it first transfers its leadership");
-        self.shutdown.begin(&self.consensus, now);
-        self.publish(now);
+        self.shutdown.begin(&mut self.consensus, now);
     }
 
     pub(super) fn transfer_before_stop(&mut self, now: Now) {

@@ -12,9 +12,6 @@ use crate::disk;
 use crate::exchange::State;
 use crate::peers::OlderCopy;
 
-/// An idle data thread reports once in a second.
-const DATA_SILENCE_US_MAX: u64 = 3_000_000;
-
 impl ConsensusThread {
     pub(super) fn status(&mut self, now: Now) -> NodeStatus {
         let alone = self.check_isolation(now);
@@ -76,7 +73,7 @@ impl ConsensusThread {
             lease_remaining_us: replica.lease_remaining_us(now),
             writers_slowed: status::writers_slowed(&peers),
             peers,
-            cannot_serve: self.why_not_serving(now),
+            cannot_serve: self.consensus.to_data.standing.service.why_not().map(str::to_lowercase),
             is_ready_to_serve: Some(replica.is_ready_to_serve()),
             can_accept: can_accept_reason.is_none(),
             can_accept_reason,
@@ -110,19 +107,6 @@ impl ConsensusThread {
             // The HTTP thread sets the remaining fields when the page is read.
             ..NodeStatus::default()
         }
-    }
-
-    /// Returns the verdict for `/readyz`: `None` if new clients should use this node.
-    fn why_not_serving(&self, now: Now) -> Option<String> {
-        let data_silence_us = now.mono_us.saturating_sub(self.consensus.report.at_us);
-        let why = if self.shutdown.is_under_way() {
-            "This node is stopping"
-        } else if data_silence_us > DATA_SILENCE_US_MAX {
-            "The data thread does not answer"
-        } else {
-            self.consensus.to_data.standing.service.why_not()?
-        };
-        Some(why.to_lowercase())
     }
 
     fn trace_new_leader(&mut self, former: Option<u32>) {

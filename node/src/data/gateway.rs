@@ -10,7 +10,6 @@ use store::resp::{Command, Reply};
 
 use super::Data;
 use super::clients::ClientId;
-use crate::exchange::Service;
 use crate::status::metrics::Op;
 
 /// It does not repeat the argument, which may have the id of a session.
@@ -82,13 +81,13 @@ impl Data {
     fn status(&self, with_commands: bool) -> Status {
         let Profile { cluster_uuid, cluster_name, node, is_open, is_consensus_silent } =
             self.profile.clone();
-        let serves = self.standing.service.serves() && !is_consensus_silent;
+        let serves = self.standing.service.is_ready() && !is_consensus_silent;
         Status {
             cluster_uuid,
             cluster_name,
             node,
             serves,
-            leads: serves && self.standing.service == Service::Leads,
+            leads: serves && self.standing.service.leads(),
             is_open,
             command_bytes_max: self.command_bytes_max() as u64,
             members: self.standing.members.to_vec(),

@@ -77,7 +77,7 @@ impl Hold {
         const OVERLOADED: &str = "TRYAGAIN The cluster is overloaded, the command was not executed";
         let why = match service.why_not() {
             Some(why) => why,
-            None if self == Hold::NoLeader && service == Service::Follows => {
+            None if self == Hold::NoLeader && !service.leads() => {
                 "The leader does not answer this node"
             }
             None => return Reply::error(OVERLOADED),

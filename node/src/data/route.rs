@@ -15,7 +15,6 @@ use super::blocking::Attempt;
 use super::clients::{Call, Client, Exec, Growth, LONG_REPLY_BYTES, Request, RequestId};
 use super::hold::Hold;
 use super::messages::change_of;
-use crate::exchange::Service;
 use crate::log::batch::Mode;
 
 /// A read with more steps than this waits until the earlier writes of its connection are applied.
@@ -232,9 +231,7 @@ impl Data {
 
     /// Whether this node leaves a client to the leader, because of the setting `redirect`.
     fn redirects(&self, client: &Client) -> bool {
-        self.behaviour.redirect
-            && self.standing.service != Service::Leads
-            && !client.connection.is_link
+        self.behaviour.redirect && !self.standing.service.leads() && !client.connection.is_link
     }
 
     fn route_to_leader<'a>(&self, hash_slot: impl FnOnce() -> u16, is_watch: bool) -> Routed<'a> {

@@ -10,7 +10,7 @@ use paxos::Now;
 use super::DataThread;
 use super::connections::ClientSocket;
 use crate::data::clients::{Client, ClientId, Clients};
-use crate::exchange::Service;
+use crate::exchange::Contact;
 use crate::mailboxes::REFUSES_AFTER_US;
 
 /// A stopping node waits this long for the next request of a client that waits for no reply. A busy
@@ -28,8 +28,8 @@ impl DataThread {
         let Some(since_us) = self.stopping_since_us else { return false };
         let closing_us = now.mono_us.saturating_sub(since_us);
         let has_no_leader = matches!(
-            self.news.standing.service,
-            Service::Electing | Service::NoLeader | Service::Removed
+            self.news.standing.service.contact,
+            Contact::Electing | Contact::NoLeader | Contact::Removed
         );
         if has_no_leader || closing_us >= REFUSES_AFTER_US {
             // The clients then know that these requests were not executed.

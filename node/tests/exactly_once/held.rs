@@ -1,6 +1,7 @@
 //! Tests nodes whose data half stands still for a while, as behind a long command.
 
 use config::Behaviour;
+use node::data::Hold;
 
 use super::cluster::{Cluster, id_of};
 
@@ -104,4 +105,44 @@ fn follower_reads_an_expired_key_while_the_leaders_store_stands_still() {
     assert_eq!(cluster.ask(follower, client, "SET k v PX 100"), "+OK");
     cluster.wait(200);
     assert_eq!(cluster.ask(follower, client, "GET k"), "$-1");
+}
+
+#[test]
+fn node_with_a_silent_data_half_is_not_ready_but_loses_no_request() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    let client = cluster.client(follower);
+    cluster.held.insert(follower);
+    cluster.send(follower, client, "GET k");
+    cluster.wait(6_000);
+    let service = cluster.nodes[follower].to_data.standing.service;
+    assert_eq!(service.why_not(), Some("The data thread does not answer"));
+    cluster.held.clear();
+    cluster.wait(100);
+    assert_eq!(cluster.replies(follower, client), "$-1");
+    assert!(cluster.nodes[follower].data.standing.service.is_ready());
+}
+
+#[test]
+fn stopping_node_sends_clients_away_but_executes_their_requests() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    let client = cluster.client(follower);
+    cluster.nodes[follower].consensus.announce_stop();
+    cluster.wait(100);
+    let service = cluster.nodes[follower].data.standing.service;
+    assert!(service.sends_clients_away() && !service.is_ready());
+    assert_eq!(cluster.ask(follower, client, "INCR k"), ":1");
+}
+
+#[test]
+fn held_request_counts_once_for_each_of_its_reasons() {
+    let (mut cluster, _, follower) = Cluster::with_follower();
+    let client = cluster.client(follower);
+    for command in ["GET k", "INCR k", "WATCH k"] {
+        cluster.send(follower, client, command);
+    }
+    cluster.wait(100);
+    assert_eq!(cluster.replies(follower, client), "$-1 :1 +OK");
+    let reasons = [Hold::EarlierRead, Hold::EarlierRequest, Hold::EarlierWrite];
+    let expected = Hold::ALL.map(|reason| u64::from(reasons.contains(&reason)));
+    assert_eq!(cluster.nodes[follower].data.counts.held, expected);
 }

@@ -129,7 +129,7 @@ impl Process {
         self.is_stopping = true;
         match self.broken {
             Some(Broken::StopsWithoutHandover) => self.stops_at_once = true,
-            _ => self.leaving.begin(&self.node, now),
+            _ => self.leaving.begin(&mut self.node, now),
         }
     }
 
