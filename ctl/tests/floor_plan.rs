@@ -287,7 +287,16 @@ fn files_of_the_data_half_call_each_other_in_one_direction() {
     let found = cycle(uses);
     assert!(found.is_empty(), "files of the data half use each other:\n{}", found.join("\n"));
 
-    let parts = ["batching", "blocking", "clients", "messages", "monitors", "reads", "tracking"];
+    let parts = [
+        "batching",
+        "blocking",
+        "clients",
+        "kept_replies",
+        "messages",
+        "monitors",
+        "reads",
+        "tracking",
+    ];
     for (file, text) in &files {
         let is_part = parts.contains(&module_in_data_half(file).as_str());
         assert!(!is_part || !names(&code(text), "Data"), "{file} must not know `Data`");

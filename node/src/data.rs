@@ -14,6 +14,8 @@
 //! - A command such as `BLPOP` sleeps until a log entry changes its key (`blocking.rs`). Subscribers get
 //!   the messages of each log entry (`messages.rs`).
 //! - Clients that cache replies are told when their keys change (`tracking.rs`).
+//! - A gateway's write and the commands behind it are one numbered log command (`chunk_plan.rs`,
+//!   `chunks.rs`).
 //! - Operators change the users through the log (`users.rs`).
 //! - Gateways put their own requests between the commands of their clients (`gateway.rs`).
 //!
@@ -25,12 +27,16 @@ mod admission;
 mod apply;
 mod batching;
 mod blocking;
+mod changes;
+mod chunk_plan;
+mod chunks;
 pub mod clients;
 mod confirmed_reads;
 mod dispatch;
 mod gateway;
 mod held_requests;
 mod hold;
+mod kept_replies;
 mod messages;
 mod monitors;
 mod name_index;
@@ -56,6 +62,7 @@ use self::clients::{ClientId, Clients, Stage};
 pub use self::confirmed_reads::{LongRead, ServedRead};
 pub use self::gateway::Profile;
 pub use self::hold::Hold;
+use self::kept_replies::KeptReplies;
 use self::messages::Messages;
 use self::monitors::Monitors;
 use self::reads::{PendingReads, ReadPath};
@@ -132,6 +139,7 @@ pub struct Data {
     reads: PendingReads,
     last_tick_us: u64,
     pub counts: Counts,
+    kept_replies: KeptReplies,
     monitors: Monitors,
     blocking: Blocking,
     messages: Messages,
@@ -170,6 +178,7 @@ impl Data {
             reads: PendingReads::default(),
             last_tick_us: 0,
             counts: Counts::default(),
+            kept_replies: KeptReplies::default(),
             monitors: Monitors::default(),
             blocking: Blocking::default(),
             messages: Messages::default(),
@@ -413,6 +422,9 @@ impl Data {
         }
         self.blocking.end_overdue_turns(now.mono_us);
         self.refuse_overdue(now);
+        if self.standing.service.serves() {
+            self.kept_replies.tick(now.mono_us, &mut self.clients);
+        }
         let has_waiting = self.has_listeners() || self.messages.has_strangers();
         if has_waiting && now.mono_us > self.served_us + self.patience_us() {
             self.close_sleepers();

@@ -13,7 +13,8 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(feature = "mutants")]
 use crate::exactly_once::{
-    self, delivery, forwarding, full, held, links, order, pace, time, tracking, users, waiting,
+    self, chunks, delivery, forwarding, full, held, links, order, pace, time, tracking, users,
+    waiting,
 };
 #[cfg(feature = "mutants")]
 use crate::{follower_reads, rules};
@@ -33,7 +34,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         time::lock_keeps_its_time_if_a_paused_leader_is_deposed_and_elected_again,
     PausedLeaderReportsNoClock: time::leader_does_not_report_the_time_of_its_pause,
     HeardLogTimeOutranksWallClocks: time::lock_survives_a_jump_of_the_clocks_during_an_election,
-    ApplyUsesLogTime: time::keys_and_sessions_expire_only_by_log_time,
+    ApplyUsesLogTime: time::keys_expire_only_by_log_time,
     HeartbeatIsStampedBeforeSending: time::heartbeat_gets_its_timestamp_before_it_is_sent,
     ReadWaitsForEarlierWrites: exactly_once::pipeline_sees_its_own_writes_and_gets_replies_in_order,
     RequestWaitsForQueuedSelect: exactly_once::request_behind_a_queued_select_uses_the_new_database,
@@ -72,6 +73,13 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     RestoreClearsOrder: order::restored_cluster_can_write,
     ReadIndexCarriesClock: follower_reads::follower_never_returns_a_key_that_is_due_at_the_leader,
     WritersAreThrottledForPeer: pace::throttled_writers_let_a_peer_catch_up_with_one_snapshot,
+    KeptRepliesBelongToOneNumber:
+        chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
+    EmptyAttemptKeepsItsNumber: chunks::pop_that_finds_nothing_in_the_log_keeps_its_number,
+    LinkWritesOnlyInChunks: chunks::write_outside_a_chunk_ends_the_link_behind_the_earlier_replies,
+    ChunkCarriesAnsweredReplies: chunks::transaction_has_all_its_replies_at_every_node,
+    ChunkEndsBeforeBlockingCommand:
+        chunks::chunk_ends_before_a_command_that_needs_the_ordinary_path,
     OnlySleepersTimeOut: delivery::pop_in_a_batch_gets_its_element_after_its_timeout,
     PopWithoutElementSleepsAgain: delivery::pop_that_finds_nothing_in_the_log_sleeps_again,
     KeysAreCheckedAtSleep: delivery::woken_reader_keeps_waiting_while_the_leader_does_not_answer_it,
@@ -97,11 +105,12 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
 
 #[cfg(feature = "mutants")]
 const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
-    SnapshotContainsOnceSessions:
-        exactly_once::retry_with_once_gets_the_first_reply_from_a_snapshot,
-    OnlyNextNumberIsExecuted: exactly_once::retry_with_once_gets_the_first_reply_from_every_leader,
-    ExpiredSessionExecutesNothing: exactly_once::retry_in_an_expired_session_is_not_executed,
-    OnceNumberNamesOneCommand: exactly_once::other_command_with_a_used_once_number_is_refused,
+    SnapshotContainsSessions: chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
+    OpenKeepsExistingSession: chunks::late_copy_of_a_settled_chunk_is_not_executed,
+    OnlyHigherNumberIsExecuted: chunks::late_copy_of_a_settled_chunk_is_not_executed,
+    SettleMakesNumberVoid: chunks::late_copy_of_a_settled_chunk_is_not_executed,
+    UnknownSessionExecutesNothing: chunks::removed_session_executes_nothing_and_has_no_outcome,
+    UnknownSessionHasUnknownOutcome: chunks::removed_session_executes_nothing_and_has_no_outcome,
     ExpiryTouchesKey: exactly_once::write_or_expiry_of_a_watched_key_aborts_the_transaction,
     SnapshotContainsKeyVersions:
         exactly_once::watched_key_changed_in_a_snapshot_aborts_the_transaction,

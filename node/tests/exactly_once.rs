@@ -1,7 +1,8 @@
-//! Writes, transactions, `ONCE` and key expiry across changes of the leader, restarts and
+//! Writes, transactions, chunks and key expiry across changes of the leader, restarts and
 //! snapshots. The nodes have no sockets, so each test is one exact sequence of events.
 
 mod answering;
+pub(crate) mod chunks;
 pub(crate) mod cluster;
 pub(crate) mod delivery;
 mod events;
@@ -21,8 +22,7 @@ pub(crate) mod waiting;
 use cluster::Cluster;
 use config::Behaviour;
 use node::consensus::divergence::DISPUTE_US;
-use store::resp::Reply;
-use store::{Applying, Store};
+use store::Applying;
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -214,114 +214,6 @@ fn exec_that_a_deposed_leader_lost_is_executed_once() {
     cluster.wait(2_000);
     assert_eq!(cluster.replies(old, client), "+OK +QUEUED +QUEUED *2 :3 :4");
     assert_eq!(cluster.ask(new, other, "GET n"), "$4");
-    cluster.assert_equal();
-}
-
-/// PITFALLS 35, 109: if a client retries a `ONCE` command, it gets the first reply again: from the
-/// next leader, after a snapshot, and after a restart of all nodes.
-#[test]
-pub(crate) fn retry_with_once_gets_the_first_reply_from_every_leader() {
-    let (mut cluster, old, client) = Cluster::with_client(3);
-    let session = cluster.open_session(old, client);
-    let incr = |number: u64| format!("ONCE {session} {number} INCR n");
-    assert_eq!(cluster.ask(old, client, &incr(1)), ":1");
-
-    cluster.wait(200);
-    cluster.cut_off(old);
-    let (new, other) = cluster.client_of_leader();
-    assert_eq!(cluster.ask(new, other, &format!("{}; {}", incr(1), incr(2))), ":1 :2");
-    assert!(cluster.ask(new, other, &incr(9)).starts_with("-ONCEGAP"));
-
-    // The node that was isolated gets the state as a snapshot.
-    cluster.hand_snapshot(new, old);
-    cluster.heal();
-    cluster.assert_equal();
-    for place in 0..3 {
-        cluster.restart(place);
-    }
-    let (leader, client) = cluster.client_of_leader();
-    let replies = cluster.ask(leader, client, &format!("{}; {}; GET n", incr(1), incr(2)));
-    assert_eq!(replies, ":1 :2 $2");
-    cluster.assert_equal();
-}
-
-/// PITFALLS 35: a snapshot contains the replies of `ONCE` commands. So a leader that got its state
-/// from a snapshot can send such a reply again when a client retries the command.
-#[test]
-pub(crate) fn retry_with_once_gets_the_first_reply_from_a_snapshot() {
-    let mut cluster = Cluster::new(3);
-    let leader = cluster.leader();
-    let behind = (leader + 1) % 3;
-    cluster.wait(200);
-    cluster.cut_off(behind);
-    let client = cluster.client(leader);
-    let session = cluster.open_session(leader, client);
-    let both = format!("ONCE {session} 1 INCR n; ONCE {session} 2 INCR n");
-    assert_eq!(cluster.ask(leader, client, &both), ":1 :2");
-    cluster.hand_snapshot(leader, behind);
-    cluster.heal();
-    cluster.make_lead(behind);
-    let client = cluster.client(behind);
-    assert_eq!(cluster.ask(behind, client, &format!("{both}; GET n")), ":1 :2 $2");
-    cluster.assert_equal();
-}
-
-/// PITFALLS 109: a client retries a command after an hour, when its session has expired. The
-/// command is not executed, and the error says that the session has expired. The client has to find
-/// out by itself whether the first attempt was executed.
-#[test]
-pub(crate) fn retry_in_an_expired_session_is_not_executed() {
-    let mut store = Store::new();
-    let mut apply = |slot, time_ms, line: &str| {
-        let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        store.apply(Applying { slot, time_ms, seed: 0 }, &argv)
-    };
-    assert_eq!(apply(1, 1_000, "ONCE OPEN"), Reply::Integer(1));
-    assert_eq!(apply(2, 1_000, "ONCE 1 1 INCR n"), Reply::Integer(1));
-    let an_hour_later_ms = 1_000 + HOUR_MS as u64;
-    let late = apply(3, an_hour_later_ms, "ONCE 1 1 INCR n");
-    assert!(matches!(&late, Reply::Error(text) if text.starts_with("ONCEEXPIRED")), "{late:?}");
-    assert_eq!(
-        apply(4, an_hour_later_ms, "INCR n"),
-        Reply::Integer(2),
-        "the late retry was executed"
-    );
-}
-
-/// PITFALLS 109: the first of three `ONCE` commands was lost. The later commands must not be
-/// executed without it. When the client retries all three, all of them are executed.
-#[test]
-fn once_commands_after_a_lost_one_are_refused_until_its_retry() {
-    let (mut cluster, old, client) = Cluster::with_client(3);
-    let session = cluster.open_session(old, client);
-    cluster.wait(200);
-    cluster.cut_off(old);
-    cluster.send(old, client, &format!("ONCE {session} 1 APPEND k a"));
-    cluster.wait(50);
-    let (new, other) = cluster.client_of_leader();
-    let rest = format!("ONCE {session} 2 APPEND k b; ONCE {session} 3 APPEND k c");
-    let replies = cluster.ask(new, other, &rest);
-    assert_eq!(replies.matches("-ONCEGAP").count(), 2, "{replies}");
-    let all = format!("ONCE {session} 1 APPEND k a; {rest}; GET k");
-    assert_eq!(cluster.ask(new, other, &all), ":1 :2 :3 $abc");
-    // The first attempt arrives late, and gets the reply of the retry.
-    cluster.heal();
-    cluster.wait(2_000);
-    assert_eq!(cluster.replies(old, client), ":1");
-    assert_eq!(cluster.ask(new, other, "GET k"), "$abc");
-    cluster.assert_equal();
-}
-
-/// Each `ONCE` number belongs to the first command that used it. Another command with this number
-/// is not executed, and does not get the reply of the first one.
-#[test]
-pub(crate) fn other_command_with_a_used_once_number_is_refused() {
-    let (mut cluster, leader, client) = Cluster::with_client(3);
-    let session = cluster.open_session(leader, client);
-    assert_eq!(cluster.ask(leader, client, &format!("ONCE {session} 1 INCR n")), ":1");
-    let other = cluster.ask(leader, client, &format!("ONCE {session} 1 INCR m"));
-    assert!(other.starts_with("-ONCEOTHER"), "{other}");
-    assert_eq!(cluster.ask(leader, client, "GET n; GET m"), "$1 $-1");
     cluster.assert_equal();
 }
 

@@ -376,7 +376,7 @@ fn harmful_patterns_for_names_are_refused() {
 
 /// Commands that the installed version of Redis does not have. Some of them are newer, the others
 /// exist only in our server.
-const YOUNGER: &[&str] = &["client|setinfo", "delex", "delifeq", "once", "setnext", "waitaof"];
+const YOUNGER: &[&str] = &["client|setinfo", "delex", "delifeq", "setnext", "waitaof"];
 
 /// Commands that a node only refuses.
 const REFUSED: &str = "bgrewriteaof bgsave debug failover migrate module|load psync replicaof save shutdown slaveof sync";

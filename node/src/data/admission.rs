@@ -1,11 +1,16 @@
 //! Keeps producers out of the log while memory or disks are full. Consumers pass, so that queues drain.
+//! Also keeps long reads out of batches, because they would delay all other clients.
 
+use store::activity::CallLog;
 use store::resp::Command;
-use store::{Limit, Sender};
+use store::{Limit, Reading, Sender};
 
 use super::Data;
-use super::clients::Growth;
-use crate::log::batch::BATCH_BYTES_MAX;
+use super::clients::{Growth, LONG_REPLY_BYTES};
+use crate::log::batch::{BATCH_BYTES_MAX, Mode};
+
+/// A read with more steps than this waits until the earlier writes of its connection are applied.
+const BATCHED_READ_STEPS_MAX: usize = 1_024;
 
 impl Data {
     /// Decides about a write, which is encoded in `parts`. Returns whether the leader must still refuse
@@ -31,6 +36,18 @@ impl Data {
             return Err(Limit::Data);
         }
         Ok(may_grow)
+    }
+
+    /// Tries a read on the current data. Returns its steps and the length of its reply, unless it is too
+    /// long for a batch.
+    pub(super) fn try_read(&self, mode: Mode, command: Command<'_>) -> Option<(usize, usize)> {
+        let reply = &mut *self.trial_reply.borrow_mut();
+        reply.restart(mode.protocol, LONG_REPLY_BYTES);
+        let (reading, read) = (Reading { clock_ms: 0, seed: 0 }, (mode.sender(), command));
+        let log = &CallLog::default();
+        let steps =
+            self.store.read_command(reading, read, BATCHED_READ_STEPS_MAX, log, reply).ok()?;
+        reply.is_complete().then(|| (steps, reply.len_bytes()))
     }
 
     fn memory_is_full(&self) -> bool {

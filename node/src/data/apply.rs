@@ -6,24 +6,23 @@ use rules::rule;
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind};
+use super::chunks::{PREFETCHED, Source};
 use super::clients::{
-    ClientId, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REFUSE, OwnedCommand, RequestId,
+    Client, ClientRequest, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REFUSE, OwnedCommand, RequestId,
 };
 use crate::exchange::ValidEntry;
 use crate::log::batch::{Batch, LoggedCommand};
+use crate::log::session_command::{SessionAction, first_command};
 use crate::log::skip;
 use crate::os::crash;
-use store::activity::Caller;
 use store::commands::{SubscriberUpdate, Transaction};
 use store::resp::{Command, Reply};
-use store::{Applying, Joined, Limit, Part, Reading, Recording, UsersRequest};
+use store::{Applying, Joined, Limit, Part, Reading, UsersRequest};
 
 /// The reply to a read that is not executed, because there are too many unread replies.
 const TOO_LONG: &str =
     "TRYAGAIN The command was not executed: read the earlier replies, then retry";
 
-/// The store loads the keys of this many commands together.
-const PREFETCHED: usize = 32;
 const PARTS_ARE_LOST: &str = "OOM the long command was not executed: disks were full, or long commands of \
      other nodes took the free memory (store_bytes_max). Try again";
 
@@ -39,8 +38,7 @@ impl Data {
             self.store.set_limits(head.limits);
             self.choose_recording();
             self.store.mark_time(applying);
-            self.note_changed_keys(None);
-            self.messages.deliver(&mut self.clients, &mut self.store);
+            self.pass_on_changes(None);
             for (batch, is_awaited) in batches {
                 let requests = if is_awaited { self.finish_batch(now) } else { Vec::new() };
                 self.apply_batch(applying, &batch, requests);
@@ -63,41 +61,6 @@ impl Data {
         requests
     }
 
-    /// Returns how many expired keys the store has removed since the last call.
-    fn count_expired_keys(&mut self) -> u64 {
-        let count = self.store.take_expired_count();
-        self.clients.activity.totals.expired_keys += count;
-        count
-    }
-
-    /// Lets the store record as much about changed keys as the clients of this node need.
-    fn choose_recording(&mut self) {
-        self.store.record_changed_keys(
-            match (self.trackers.is_empty(), self.blocking.has_queues()) {
-                (false, _) => Recording::IdsAndNames,
-                (true, true) => Recording::Ids,
-                (true, false) => Recording::Nothing,
-            },
-        );
-    }
-
-    /// Call this after each command of a log entry. `client` has sent it, if it is a client of this node.
-    fn note_changed_keys(&mut self, client: Option<ClientId>) {
-        let Some(changed) = self.store.take_changed_keys() else { return };
-        if !self.trackers.is_empty() {
-            // A command also removes expired keys. Its client does not know that they have changed.
-            let has_expired_keys = rule!(ExpiryIsNoOwnWrite, self.count_expired_keys() > 0);
-            self.trackers.invalidate(
-                &mut self.clients,
-                &changed,
-                client.filter(|_| !has_expired_keys),
-            );
-        }
-        if self.blocking.has_queues() {
-            self.blocking.touch_queues(&changed, client);
-        }
-    }
-
     /// Executes the commands of a batch, and the reads between them.
     fn apply_batch(&mut self, applying: Applying, batch: &Batch, requests: Vec<BatchedRequest>) {
         let is_read = |request: &BatchedRequest| matches!(request.kind, RequestKind::Read(_));
@@ -108,7 +71,8 @@ impl Data {
             if let Some(ahead) = &mut ahead
                 && (index as usize).is_multiple_of(PREFETCHED)
             {
-                self.store.prefetch(ahead.take(PREFETCHED).map(|it| (it.mode.db, it.command)));
+                let next = ahead.take(PREFETCHED);
+                self.store.prefetch(next.map(|it| (it.mode.db, first_command(it.command))));
             }
             while let Some(BatchedRequest { id, kind: RequestKind::Read(read) }) =
                 requests.next_if(is_read)
@@ -143,10 +107,21 @@ impl Data {
                 );
                 continue;
             }
+            if let Some(action) = SessionAction::read(logged.command) {
+                let (mode, request) = (logged.mode, request.as_ref());
+                let source = Source { applying, position, wall_ms, node: from, mode, request };
+                self.apply_session_action(&source, action, logged.command);
+                continue;
+            }
+            // The leader has replaced this chunk, because disks are full.
+            if let Some(BatchedRequest { id, kind: RequestKind::MixedChunk(first) }) = request {
+                self.clients.update(id.client_id, Client::drop_further_commands);
+                self.clients.restart(id, ClientRequest::Command(first));
+                continue;
+            }
             let client = request.as_ref().map(|request| request.id.client_id);
             self.apply_command(applying, (from, logged), request);
-            self.note_changed_keys(client);
-            self.messages.deliver(&mut self.clients, &mut self.store);
+            self.pass_on_changes(client);
         }
         assert!(
             requests.next().is_none(),
@@ -197,7 +172,7 @@ impl Data {
         };
         let reply = &mut self.reply;
         reply.restart(mode.protocol, room_bytes);
-        // The leader has refused a command without arguments. A skipped request has no client left.
+        // The leader has refused a command without arguments.
         if command.is_empty() {
             log.note_refusal(Limit::Disk);
             let text = self.store.refusal(Limit::Disk);
@@ -216,20 +191,10 @@ impl Data {
             (mode.db, command),
             self.reply.len_bytes(),
         );
-        let id = request.as_ref().map(|request| request.id);
-        let Some(id) = id.filter(|id| self.clients.get(id.client_id).is_some()) else {
-            return self.clients.activity.add(log, Caller::Node(from.0));
-        };
-        let read_keys = log.take_read_keys();
-        self.clients.executed(id.client_id, log);
-        if let Some(client) = self.clients.get_mut(id.client_id) {
-            client.last_write_slot = applying.slot;
-            if let Some(db) =
-                exec.and_then(|queue| queue.selected_db).filter(|_| self.reply.is_array())
-            {
-                client.connection.db = db;
-            }
-        }
+        let Some(request) = request else { return self.count_execution(from, NOBODY, log) };
+        let (id, read_keys) = (request.id, log.take_read_keys());
+        self.count_execution(from, id, log);
+        self.note_own_write(&request, applying.slot);
         if self.blocking.sleeps_after(&mut self.clients, &self.store, id, &self.reply) {
             self.choose_recording();
         } else {

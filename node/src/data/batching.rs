@@ -15,7 +15,7 @@ use crate::log::batch::{BatchBuilder, Mode};
 
 /// A batch takes no more requests when applying it needs this many [steps](store::STEP_BYTES), which
 /// is about one millisecond. So the pipeline of one client does not delay the others for long.
-const STEPS_MAX: usize = 2 * 1024;
+pub(super) const STEPS_MAX: usize = 2 * 1024;
 /// A batch with this many requests waits for no more. With larger batches, the nodes would work in turns
 /// instead of at the same time.
 const GATHERED_MAX: usize = 64;
@@ -38,6 +38,9 @@ pub(super) struct BatchedRequest {
 #[derive(Debug)]
 pub(super) enum RequestKind {
     Write,
+    /// A chunk that may add data, although its first command adds none. If the leader refuses the chunk,
+    /// this command tries again alone.
+    MixedChunk(OwnedCommand),
     /// A read. It is not written to the log: only this node executes it, after earlier writes.
     Read(OwnedCommand),
     /// A transaction. The batch contains it as one command.
@@ -61,8 +64,6 @@ struct Contents {
     requests: Vec<BatchedRequest>,
     /// The sum of the steps of all requests, as far as they are known in advance.
     steps: usize,
-    /// The session and the number of each `ONCE` command.
-    once: Vec<(u64, u64)>,
     /// Size of the large writes.
     large_bytes: usize,
     sent_bytes: usize,
@@ -102,11 +103,6 @@ impl Batches {
         self.open.large_bytes += if bytes > LARGE_BYTES { bytes } else { 0 };
     }
 
-    /// Notes the session and the number of the last command, if it is a `ONCE` command.
-    pub(super) fn note_once(&mut self, once: Option<(u64, u64)>) {
-        self.open.once.extend(once);
-    }
-
     /// Adds a request to the open batch. For a write or a transaction, add its command first.
     pub(super) fn add_request(&mut self, request: BatchedRequest, steps: usize) {
         self.open.steps += 1 + steps;
@@ -115,11 +111,6 @@ impl Batches {
 
     fn all(&self) -> impl Iterator<Item = &Contents> {
         self.sent.iter().chain([&self.open])
-    }
-
-    /// Whether a batch contains the `ONCE` command with this session and number.
-    pub(super) fn has_once(&self, once: (u64, u64)) -> bool {
-        self.all().any(|batch| batch.once.contains(&once))
     }
 
     pub(super) fn has_update_of(&self, id: ClientId) -> bool {

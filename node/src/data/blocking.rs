@@ -39,7 +39,7 @@ const PLACE_BYTES: usize = 96;
 /// A node keeps track of turns for this long after its last waiter, because a worker returns after its job.
 const TURNS_KEPT_US: u64 = 600_000_000;
 /// The length of the longest null reply. Each other reply of a pop is longer.
-const NULL_BYTES_MAX: usize = b"*-1\r\n".len();
+pub(super) const NULL_BYTES_MAX: usize = b"*-1\r\n".len();
 
 /// What a blocking command does next.
 pub(super) enum Attempt {
@@ -115,10 +115,12 @@ impl Blocking {
             return None;
         }
         let bytes = 2 * request_bytes(call.command) + key_count * PLACE_BYTES;
+        let waited_ms = clients.get(client_id)?.announced_chunk().map_or(0, |it| it.waited_ms);
+        let left_ms = timeout_ms.saturating_sub(waited_ms);
         let id = clients.add_request(client_id, op_of(spec), bytes)?;
         let deadline_us = match timeout_ms {
             0 => u64::MAX,
-            _ => clients.now_us.saturating_add(timeout_ms.saturating_mul(1_000)),
+            _ => clients.now_us.saturating_add(left_ms.saturating_mul(1_000)),
         };
         self.turns_until_us = Some(clients.now_us + TURNS_KEPT_US);
         self.waiters.add(id, (db, call.into_owned()), deadline_us);
@@ -208,6 +210,7 @@ impl Blocking {
             KeysAreCheckedAtSleep,
             self.touched_keys.extend(waiter.keys().map(|key| (key, None)))
         );
+        clients.report_sleep(id, waiter.call().command);
         self.waiters.put_to_sleep(id.client_id);
         clients.set_stage(id, Stage::Waiting, 0);
         clients.set_blocked(id, true);

@@ -8,6 +8,7 @@
 //!   but the modest ones if they take too much memory together (`memory_limit.rs`).
 
 mod call;
+mod chunks;
 mod held;
 mod links;
 mod logins;
@@ -30,12 +31,14 @@ use store::commands::{ConnectionState, Transaction};
 use store::resp::{Command, CommandBuf, Reply, ReplyWriter};
 
 pub use call::{Call, Growth, OwnedCommand};
+use chunks::LinkChunk;
 pub use held::{ClientRequest, HeldRequest, Request};
 use memory_limit::{ClientMemory, MemoryLimit};
 pub use queue::{Exec, Queue, Watches};
 use relief::Relief;
 pub use replies::Stage;
 use replies::{Pending, ReplyQueue};
+pub(super) use reply_buffer::SharedBytes;
 
 /// Identifies one connection. An id is not used again while the process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -66,6 +69,7 @@ pub struct Client {
     former_logins: Vec<LoginId>,
     /// The command that waits for a barrier (`data/users.rs`).
     deferred: Option<CommandBuf>,
+    chunk: Option<LinkChunk>,
     replies: ReplyQueue,
     /// The commands that the client has sent since `MULTI`. `None` outside a transaction.
     pub queue: Option<Queue>,
@@ -251,7 +255,11 @@ impl Clients {
 
     /// Adds a new request to a connection. Returns `None` if the connection no longer exists.
     pub fn add_request(&mut self, client_id: ClientId, op: Op, bytes: usize) -> Option<RequestId> {
-        self.add_with(client_id, |client, now_us| client.add_request(op, now_us, bytes))
+        self.add_with(client_id, |client, now_us| {
+            let sequence = client.add_request(op, now_us, bytes);
+            client.begin_chunk(sequence);
+            sequence
+        })
     }
 
     fn add_with(
@@ -307,15 +315,27 @@ impl Clients {
             let &Pending { op, arrived_us, .. } = client.unanswered(id.sequence);
             counts.observe(op, code, now_us.saturating_sub(arrived_us));
         }
-        if self.is_at_limit() && client.is_some_and(|client| !self.is_modest(client)) {
+        self.finish_uncounted(id, complete);
+    }
+
+    /// Like [`Clients::change`], for replies.
+    fn add_output<T>(&mut self, id: ClientId, add: impl FnOnce(&mut Client) -> T) -> Option<T> {
+        if self.is_at_limit() && self.get(id).is_some_and(|client| !self.is_modest(client)) {
             self.note_progress();
         }
         let clock_us = self.relief.clock_us();
-        let was_alone = self.change(id.client_id, |client| {
+        self.change(id, |client| {
             // The time in which a client should read begins with its first unread reply.
             if !client.has_unsent() {
                 client.memory.active_us = clock_us;
             }
+            add(client)
+        })
+    }
+
+    fn finish_uncounted(&mut self, id: RequestId, complete: impl FnOnce(&mut Client)) {
+        let was_alone = self.add_output(id.client_id, |client| {
+            client.forget_chunk(id.sequence);
             complete(client);
             client.alone.take_if(|alone| *alone == id.sequence).is_some()
         });

@@ -1,16 +1,18 @@
 //! Sends a request on its [`Route`], or holds it. New requests and retries take the same way.
 
 use rules::rule;
-use store::commands;
 use store::resp::Reply;
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind, own_steps};
+use super::chunk_plan::ChunkPlan;
 use super::clients::{
     Call, ClientId, ClientRequest, HeldRequest, Request, RequestId, Stage, request_bytes,
 };
 use super::hold::Hold;
 use super::route::Route;
+use crate::log::batch::Mode;
+use crate::log::session_command::SessionAction;
 use crate::status::metrics::Op;
 
 impl Data {
@@ -33,6 +35,13 @@ impl Data {
             rule!(RequestWaitsForQueuedSelect, client.pause_behind(id.sequence));
         }
         self.begin(id, request);
+    }
+
+    pub(super) fn submit_session_action(&mut self, client_id: ClientId, action: SessionAction) {
+        let request = ClientRequest::Session(action);
+        if let Some(id) = self.clients.add_own_request(client_id, Op::Local, request.len_bytes()) {
+            self.begin(id, request);
+        }
     }
 
     /// Like [`Data::begin`], but copies the command only if it is held.
@@ -81,22 +90,39 @@ impl Data {
         let (route, bytes_max) = (self.route(id, client, request)?, self.command_bytes_max());
         let Data { clients, batches, random, .. } = self;
         match route {
-            Route::Write { call, mode, may_grow } => {
+            Route::Write { call, chunk: ChunkPlan { head, further }, mode, may_grow } => {
+                let parts = [head.as_command().encoded(), call.command.encoded()];
                 batches.add_write(
                     clients,
                     random,
                     id,
                     mode,
-                    &[call.command.encoded()],
-                    may_grow,
+                    &parts,
+                    may_grow || further.may_grow,
                 )?;
-                clients.set_stage(id, Stage::InBatch, 0);
-                batches.note_once(commands::once_number(call.spec, call.command));
-                let steps = own_steps(call.command.len(), call.len_bytes());
-                batches.add_request(BatchedRequest { id, kind: RequestKind::Write }, steps);
+                clients.set_stage(id, Stage::InBatch, further.reply_bytes);
+                let kind = match further.may_grow && !may_grow {
+                    true => RequestKind::MixedChunk(call.into_owned()),
+                    false => RequestKind::Write,
+                };
+                let steps = own_steps(call.command.len(), call.len_bytes()) + further.steps;
+                batches.add_request(BatchedRequest { id, kind }, steps);
             }
-            Route::Exec { exec, head, mode, may_grow } => {
-                let parts = [head.as_command().encoded(), &exec.queue.data];
+            Route::Session(action) => {
+                batches.add_command(
+                    Mode::default(),
+                    &[action.command().as_command().encoded()],
+                    false,
+                );
+                clients.set_stage(id, Stage::InBatch, 0);
+                batches.add_request(BatchedRequest { id, kind: RequestKind::Write }, 1);
+            }
+            Route::Exec { exec, chunk_head, head, mode, may_grow } => {
+                let parts = [
+                    chunk_head.as_command().encoded(),
+                    head.as_command().encoded(),
+                    &exec.queue.data,
+                ];
                 batches.add_write(clients, random, id, mode, &parts, may_grow)?;
                 clients.expect_value(id, 0);
                 // `bytes` includes the replies to queued commands such as `ECHO`, which the batch keeps.
@@ -136,7 +162,6 @@ impl Data {
                 }
                 clients.complete(id, &reply);
             }
-            Route::Answer(reply) => clients.complete(id, &reply),
             Route::Refuse(limit, reply) => {
                 clients.count_refusal(limit);
                 clients.complete(id, &reply);

@@ -10,6 +10,7 @@ use store::resp::{Command, Reply};
 
 use super::Data;
 use super::clients::ClientId;
+use crate::log::session_command::SessionAction;
 use crate::status::metrics::Op;
 
 /// It does not repeat the argument, which may have the id of a session.
@@ -69,7 +70,9 @@ impl Data {
                 }
             }
             Request::Link { .. } => self.refuse(id, &Reply::error(INVALID)),
-            Request::Open(_) | Request::Chunk(_) | Request::Settle(_) => self.clients.end_link(id),
+            Request::Open(session) => self.submit_session_action(id, SessionAction::Open(session)),
+            Request::Chunk(chunk) => self.clients.announce_chunk(id, chunk),
+            Request::Settle(chunk) => self.submit_session_action(id, SessionAction::Settle(chunk)),
         }
     }
 

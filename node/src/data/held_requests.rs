@@ -99,6 +99,7 @@ impl Data {
                     self.clients.watch_failed(id.client_id);
                 }
             }
+            ClientRequest::Session(_) => {}
             ClientRequest::Exec(_) => self.clients.unwatch(id.client_id),
             ClientRequest::Unwatch(own_reply) => {
                 self.clients.unwatch(id.client_id);
@@ -122,7 +123,10 @@ impl Data {
         match kind {
             RequestKind::Update(update) => self.messages.give_up_update(&mut self.clients, &update),
             RequestKind::Users(answer) => answer.send(Err(UsersRefusal::TryAgain(UNKNOWN.into()))),
-            RequestKind::Write | RequestKind::Read(_) | RequestKind::Exec(_) => {}
+            RequestKind::Write
+            | RequestKind::MixedChunk(_)
+            | RequestKind::Read(_)
+            | RequestKind::Exec(_) => {}
         }
     }
 

@@ -8,7 +8,7 @@ use super::clients::{Call, Client, ClientId, ClientRequest, request_bytes};
 use super::messages::change_of;
 use super::users::Deferred;
 use crate::status::metrics::Op;
-use store::commands::{self, BlockingCall, ConnectionEffect, Handler, Spec};
+use store::commands::{self, BlockingCall, ConnectionEffect, Handler, Spec, TransactionStep};
 use store::resp::{Command, Reply, gateway};
 
 impl Data {
@@ -20,6 +20,9 @@ impl Data {
         id: ClientId,
         command: Command<'_>,
     ) -> Option<&'static Spec> {
+        if self.clients.get(id).is_some_and(|it| it.connection.is_link && it.is_ending()) {
+            return None;
+        }
         if command.name() == gateway::NAME {
             self.clients.set_time(now);
             self.gateway_request(id, command);
@@ -66,7 +69,7 @@ impl Data {
             return Ok(None);
         }
         rights?;
-        commands::check_version(spec, command, self.store.version())?;
+        commands::check_version(spec, self.store.version())?;
         commands::check_size(spec, command)
             .inspect_err(|_| self.clients.count_refusal(store::Limit::Size))?;
         Ok(Some(spec))
@@ -90,7 +93,9 @@ impl Data {
         let call = Call { spec, command };
         let is_never_queued =
             matches!(spec.connection_effect, ConnectionEffect::Closes | ConnectionEffect::Resets);
-        if let Handler::Transaction(step) = spec.handler {
+        if rule!(LinkWritesOnlyInChunks, lacks_chunk(self.clients.get(id)?, spec)) {
+            self.clients.close_after_replies(id);
+        } else if let Handler::Transaction(step) = spec.handler {
             self.transact(id, step, call);
         } else if self.queue_of(id).is_some() && !is_never_queued {
             return (!self.queue_command(id, call)).then_some(spec);
@@ -140,4 +145,11 @@ impl Data {
             _ => self.clients.answer(id, Op::Local, &reply),
         }
     }
+}
+
+/// Whether a link would write without a number. Its gateway could then send the write again.
+fn lacks_chunk(client: &Client, spec: &Spec) -> bool {
+    let is_exec = matches!(spec.handler, Handler::Transaction(TransactionStep::Exec));
+    let writes = if client.queue.is_some() { is_exec } else { spec.is_write() };
+    client.connection.is_link && writes && client.announced_chunk().is_none()
 }

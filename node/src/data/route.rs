@@ -4,32 +4,32 @@
 //! checks that need only its size come first.
 
 use rules::rule;
-use store::activity::CallLog;
+use store::Limit;
 use store::commands::{self, SubscriptionChange, Transaction};
 use store::resp::{CommandBuf, Reply, longer_than, whole_bytes_max};
-use store::{Limit, Reading};
 
 use super::Data;
 use super::batching::LARGE_BYTES;
 use super::blocking::Attempt;
-use super::clients::{Call, Client, Exec, Growth, LONG_REPLY_BYTES, Request, RequestId};
+use super::chunk_plan::{ChunkPlan, head_for_exec};
+use super::clients::{Call, Client, Exec, Growth, Request, RequestId};
 use super::hold::Hold;
 use super::messages::change_of;
 use crate::log::batch::Mode;
-
-/// A read with more steps than this waits until the earlier writes of its connection are applied.
-const BATCHED_READ_STEPS_MAX: usize = 1_024;
+use crate::log::session_command::SessionAction;
 
 pub(super) enum Route<'a> {
     /// The write joins the open batch. For `may_grow`, see [`Data::admit`].
     Write {
         call: Call<'a>,
+        chunk: ChunkPlan,
         mode: Mode,
         may_grow: bool,
     },
-    /// The transaction joins the open batch as one command, which begins with `head`.
+    /// The transaction joins the open batch as one command, which begins with `chunk_head` and `head`.
     Exec {
         exec: &'a mut Box<Exec>,
+        chunk_head: CommandBuf,
         head: CommandBuf,
         mode: Mode,
         may_grow: bool,
@@ -43,6 +43,8 @@ pub(super) enum Route<'a> {
     /// The request is confirmed, and then served from the store. A barrier has no command.
     Read(Option<Call<'a>>),
     Subscription(Call<'a>, SubscriptionChange),
+    /// The action joins the open batch, even if memory or disks are full.
+    Session(SessionAction),
     /// The blocking command waits for its keys.
     Sleep,
     /// The transaction needs no log entry.
@@ -53,7 +55,6 @@ pub(super) enum Route<'a> {
         reply: Reply,
         is_watch: bool,
     },
-    Answer(Reply),
     Refuse(Limit, Reply),
 }
 
@@ -85,10 +86,15 @@ impl Data {
                 None if client.awaits_alone(id.sequence) => self.route_blocking(id, client, call),
                 None if call.spec.is_write() => {
                     self.check_write(id, client, call.len_bytes())?;
-                    self.route_write(client.mode(id.sequence), call)
+                    Ok(self.route_write(id, client, call))
                 }
                 None => self.route_read(id, client, call),
             },
+            Request::Session(action) => {
+                hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
+                self.check_write(id, client, 0)?;
+                Ok(Route::Session(action))
+            }
             Request::Barrier => {
                 self.check_alone(id, client, 0)?;
                 Ok(Route::Read(None))
@@ -132,23 +138,13 @@ impl Data {
         hold_if(!self.clients.has_memory_for_value(id.client_id), Hold::ClientMemory)
     }
 
-    fn route_write<'a>(&self, mode: Mode, call: Call<'a>) -> Routed<'a> {
-        let carried = call.carried();
-        match self.admit(Growth::of(carried.spec), mode.sender(), &[carried.command.encoded()]) {
-            Ok(may_grow) => Ok(Route::Write { call, mode, may_grow }),
-            Err(limit) => {
-                // The retry of a `ONCE` command gets the first reply, because a refusal says "not
-                // executed". So the retry waits if the first attempt is in flight.
-                if let Some(once) = commands::once_number(call.spec, call.command) {
-                    hold_if(self.batches.has_once(once), Hold::EarlierWrite)?;
-                    if let Some(reply) =
-                        self.store.settled_once(once, (mode.sender(), carried.command))
-                    {
-                        return Ok(Route::Answer(reply));
-                    }
-                }
-                Ok(Route::Refuse(limit, Reply::error(self.store.refusal(limit))))
+    fn route_write<'a>(&self, id: RequestId, client: &Client, call: Call<'a>) -> Route<'a> {
+        let mode = client.mode(id.sequence);
+        match self.admit(Growth::of(call.spec), mode.sender(), &[call.command.encoded()]) {
+            Ok(may_grow) => {
+                Route::Write { call, chunk: self.plan_chunk(id, client, call), mode, may_grow }
             }
+            Err(limit) => Route::Refuse(limit, Reply::error(self.store.refusal(limit))),
         }
     }
 
@@ -163,8 +159,6 @@ impl Data {
         Ok(Route::Read(Some(call)))
     }
 
-    /// A long read joins no batch, because it would delay all other clients. A trial on the current data
-    /// shows whether it is long.
     fn route_read_behind_write<'a>(
         &self,
         id: RequestId,
@@ -174,22 +168,15 @@ impl Data {
         hold_if(call.is_watch() || call.len_bytes() > LARGE_BYTES, Hold::EarlierWrite)?;
         self.check_write(id, client, 0)?;
         self.check_value(id, client)?;
-        let (mode, reply) = (client.mode(id.sequence), &mut *self.trial_reply.borrow_mut());
-        reply.restart(mode.protocol, LONG_REPLY_BYTES);
-        let (reading, read) = (Reading { clock_ms: 0, seed: 0 }, (mode.sender(), call.command));
-        let log = &CallLog::default();
-        match self.store.read_command(reading, read, BATCHED_READ_STEPS_MAX, log, reply) {
-            Ok(steps) if reply.is_complete() => {
-                Ok(Route::ReadInBatch { call, steps, reply_bytes: reply.len_bytes() })
-            }
-            _ => Err(Hold::EarlierWrite),
-        }
+        let trial = self.try_read(client.mode(id.sequence), call.command);
+        let (steps, reply_bytes) = trial.ok_or(Hold::EarlierWrite)?;
+        Ok(Route::ReadInBatch { call, steps, reply_bytes })
     }
 
     fn route_blocking<'a>(&self, id: RequestId, client: &Client, call: Call<'a>) -> Routed<'a> {
         self.check_alone(id, client, call.len_bytes())?;
         match self.blocking.next_attempt(&self.store, id) {
-            Attempt::Execute => self.route_write(client.mode(id.sequence), call),
+            Attempt::Execute => Ok(self.route_write(id, client, call)),
             Attempt::Look => Ok(Route::Read(Some(call))),
             Attempt::Sleep => Ok(Route::Sleep),
             Attempt::Yield => Err(Hold::OlderPops),
@@ -224,7 +211,10 @@ impl Data {
             return Ok(Route::Refuse(Limit::Size, Transaction::discarded(&because)));
         }
         Ok(match self.admit(exec.queue.growth, mode.sender(), &parts) {
-            Ok(may_grow) => Route::Exec { exec, head, mode, may_grow },
+            Ok(may_grow) => {
+                let chunk_head = head_for_exec(id, client, &exec.queue.answered);
+                Route::Exec { exec, chunk_head, head, mode, may_grow }
+            }
             Err(limit) => Route::Refuse(limit, Transaction::discarded(&self.store.refusal(limit))),
         })
     }

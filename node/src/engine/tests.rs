@@ -37,8 +37,7 @@ pub(crate) fn entry<A: AsRef<[u8]>>(
         let argv: Vec<&[u8]> = argv.as_ref().iter().map(AsRef::as_ref).collect();
         batch.push(
             &argv,
-            Call::of(CommandBuf::of(&argv).as_command())
-                .is_ok_and(|it| it.carried().spec.produces()),
+            Call::of(CommandBuf::of(&argv).as_command()).is_ok_and(|it| it.spec.produces()),
         );
     }
     let name = BatchName { node: NodeId(9), process: ProcessId { start, nonce: 0 }, number };
@@ -216,17 +215,11 @@ fn replies_wait_for_their_reader() {
     let (received, longest) = node.read_on(client, 10 * ASKED);
     assert_eq!(received.len(), ASKED * (VALUE_BYTES + "$1048576\r\n\r\n".len()));
     assert!(longest <= 10 << 20, "{longest} bytes waited at once");
-    node.ask(client, &[b"ONCE", b"OPEN"]);
-    node.turn();
-    let opened = node.read_text(client);
-    let once = opened.trim_start_matches(':').trim();
     // Send more requests without reading the replies. The node must stop making replies for this
     // client.
-    for number in 1..=ASKED {
+    for _ in 0..ASKED {
         let value = vec![b'v'; VALUE_BYTES];
         node.ask(client, &[b"GETSET", b"k", &value]);
-        let number = number.to_string();
-        node.ask(client, &[b"ONCE", once.as_bytes(), number.as_bytes(), b"GETSET", b"k", &value]);
         node.ask(client, &[b"GET", b"k"]);
     }
     (0..50).for_each(|_| node.pass(5_000));
@@ -357,51 +350,6 @@ fn long_reads_after_a_write_wait_for_the_client() {
     assert!(longest <= 10 << 20, "{longest} bytes waited at once");
 }
 
-/// PITFALLS 34, 35: a `ONCE` command was executed, and the client retries it. The retry gets the
-/// first reply, even if the node would refuse a new command.
-#[test]
-fn retry_of_an_executed_once_command_is_not_refused() {
-    retry_once_command(1);
-    retry_once_command(5_000);
-}
-
-fn retry_once_command(pairs: usize) {
-    let (mut node, client) = TestNode::single();
-    node.ask(client, &[b"ONCE", b"OPEN"]);
-    node.turn();
-    let id = node.read_text(client).trim_matches([':', '\r', '\n']).to_owned();
-    let once = |number: &str, value: &str| -> Vec<Vec<u8>> {
-        let head = ["ONCE", &id, number, "MSET"].map(str::to_owned);
-        let pairs = (0..pairs).flat_map(|key| [format!("k{key}"), value.to_owned()]);
-        head.into_iter().chain(pairs).map(String::into_bytes).collect()
-    };
-    let ask = |node: &mut TestNode, argv: &[Vec<u8>]| {
-        let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
-        node.ask(client, &argv);
-    };
-    let first = once("1", "v");
-    ask(&mut node, &first);
-    node.engine.turn(node.now, &mut node.effects);
-    node.engine.set_can_accept(true, true);
-    node.engine.turn(node.now, &mut node.effects);
-    // The client retries a command that is still in flight. The retry gets the result of the
-    // command, and not the error that the disk is full.
-    ask(&mut node, &first);
-    node.engine.synced(node.now, node.effects.position);
-    node.turn();
-    node.pass(5_000);
-    assert_eq!(node.read(client), b"+OK\r\n+OK\r\n");
-    ask(&mut node, &first);
-    ask(&mut node, &once("1", "other"));
-    ask(&mut node, &once("2", "w"));
-    node.turn();
-    let said = node.read_text(client);
-    let said: Vec<&str> = said.lines().collect();
-    assert_eq!(said[0], "+OK");
-    assert!(said[1].starts_with("-ONCEOTHER"), "{}", said[1]);
-    assert!(said[2].starts_with("-OOM"), "{}", said[2]);
-}
-
 /// PITFALLS 66: a transaction and its watched keys form one log entry. If this entry is too large
 /// for a message, the leader refuses the transaction.
 #[test]
@@ -433,7 +381,6 @@ fn full_disk_refuses_only_transactions_that_add_data() {
         (&[&b"DEL"[..], b"k"][..], "*1\r\n:0"),
         (&[b"SET", b"k", b"v"], "-EXECABORT"),
         (&[b"SET", b"k", b"v", b"NONSENSE"], "-EXECABORT"),
-        (&[b"ONCE", b"1", b"1", b"SET", b"k", b"v"], "-EXECABORT"),
         (&[b"GET", b"k"], "*1\r\n$-1"),
     ] {
         node.ask(client, &[b"MULTI"]);

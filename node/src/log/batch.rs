@@ -5,7 +5,6 @@
 //! the length of all commands u32. Each command begins with a u32 that holds its length and the bit
 //! [`MAY_GROW`], and its [`Mode`] as u8 and u32. Then each argument has its length u32 and its bytes. A
 //! command without arguments stands for a command that the leader has refused, because disks are full.
-//! It also stands for a request that an operator has left out (`skip.rs`).
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut, Bytes};
@@ -22,7 +21,7 @@ const HEADER_LEN: usize = 4 + 3 * 8 + 4;
 const MAY_GROW: u32 = 1 << 31;
 
 /// What a connection had chosen when it sent a request. A later `SELECT` or `AUTH` does not change it.
-/// The log has the protocol too, because `ONCE` stores replies.
+/// The log has the protocol too, because all nodes compute the replies to a chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mode {
     pub db: u8,
@@ -140,16 +139,20 @@ impl Batch {
 
     /// Returns this batch with all commands refused that could add data.
     pub fn without_growth(self) -> Batch {
-        self.without(|_, may_grow| may_grow)
+        self.replacing(Command::default(), |_, may_grow| may_grow)
     }
 
-    /// Returns this batch with some commands refused. `is_refused` gets the index of each command, and
-    /// whether it could add data.
-    pub fn without(&self, is_refused: impl Fn(u64, bool) -> bool) -> Batch {
+    /// Returns this batch with `substitute` in place of some commands. `is_replaced` gets the index of each
+    /// command, and whether it could add data.
+    pub fn replacing(
+        &self,
+        substitute: Command<'_>,
+        is_replaced: impl Fn(u64, bool) -> bool,
+    ) -> Batch {
         let mut builder = BatchBuilder::default();
         for ((mode, encoded, may_grow), index) in self.encoded_commands().zip(0..) {
-            match is_refused(index, may_grow) {
-                true => builder.push_encoded(mode, &[], false),
+            match is_replaced(index, may_grow) {
+                true => builder.push_encoded(mode, &[substitute.encoded()], false),
                 false => builder.push_encoded(mode, &[encoded], may_grow),
             }
         }

@@ -12,7 +12,7 @@ use crate::log::batch::Batch;
 use crate::wire::{Versions, WireError};
 use store::Limits;
 
-const VERSION: u8 = 7;
+const VERSION: u8 = 8;
 pub const HEAD_LEN: usize = 1 + 16 + 7 * 8;
 
 /// Everything that must be equal on all nodes when they apply the commands of an entry.

@@ -3,7 +3,7 @@
 //! The leader gives every entry two timestamps. All nodes use them and not
 //! their own clocks, so all nodes expire the same keys at the same slot.
 //!
-//! **The log time** measures durations: `PX`, `EXPIRE`, the sessions of `ONCE`. It runs at the
+//! **The log time** measures durations: `PX`, `EXPIRE`, the idle time of sessions. It runs at the
 //! speed of the leader's monotonic clock. It stops while there is no leader, because clients cannot
 //! renew their locks then, and these locks must not expire (PITFALLS 108). It stops for at most one
 //! minute: if there is no leader for an hour, the log time advances by 59 minutes. It never runs

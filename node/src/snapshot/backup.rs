@@ -186,11 +186,15 @@ pub fn install(
     }
     let (mut frames, below, former, (head, _order)) = file::open(&source, name)?;
     let configuration = Configuration { store_version: former.store_version, ..initial.clone() };
+    // A session in the backup does not know its later chunks, and would call them not executed.
+    let head = head.without_sessions();
     // In the new cluster, ballots and the start counts of nodes begin again.
     let head = (head, rules::rule!(RestoreClearsOrder, Order::default(), instead_of = _order));
     let mut writer = Writer::create(disk, below, &head, &configuration, None)?;
     while let Some(chunk) = frames.next_chunk()? {
-        writer.chunk(&chunk)?;
+        if !store::SnapshotHead::has_sessions(&chunk) {
+            writer.chunk(&chunk)?;
+        }
     }
     let bytes = writer.finish().context("cannot write the first snapshot from the backup")?;
     fs::remove_file(data_dir.join(name)).with_context(|| format!("cannot remove {name}"))?;
@@ -208,7 +212,10 @@ mod tests {
 
     use super::*;
     use crate::snapshot::{SnapshotError, load_newest};
-    use store::{Applying, Store};
+    use store::resp::gateway::{ChunkId, SessionId};
+    use store::{Applying, Settled, Store};
+
+    const CHUNK: ChunkId = ChunkId { session: SessionId(7), number: 1 };
 
     /// Writes a snapshot with `keys` keys that covers the slots below 40. Returns it as a file.
     fn backup(folder: &Path, keys: u64) -> std::path::PathBuf {
@@ -218,7 +225,7 @@ mod tests {
         for key in 0..keys {
             store.apply(applying, &[b"SET", key.to_string().as_bytes(), b"value", b"PX", b"5000"]);
         }
-        store.apply(applying, &[b"ONCE", b"OPEN"]);
+        store.open_session(CHUNK.session).expect("the first session");
         let head = (store.snapshot_head(), Order::default());
         let former = Configuration { number: 7, store_version: 1, ..Configuration::default() };
         let mut writer = Writer::create(&disk, Slot(40), &head, &former, None).expect("create");
@@ -233,7 +240,7 @@ mod tests {
     }
 
     /// A new node begins with the state of the backup, at the same slot, but with the members of
-    /// the new cluster.
+    /// the new cluster, and without sessions.
     #[test]
     fn new_node_begins_with_the_backup_and_its_own_members() {
         let folder = tempfile::tempdir().expect("a folder");
@@ -245,8 +252,10 @@ mod tests {
         let journal = FaultyDisk::new(3);
         install(folder.path(), &journal, &disk, &initial).expect("it is installed");
         assert!(!path.exists(), "the backup is removed after it was installed");
-        let loaded = load_newest(&*disk).expect("readable").newest.expect("a snapshot");
+        let mut loaded = load_newest(&*disk).expect("readable").newest.expect("a snapshot");
         assert_eq!((loaded.below, loaded.store.len() as u64), (Slot(40), facts.keys));
+        assert_eq!(loaded.store.settle_chunk(CHUNK), Settled::Unknown);
+        loaded.store.open_session(CHUNK.session).expect("the first session");
         assert_eq!(format!("{:032x}", loaded.store.state_hash()), facts.state_hash);
         assert_eq!(
             (loaded.configuration.number, &loaded.configuration.members),

@@ -33,7 +33,6 @@ mod long_double;
 mod memory;
 #[cfg(any(test, feature = "mutants"))]
 mod next_release;
-mod once;
 mod prelude;
 mod pubsub;
 mod rdb;
@@ -59,7 +58,6 @@ pub use blocking::{Awaited, BlockingCall, Readiness};
 pub use cluster::{moved, split_address};
 pub use entry_points::Cost;
 pub use execute::reply_is_too_long;
-pub use once::once_number;
 pub use pubsub::SubscriberUpdate;
 pub use sentinel::switch_master_texts;
 pub use transaction::{Answered, Transaction, Watch};
@@ -96,7 +94,6 @@ pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
         memory::COMMANDS,
         #[cfg(any(test, feature = "mutants"))]
         next_release::COMMANDS,
-        once::COMMANDS,
         pubsub::COMMANDS,
         refused::COMMANDS,
         scripting::COMMANDS,
@@ -158,19 +155,9 @@ pub fn check(command: Command<'_>) -> Result<&'static Spec, Reply> {
     Ok(spec)
 }
 
-/// Returns the command that is executed: for `ONCE`, the command inside it.
-pub fn carried<'a>(spec: &'static Spec, command: Command<'a>) -> (&'static Spec, Command<'a>) {
-    if !spec.carries_command {
-        return (spec, command);
-    }
-    let inside = command.words_after(3).rest();
-    check(inside).map_or((spec, command), |carried| (carried, inside))
-}
-
 /// Refuses very many arguments for a command that needs no store, because
 /// its reply can be a thousand times longer than the request, as for `COMMAND INFO client client …`.
 pub fn check_size(spec: &'static Spec, command: Command<'_>) -> Result<(), Reply> {
-    let (spec, command) = carried(spec, command);
     if command.len() > ANSWERED_ARGUMENTS_MAX && matches!(spec.handler, Handler::Answer(_)) {
         return Err(Reply::error(format!(
             "ERR too many arguments for '{}' command: at most {ANSWERED_ARGUMENTS_MAX} are allowed",
@@ -182,8 +169,8 @@ pub fn check_size(spec: &'static Spec, command: Command<'_>) -> Result<(), Reply
 
 /// Refuses a command that the cluster's store version does not have. A node of an older release
 /// would not execute it, so the states of the nodes would diverge.
-pub fn check_version(spec: &'static Spec, command: Command<'_>, version: u32) -> Result<(), Reply> {
-    let (Spec { name, since, .. }, _) = carried(spec, command);
+pub fn check_version(spec: &Spec, version: u32) -> Result<(), Reply> {
+    let Spec { name, since, .. } = spec;
     if *since > version {
         return Err(Reply::error(format!(
             "ERR '{name}' needs store version {since}, but the cluster has version {version}: \

@@ -49,10 +49,8 @@ pub(crate) const LIBRARIES: u8 = DATABASES + 1;
 pub(crate) const FUNCTIONS: u8 = DATABASES + 2;
 /// One for the numbers of subscribers, and the flags for keyspace events.
 pub(crate) const SUBSCRIBERS: u8 = DATABASES + 3;
-/// A hidden database for the sessions of `ONCE`. It has its own limits, and does not count as data.
-pub(crate) const SESSIONS: u8 = DATABASES + 4;
-/// One such database for the users. It is the last one.
-pub(crate) const USERS: u8 = DATABASES + 5;
+/// A hidden database for the users. It has its own limit, and does not count as data. It is the last one.
+pub(crate) const USERS: u8 = DATABASES + 4;
 
 #[derive(Clone, Default)]
 pub(crate) struct Keyspace {
@@ -105,7 +103,7 @@ impl Keyspace {
     pub(crate) fn memory_bytes(&self) -> usize {
         /// The table for `WATCH`, and its copy for a snapshot.
         const KEY_VERSIONS: usize = 1 << 20;
-        let data = self.used_below(SESSIONS).map(|db| self.database(db).memory_bytes());
+        let data = self.used_below(USERS).map(|db| self.database(db).memory_bytes());
         data.sum::<usize>() + KEY_VERSIONS
     }
 

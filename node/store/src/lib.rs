@@ -35,6 +35,6 @@ pub use rule::{Rule, break_rules, broken_rules};
 pub use state::{
     Applying, DatabaseFigures, Digest, EventFlags, Joined, Limits, LoadError, Loader, LoginId,
     Part, PastDeadline, Reading, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, ScriptCounts, Sender,
-    SnapshotHead, Store, StoreFigures, Unfinished, User, UserChange, Users, UsersRefusal,
-    UsersRequest,
+    Settled, SnapshotHead, Store, StoreFigures, TooManySessions, Unfinished, User, UserChange,
+    Users, UsersRefusal, UsersRequest,
 };

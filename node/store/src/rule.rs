@@ -2,10 +2,12 @@
 //! tests detect it: see the crate `rules`.
 
 rules::names! {
-    SnapshotContainsOnceSessions,
-    OnlyNextNumberIsExecuted,
-    ExpiredSessionExecutesNothing,
-    OnceNumberNamesOneCommand,
+    SnapshotContainsSessions,
+    OpenKeepsExistingSession,
+    OnlyHigherNumberIsExecuted,
+    SettleMakesNumberVoid,
+    UnknownSessionExecutesNothing,
+    UnknownSessionHasUnknownOutcome,
     ExpiryTouchesKey,
     SnapshotContainsKeyVersions,
     TouchedKeyAbortsTransaction,

@@ -130,8 +130,6 @@ pub struct Spec {
     pub may_grow: bool,
     /// For most commands, it follows from the flags of the first key.
     pub(crate) consumption: Consumption,
-    /// Whether the command is `ONCE`, whose last arguments are another command.
-    pub carries_command: bool,
     /// Whether the command belongs to scripts (category `@scripting`).
     pub runs_script: bool,
     /// Whether the command publishes a message.
@@ -278,7 +276,6 @@ impl Spec {
             connection_effect: ConnectionEffect::None,
             may_grow: contains(flags, "denyoom"),
             consumption: Consumption::None,
-            carries_command: false,
             publishes: false,
             serves_subscribers: false,
             error_on_links: None,

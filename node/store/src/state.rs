@@ -22,8 +22,8 @@ mod execution;
 mod expired;
 mod limits;
 mod long_writes;
-mod once_sessions;
 mod read;
+mod sessions;
 mod snapshot;
 pub(crate) mod subscribers;
 mod users;
@@ -35,6 +35,7 @@ pub(crate) use execution::{Consumption, Execution, Outcome, Request, Stop, error
 pub use limits::Limits;
 pub use long_writes::{Joined, Part};
 pub(crate) use read::View;
+pub use sessions::{Settled, TooManySessions};
 pub use snapshot::{LoadError, Loader, SnapshotHead};
 pub use users::{Digest, LoginId, User, UserChange, Users, UsersRefusal, UsersRequest};
 pub(crate) use write::Db;
@@ -46,9 +47,10 @@ use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use self::events::Events;
 use self::long_writes::LongWrites;
+use self::sessions::Sessions;
 use crate::keyspace::{
     DATABASES, Database, ENTRY_BYTES, ExpiresAt, KeyId, KeyList, Keyspace, Publication, Recording,
-    SESSIONS, Secret, USERS,
+    Secret, USERS,
 };
 use crate::resp::Command;
 
@@ -149,8 +151,6 @@ impl StoreFigures {
 #[derive(Clone, Default)]
 pub struct Store {
     pub(crate) keyspace: Keyspace,
-    /// The highest id that a session of `ONCE` has ever had.
-    last_session_id: u64,
     time_ms: u64,
     /// Wall time minus log time. It changes after a time without a leader, and with the clocks.
     behind_ms: i64,
@@ -166,6 +166,7 @@ pub struct Store {
     expired_count: u64,
     events: Events,
     long_writes: LongWrites,
+    sessions: Sessions,
     users: Arc<Users>,
 }
 
@@ -315,12 +316,12 @@ impl Store {
     pub fn state_hash(&self) -> u128 {
         let keyspace = &self.keyspace;
         let sum = |db: usize| keyspace.database(db as u8).table.totals().state_hash;
-        let data: [u128; SESSIONS as usize] = std::array::from_fn(sum);
-        let sessions = rule!(SnapshotContainsOnceSessions, sum(SESSIONS.into()));
-        let sums = (data, keyspace.key_versions.sum(), sessions, sum(USERS.into()));
-        let numbers = (keyspace.secret.0, self.last_session_id, self.time_ms, self.behind_ms);
+        let data: [u128; USERS as usize + 1] = std::array::from_fn(sum);
+        let sums = (data, keyspace.key_versions.sum());
+        let numbers = (keyspace.secret.0, self.time_ms, self.behind_ms);
         xxh3_128(&borsh::to_vec(&(sums, numbers, self.version())).expect("these are only numbers"))
             ^ self.long_writes.state_hash()
+            ^ self.sessions.state_hash()
     }
 
     /// Begins a log entry. An entry without commands is a *time mark*.
@@ -337,6 +338,11 @@ impl Store {
         xxh3_64_with_seed(&self.command_count.to_le_bytes(), applying.seed)
     }
 
+    /// Returns the time and the seed for a read in a log entry. Its reply is then equal on all nodes.
+    pub fn begin_logged_read(&mut self, applying: Applying) -> Reading {
+        Reading { seed: self.begin_command(applying), clock_ms: self.time_ms }
+    }
+
     /// Sets log time to the time of a new entry, and removes some expired keys.
     fn advance(&mut self, applying: Applying) {
         // The first entry of the log provides the secret, before any key exists.
@@ -350,7 +356,6 @@ impl Store {
         }
         self.events.command_bytes = 0;
         self.pass_time(applying.time_ms);
-        self.remove_expired_sessions();
     }
 }
 

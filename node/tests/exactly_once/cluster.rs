@@ -425,12 +425,6 @@ impl Cluster {
         self.nodes[place].data.clients.get(client).expect("it is open").is_closing()
     }
 
-    /// Opens a session for `ONCE` commands, and returns its number.
-    pub(crate) fn open_session(&mut self, place: usize, client: ClientId) -> u64 {
-        let opened = self.ask(place, client, "ONCE OPEN");
-        opened.trim_start_matches(':').parse().expect("a number")
-    }
-
     /// Sends commands as one pipeline. A semicolon and a space separate them.
     pub(crate) fn send(&mut self, place: usize, client: ClientId, lines: &str) {
         let now = self.now(place);

@@ -56,21 +56,19 @@ pub(crate) fn log_time_continues_after_all_clocks_were_set_back() {
     cluster.assert_equal();
 }
 
-/// PITFALLS 40, 109: a node's own clock has no effect on keys and sessions. The clock of one node
-/// is two hours ahead, but no key and no session expires too early, not even on this node.
+/// PITFALLS 40: a node's own clock has no effect on keys. The clock of one node
+/// is two hours ahead, but no key expires too early, not even on this node.
 #[test]
-pub(crate) fn keys_and_sessions_expire_only_by_log_time() {
+pub(crate) fn keys_expire_only_by_log_time() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
-    let session = cluster.open_session(leader, client);
-    let once = format!("ONCE {session} 1 INCR n");
-    assert_eq!(cluster.ask(leader, client, &format!("{once}; SET k v PX 600000")), ":1 +OK");
+    assert_eq!(cluster.ask(leader, client, "SET k v PX 600000"), "+OK");
     cluster.wait(500);
     let ahead = (leader + 1) % 3;
     cluster.set_wall_clock(ahead, 2 * HOUR_MS);
     assert_eq!(cluster.ask(leader, client, "INCR m"), ":1");
     cluster.make_lead(ahead);
     let client = cluster.client(ahead);
-    assert_eq!(cluster.ask(ahead, client, &format!("{once}; GET k; GET n")), ":1 $v $1");
+    assert_eq!(cluster.ask(ahead, client, "GET k"), "$v");
     cluster.assert_equal();
 }
 
@@ -95,10 +93,10 @@ pub(crate) fn heartbeat_gets_its_timestamp_before_it_is_sent() {
 
 /// PITFALLS 107: the wall clock of the first leader is a year behind. The log time starts from the
 /// earlier one of two clocks (a quorum), so it starts a year in the past. Then this leader fails,
-/// and the clocks of the two remaining nodes are right. Locks and sessions must survive, because
+/// and the clocks of the two remaining nodes are right. Locks must survive, because
 /// the cluster was not without a leader for a year.
 #[test]
-fn locks_and_sessions_survive_a_first_leader_a_year_behind() {
+fn locks_survive_a_first_leader_a_year_behind() {
     let first = Cluster::new(3).leader();
     let mut clocks = [0; 3];
     clocks[first] = -YEAR_MS;
@@ -106,10 +104,7 @@ fn locks_and_sessions_survive_a_first_leader_a_year_behind() {
     let leader = cluster.leader();
     assert_eq!(leader, first, "clocks must not change who is elected");
     let client = cluster.client(leader);
-    let session = cluster.open_session(leader, client);
-    let once = format!("ONCE {session} 1 INCR n");
-    let ask = format!("{once}; SET lock me PX 10000");
-    assert!(cluster.ask(leader, client, &ask).starts_with(":1 +OK"));
+    assert_eq!(cluster.ask(leader, client, "SET lock me PX 10000"), "+OK");
     let log_ms = cluster.nodes[leader].data.store.time_ms() as i64;
     assert!(
         log_ms < 1_700_000_000_000 - YEAR_MS / 2,
@@ -118,8 +113,8 @@ fn locks_and_sessions_survive_a_first_leader_a_year_behind() {
     cluster.wait(1_000);
     cluster.cut_off(leader);
     let (next, client) = cluster.client_of_leader();
-    let replies = cluster.ask(next, client, &format!("{once}; GET lock; PTTL lock"));
-    let left = replies.strip_prefix(":1 $me :").expect("they live");
+    let replies = cluster.ask(next, client, "GET lock; PTTL lock");
+    let left = replies.strip_prefix("$me :").expect("they live");
     let left_ms: u64 = left.parse().expect("a TTL");
     assert!((8_000..=10_000).contains(&left_ms), "{left_ms} ms");
     // The lock must still expire when its time is over.
@@ -159,9 +154,7 @@ pub(crate) fn lock_survives_restarts_while_log_time_is_a_year_behind() {
         let mut cluster = Cluster::with_clocks(&clocks);
         assert_eq!(cluster.leader(), first, "clocks must not change who is elected");
         let client = cluster.client(first);
-        let opened = cluster.ask(first, client, "ONCE OPEN; SET lock me PX 3600000");
-        let session = opened.strip_prefix(':').and_then(|rest| rest.strip_suffix(" +OK"));
-        let once = format!("ONCE {} 1 INCR n", session.expect("a number"));
+        assert_eq!(cluster.ask(first, client, "SET lock me PX 3600000"), "+OK");
         cluster.wait(10_000);
         cluster.set_wall_clock(first, 0);
         restarted.iter().for_each(|place| cluster.cut_off(*place));
@@ -169,8 +162,8 @@ pub(crate) fn lock_survives_restarts_while_log_time_is_a_year_behind() {
         cluster.heal();
         cluster.make_lead(next);
         let client = cluster.client(next);
-        let replies = cluster.ask(next, client, &format!("{once}; GET lock; PTTL lock"));
-        let left = replies.strip_prefix(":1 $me :").unwrap_or_else(|| panic!("{replies}"));
+        let replies = cluster.ask(next, client, "GET lock; PTTL lock");
+        let left = replies.strip_prefix("$me :").unwrap_or_else(|| panic!("{replies}"));
         let left_ms: u64 = left.parse().expect("a TTL");
         assert!((3_500_000..=3_600_000).contains(&left_ms), "{left_ms} ms");
         cluster.assert_equal();

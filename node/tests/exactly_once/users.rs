@@ -279,11 +279,24 @@ fn clients_can_neither_send_nor_see_a_change_of_users() {
     let (mut cluster, leader, _) = with_user(ALL);
     let [client, monitor] = [(); 2].map(|()| cluster.client(leader));
     let name = str::from_utf8(UsersRequest::NAME).unwrap();
-    for before in ["", "ONCE 1 1 ", "EVAL redis.call(unpack(ARGV)) 0 ", "PART ", "MULTI; "] {
+    for before in ["", "SESSION ", "EVAL redis.call(unpack(ARGV)) 0 ", "PART ", "MULTI; "] {
         let reply = cluster.ask(leader, client, &format!("{before}{name} x"));
         assert!(reply.to_lowercase().contains("unknown"), "{reply}");
     }
     assert_eq!(cluster.ask(leader, monitor, "MONITOR"), "+OK");
     change(&mut cluster, leader, UserChange::AddPassword([b'd'; 32]));
     assert_eq!(cluster.replies(leader, monitor), "");
+}
+
+#[test]
+fn chunk_obeys_the_rules_and_keeps_its_number_behind_a_barrier() {
+    let (mut cluster, leader, follower) = with_user("~a +@all");
+    let link = super::links::Link::with_session(&mut cluster, follower);
+    link.ask_plain(&mut cluster, &format!("AUTH app {}", password(1)));
+    assert_eq!(link.ask_chunk(&mut cluster, 1, "INCR a; INCR b; INCR a"), "[:1] end");
+    change_unseen(&mut cluster, leader, follower, UserChange::SetRules(ALL.to_owned()));
+    assert_eq!(link.ask_chunk(&mut cluster, 2, "INCR b; INCR a"), "[:1] [:2] end");
+    change_unseen(&mut cluster, leader, follower, UserChange::SetRules("~a +@all".to_owned()));
+    let frames = link.ask_chunk(&mut cluster, 3, "INCR a; GET b; INCR b");
+    assert_eq!(frames.matches("[-NOPERM").count(), 2, "{frames}");
 }

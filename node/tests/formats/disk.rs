@@ -19,6 +19,7 @@ use node::log::order::{BatchName, Order, ProcessId};
 use node::snapshot::{Done, Files, Job, load_newest};
 use node::wire::{self, JournalRecord, PeerDisk, RECORD_VERSION};
 use paxos::{Ballot, Configuration, NodeId, Position, Record, Slot, Value};
+use store::resp::gateway::{ChunkId, SessionId};
 use store::{Applying, Store};
 
 use super::golden;
@@ -170,15 +171,15 @@ fn an_order() -> Order {
     order
 }
 
-/// Returns a store with every kind of content: a plain key, a key with a time to live, a hash, a session
-/// with a stored reply, a user, and the slots in which keys were last changed (needed for `WATCH`).
+const CHUNK: ChunkId = ChunkId { session: SessionId(0x0102), number: 3 };
+
+/// Returns a store with every kind of content: a plain key, a key with a time to live, a hash, a session,
+/// a user, and the slots in which keys were last changed (needed for `WATCH`).
 fn a_store() -> Store {
     let mut store = Store::new();
-    let commands: [&[&[u8]]; 5] = [
+    let commands: [&[&[u8]]; 3] = [
         &[b"SET", b"plain", b"value"],
         &[b"SET", b"short-lived", b"\x00\xff", b"PXAT", b"99999999999"],
-        &[b"ONCE", b"OPEN"],
-        &[b"ONCE", b"3", b"1", b"INCR", b"counter"],
         &[b"HSET", b"hash", b"field", b"value", b"other", b""],
     ];
     store.set_version(2);
@@ -188,6 +189,8 @@ fn a_store() -> Store {
         assert!(!reply.is_error(), "{reply:?}");
     }
     let applying = Applying { slot: 5, time_ms: 1_000, seed: 0 };
+    store.open_session(CHUNK.session).unwrap();
+    store.note_executed_chunk(CHUNK);
     store.apply_users_request(applying, user_changes()[0].as_command()).unwrap();
     store
 }
@@ -223,12 +226,8 @@ fn snapshot_files_keep_their_format() {
     assert_eq!(loaded.store.version(), 6);
     assert_eq!(loaded.store.state_hash(), store.state_hash());
     assert_eq!(loaded.order, an_order());
-    // The snapshot contains the `ONCE` session, so a retry gets the first reply again.
-    let mut loaded = loaded.store;
-    let applying = Applying { slot: 5, time_ms: 1_000, seed: 0 };
-    let argv: [&[u8]; 5] = [b"ONCE", b"3", b"1", b"INCR", b"counter"];
-    assert_eq!(loaded.apply(applying, &argv), store.apply(applying, &argv));
-    assert_eq!(loaded.state_hash(), store.state_hash());
+    assert!(!loaded.store.accepts_chunk(CHUNK));
+    assert!(loaded.store.accepts_chunk(ChunkId { number: 4, ..CHUNK }));
 }
 
 /// The files were written by a program whose formats this release does not read. The node must say
@@ -237,7 +236,7 @@ fn snapshot_files_keep_their_format() {
 fn older_journal_and_snapshot_are_refused_and_not_changed() {
     for (journal, snapshots, words) in [
         (golden::read_files("older-journal.hex"), vec![], "format version 1, but"),
-        (vec![], golden::read_files("older-snapshot.hex"), "file version 1 is older than 6"),
+        (vec![], golden::read_files("older-snapshot.hex"), "file version 1 is older than 7"),
     ] {
         let disks = [disk_with(&journal), disk_with(&snapshots)];
         let origin = Origin {

@@ -6,12 +6,16 @@ use node::log::batch::{BatchBuilder, Mode};
 use node::log::entry::{Entry, Head};
 use node::log::order::BatchName;
 use node::log::order::ProcessId;
+use node::log::session_command::{ChunkHead, SessionAction};
 use node::wire::{
     FRAME_BYTES_MAX, FileId, Frame, FrameDecoder, Hello, Lane, Led, Pulse, Refusal, RefusalCode,
     TransferMessage, Versions, WIRE_VERSION, WIRE_VERSION_OLDEST, WireError,
 };
 use paxos::{NodeId, Slot};
 use store::Limits;
+use store::commands::Answered;
+use store::resp::Reply;
+use store::resp::gateway::{ChunkId, SessionId};
 
 use super::golden;
 use super::samples::{ballot, one_of_each, user_changes, without_terms};
@@ -133,13 +137,22 @@ fn log_entries_keep_their_format() {
         builder.finish(BatchName { node: NodeId(node), process, number: 12 })
     };
     let commands = [["SET", "key", "value"], ["DEL", "a", ""]];
-    let mut of_users = BatchBuilder::default();
+    let mut internal = BatchBuilder::default();
     let mode = Mode { db: 3, login: store::LoginId(0x0a0b), ..Mode::default() };
     for change in user_changes() {
-        of_users.push_encoded(mode, &[change.as_command().encoded()], false);
+        internal.push_encoded(mode, &[change.as_command().encoded()], false);
     }
+    let id = ChunkId { session: SessionId(0x0c0d), number: 3 };
+    for action in [SessionAction::Open(id.session), SessionAction::Settle(id), SessionAction::Clear]
+    {
+        internal.push_encoded(mode, &[action.command().as_command().encoded()], false);
+    }
+    let chunk = ChunkHead { id, may_sleep: true, is_muted: false };
+    let chunk =
+        chunk.command(&[Answered { position: 1, reply: Reply::OK }], mode.protocol, b"further");
+    internal.push_encoded(mode, &[chunk.as_command().encoded()], false);
     let batches =
-        [batch(2, &commands), batch(3, &commands[1..]), of_users.finish(BatchName::default())];
+        [batch(2, &commands), batch(3, &commands[1..]), internal.finish(BatchName::default())];
     let payload = Entry::encode(head, &batches);
     let version = payload[0];
     let name = format!("entry-{version}.hex");

@@ -13,7 +13,7 @@ pub fn of(parser: &str) -> Vec<Vec<u8>> {
         "resp" => requests(),
         "wire" => frames(),
         "record" => records(),
-        "batch" => bytes_of("entry-7.hex"),
+        "batch" => bytes_of("entry-8.hex"),
         "journal" => vec![joined(&golden::read_files("journal-2-7.hex"))],
         "snapshot" => snapshots(),
         "part" => vec![parts()],
@@ -71,7 +71,7 @@ fn records() -> Vec<Vec<u8>> {
 }
 
 fn snapshots() -> Vec<Vec<u8>> {
-    let newest = golden::read_files("snapshot-6.hex").remove(0);
+    let newest = golden::read_files("snapshot-7.hex").remove(0);
     let older = ("snapshot-00000000000000000003".to_owned(), newest.1.clone());
     vec![joined(std::slice::from_ref(&newest)), joined(&[older, newest])]
 }

@@ -47,7 +47,6 @@ mod alone_on_machine {
         let cases = [
             ("SET", command(&[b"SET", b"k", &whole])),
             ("three times the limit", command(&[b"SET", b"k", &long(3 * most)])),
-            ("ONCE", command(&[b"ONCE", b"1", b"1", b"SET", b"k", &whole])),
             ("MSET", command(&[b"MSET", b"a", &half, b"b", &half])),
             ("APPEND", command(&[b"APPEND", b"k", &half])),
             ("SETRANGE", command(&[b"SETRANGE", b"k", beyond.as_bytes(), b"v"])),

@@ -16,16 +16,9 @@ impl<'a> Call<'a> {
         commands::check(command).map(|spec| Call { spec, command })
     }
 
-    /// Returns the command inside a `ONCE`, or this command itself. Use the result only for checks.
-    pub fn carried(self) -> Call<'a> {
-        let (spec, command) = commands::carried(self.spec, self.command);
-        Call { spec, command }
-    }
-
     /// Hash slot of the first key, if there is one.
     pub fn hash_slot(self) -> Option<u16> {
-        let Call { spec, command } = self.carried();
-        spec.keys(command).next().map(store::hash_slot)
+        self.spec.keys(self.command).next().map(store::hash_slot)
     }
 
     /// Whether this command is `WATCH`. It is confirmed like a read. Otherwise a

@@ -8,6 +8,7 @@ use super::{
     Call, ClientId, Clients, Exec, OwnedCommand, REQUEST_BYTES, RequestId, Stage, request_bytes,
 };
 use crate::data::hold::Hold;
+use crate::log::session_command::SessionAction;
 
 /// A request that has to wait, for example because the cluster has no leader.
 #[derive(Clone, Debug)]
@@ -27,6 +28,8 @@ pub enum ClientRequest {
     Exec(Box<Exec>),
     /// Stands for a command that waits for the current users (`data/users.rs`).
     Barrier,
+    /// A gateway opens a session, or settles a chunk.
+    Session(SessionAction),
 }
 
 /// A borrowed [`ClientRequest`]. So a command is copied only if it has to wait.
@@ -35,6 +38,7 @@ pub enum Request<'a> {
     Unwatch(&'a Reply),
     Exec(&'a mut Box<Exec>),
     Barrier,
+    Session(SessionAction),
 }
 
 impl ClientRequest {
@@ -44,13 +48,16 @@ impl ClientRequest {
             ClientRequest::Unwatch(reply) => Request::Unwatch(reply),
             ClientRequest::Exec(exec) => Request::Exec(exec),
             ClientRequest::Barrier => Request::Barrier,
+            ClientRequest::Session(action) => Request::Session(*action),
         }
     }
 
     pub fn len_bytes(&self) -> usize {
         match self {
             ClientRequest::Command(command) => request_bytes(command.call().command),
-            ClientRequest::Unwatch(_) | ClientRequest::Barrier => REQUEST_BYTES,
+            ClientRequest::Unwatch(_) | ClientRequest::Barrier | ClientRequest::Session(_) => {
+                REQUEST_BYTES
+            }
             ClientRequest::Exec(exec) => exec.len_bytes() + REQUEST_BYTES,
         }
     }

@@ -88,6 +88,7 @@ impl Client {
     fn held_by_client_bytes(&self) -> usize {
         self.unread_bytes()
             + self.memory.rest_bytes
+            + self.announced_chunk().map_or(0, |chunk| chunk.further.capacity())
             + self.transaction_bytes()
             + self.subscribed_bytes
             + self.tracked_bytes
@@ -257,6 +258,11 @@ impl Clients {
     /// Call this whenever the memory of the connection may have changed.
     pub fn recount(&mut self, id: ClientId) {
         self.update(id, |_| ());
+    }
+
+    /// Call this after [`SharedBytes`] were made or dropped that no connection has.
+    pub(in crate::data) fn recount_shared(&mut self) {
+        self.budget.count(0, 0);
     }
 
     pub fn take_relieved(&mut self) -> bool {

@@ -36,7 +36,7 @@ impl Queue {
         self.word_count += 1 + call.command.len();
         put_word(&mut self.data, count.as_bytes());
         self.data.extend_from_slice(call.command.encoded());
-        self.growth = self.growth.and(call.carried().spec);
+        self.growth = self.growth.and(call.spec);
         true
     }
 

@@ -50,7 +50,7 @@ impl SharedBytes {
         Arc::new(SharedBytes { bytes, total_bytes: Arc::clone(total_bytes) })
     }
 
-    pub(super) fn as_slice(&self) -> &[u8] {
+    pub(in crate::data) fn as_slice(&self) -> &[u8] {
         &self.bytes
     }
 }

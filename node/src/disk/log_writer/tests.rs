@@ -122,8 +122,6 @@ fn full_disk_takes_only_messages_that_add_no_data() {
     assert!(takes_in(&state, &accept(&[b"FLUSHALL"])));
     assert!(!takes_in(&state, &accept(&[b"SET", b"k", b"v"])));
     assert!(!takes_in(&state, &accept(&[b"APPEND", b"k", b"v"])));
-    assert!(takes_in(&state, &accept(&[b"ONCE", b"1", b"1", b"DEL", b"k"])));
-    assert!(!takes_in(&state, &accept(&[b"ONCE", b"1", b"1", b"SET", b"k", b"v"])));
     state.set_full(false);
     assert!(takes_in(&state, &accept(&[b"SET", b"k", b"v"])));
 }

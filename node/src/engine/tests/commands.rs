@@ -32,7 +32,6 @@ fn invalid_write_does_not_get_into_the_log() {
         "EXPIRE k 1 GT LT",
         "COPY k k",
         "FLUSHALL now",
-        "ONCE 1 1 INCRBY k x",
     ] {
         let (reply, is_logged) = node.run(client, line);
         assert!(reply.starts_with("-ERR") && !is_logged, "{line}: {reply}");
@@ -43,7 +42,7 @@ fn invalid_write_does_not_get_into_the_log() {
 #[test]
 fn command_of_a_later_store_version_is_refused_on_arrival() {
     let (mut node, client) = TestNode::single();
-    let lines = ["SETNEXT k", "ONCE 1 1 SETNEXT k", "MULTI; SET j v; SETNEXT k; EXEC"];
+    let lines = ["SETNEXT k", "MULTI; SET j v; SETNEXT k; EXEC"];
     let refusal = format!("-ERR 'setnext' needs store version {}", STORE_VERSION_NEWEST + 1);
     for line in lines {
         let (replies, is_logged) = node.run(client, line);

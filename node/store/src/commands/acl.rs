@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rules::required;
 
-use super::{carried, find, introspect};
+use super::{find, introspect};
 use crate::budget::{Budget, Limit};
 use crate::keyspace::Topic;
 use crate::resp::{Command, CommandBuf, Reply};
@@ -50,10 +50,6 @@ pub(super) fn denial<'a>(
     if rights.are_all() || spec.needs_no_rights {
         return Ok(None);
     }
-    if spec.carries_command && !rights.allow_command(spec.name, spec.categories, budget)? {
-        return Ok(Some(Denial::Command(spec.name)));
-    }
-    let (spec, command) = carried(spec, command);
     if !rights.allow_command(spec.name, spec.categories, budget)? {
         return Ok(Some(Denial::Command(spec.name)));
     }

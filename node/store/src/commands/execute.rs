@@ -11,7 +11,7 @@ use crate::state::{Db, Execution, Outcome, Stop, Store, View, error};
 /// it treats a newer command as a program does that lacks it.
 pub(super) fn find(store: &Store, command: Command<'_>) -> Result<&'static Spec, Reply> {
     let spec = check(command)?;
-    check_version(spec, command, store.version()).map(|()| spec)
+    check_version(spec, store.version()).map(|()| spec)
 }
 
 /// Executes a read or a write. After an error, it has neither changed the store nor written a reply.

@@ -2,7 +2,7 @@
 //!
 //! There is no `COMMAND DOCS`. If `redis-cli` gets an error for it, it shows its own help texts.
 
-use super::{PATTERN_STEPS, carried, find};
+use super::{PATTERN_STEPS, find};
 use crate::glob;
 use crate::resp::{Command, CommandBuf, Reply};
 use crate::rights::Categories;
@@ -72,7 +72,6 @@ fn getkeysandflags(_: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, 
 
 fn keys_of(command: Command<'_>) -> Result<(&'static Spec, Command<'_>), Reply> {
     let spec = find(command).map_err(|_| Reply::error("ERR Invalid command specified"))?;
-    let (spec, command) = carried(spec, command);
     if spec.keys.is_empty() {
         return Err(Reply::error("ERR The command has no key arguments"));
     }

@@ -37,34 +37,23 @@ fn entry(random: &mut SmallRng, slot: u64, time_ms: &mut u64) -> Entry {
         argv[0] = argument(random);
     }
     if random.random_ratio(1, 8) {
-        argv = special(random, slot, argv);
+        argv = transaction(random, slot, argv);
     }
     Entry { slot, time_ms: stamp_ms, argv }
 }
 
-/// Creates a `ONCE` command or a transaction that contains `argv`, sometimes with an invalid
-/// argument.
-fn special(random: &mut SmallRng, slot: u64, argv: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
-    let text = |number: u64| number.to_string().into_bytes();
-    match random.random_range(0..6) {
-        0 => vec![b"ONCE".to_vec(), b"OPEN".to_vec()],
-        1 | 2 => {
-            let (session, number) = (random.random_range(0..=slot), random.random_range(1..4));
-            [vec![b"ONCE".to_vec(), text(session), text(number)], argv].concat()
-        }
-        _ => {
-            let watched = random.random_range(slot.saturating_sub(20)..=slot);
-            let key = format!("k{}", random.random_range(0..12)).into_bytes();
-            let watch = Watch { db: 0, key, slot: watched };
-            let other = vec![b"GET".to_vec(), argument(random)];
-            let mut log = Transaction::write(&[watch], &[argv, other, vec![b"DBSIZE".to_vec()]]);
-            if random.random_ratio(1, 10) {
-                let place = random.random_range(0..log.len());
-                log[place] = argument(random);
-            }
-            log
-        }
+/// Creates a transaction that contains `argv`, sometimes with an invalid argument.
+fn transaction(random: &mut SmallRng, slot: u64, argv: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
+    let watched = random.random_range(slot.saturating_sub(20)..=slot);
+    let key = format!("k{}", random.random_range(0..12)).into_bytes();
+    let watch = Watch { db: 0, key, slot: watched };
+    let other = vec![b"GET".to_vec(), argument(random)];
+    let mut log = Transaction::write(&[watch], &[argv, other, vec![b"DBSIZE".to_vec()]]);
+    if random.random_ratio(1, 10) {
+        let place = random.random_range(0..log.len());
+        log[place] = argument(random);
     }
+    log
 }
 
 fn argument(random: &mut SmallRng) -> Vec<u8> {
@@ -186,12 +175,7 @@ fn reads_and_errors_change_nothing() {
             let _ = store.read(Reading { clock_ms, seed: random.random() }, &argv);
             assert_eq!(store.state_hash(), before, "seed {seed}: a read changed the store");
             let reply = store.apply(applying(&entry), &argv);
-            // `ONCE` changes the state even if it returns an error, because the session stores the
-            // error for a retry.
-            let in_session = entry.argv[0].eq_ignore_ascii_case(b"once");
-            if let Reply::Error(text) = reply
-                && !in_session
-            {
+            if let Reply::Error(text) = reply {
                 assert_eq!(store.state_hash(), before, "seed {seed}: {text} changed the store");
             }
         }

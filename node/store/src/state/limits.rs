@@ -107,11 +107,9 @@ impl Store {
     ) -> Outcome<T> {
         let is_outermost = !self.keyspace.records_changes();
         let earlier_count = self.keyspace.begin_changes();
-        let last_session_id = self.last_session_id;
         let event_flags = self.events.flags;
         let outcome = change(self);
         if outcome.is_err() {
-            self.last_session_id = last_session_id;
             self.events.flags = event_flags;
             self.keyspace.undo_changes(earlier_count);
         }

@@ -8,12 +8,11 @@
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Buf;
-use rules::{required, rule};
+use rules::required;
 
 use super::Store;
 use crate::keyspace::{
-    Collection, DATABASES, ExpiresAt, Form, IncompleteRecord, Parts, Record, SESSIONS, Secret,
-    USERS, natural,
+    Collection, DATABASES, ExpiresAt, Form, IncompleteRecord, Parts, Record, Secret, USERS, natural,
 };
 
 /// A chunk ends after the piece with which it reaches this length.
@@ -23,12 +22,14 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// A key with a large collection. The value is the number of its `Kind`.
 const COLLECTION: u8 = 8;
 const ELEMENT: u8 = 9;
-/// The table for `WATCH`, and the highest id that a session of `ONCE` has ever had.
-const NUMBERS: u8 = 16;
+/// The table for `WATCH`.
+const KEY_VERSIONS: u8 = 16;
 /// The following records belong to the database whose number is the value.
 const DATABASE: u8 = 17;
 /// Bytes of an unfinished long write.
 const LONG_WRITE: u8 = 18;
+/// Some sessions of gateways. This piece is alone in its chunk.
+const SESSIONS: u8 = 19;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -41,6 +42,19 @@ pub struct SnapshotHead {
     /// The number of keys, without the hidden databases.
     pub records: u64,
     pub state_hash: u128,
+    /// The part of `state_hash` that stands for the sessions.
+    sessions_hash: u128,
+}
+
+impl SnapshotHead {
+    /// Returns the head for this snapshot without the chunks that [have sessions](Self::has_sessions).
+    pub fn without_sessions(self) -> SnapshotHead {
+        SnapshotHead { state_hash: self.state_hash ^ self.sessions_hash, sessions_hash: 0, ..self }
+    }
+
+    pub fn has_sessions(chunk: &[u8]) -> bool {
+        chunk.first() == Some(&SESSIONS)
+    }
 }
 
 impl Store {
@@ -51,6 +65,7 @@ impl Store {
             secret: self.keyspace.secret.0,
             records: self.len() as u64,
             state_hash: self.state_hash(),
+            sessions_hash: self.sessions.state_hash(),
         }
     }
 
@@ -64,22 +79,26 @@ impl Store {
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut chunk = Vec::new();
-        let mut add = |kind: u8, Parts { key, value, expires, .. }: Parts<'_>| {
+        for value in self.sessions.save() {
+            put_piece(&mut chunk, SESSIONS, natural(b"", &value, ExpiresAt::NEVER));
+            write(&chunk)?;
+            chunk.clear();
+        }
+        let mut add = |kind: u8, parts: Parts<'_>| {
             if chunk.len() >= CHUNK_BYTES {
                 write(&chunk)?;
                 chunk.clear();
             }
-            borsh::to_writer(&mut chunk, &(kind, expires.0, key, value))
-                .expect("a value is shorter than 4 GiB");
+            put_piece(&mut chunk, kind, parts);
             Ok(())
         };
-        let numbers = borsh::to_vec(&(self.keyspace.key_versions.save(), self.last_session_id));
-        add(NUMBERS, natural(b"", &numbers.expect("the table is short"), ExpiresAt::NEVER))?;
+        let numbers = borsh::to_vec(&self.keyspace.key_versions.save());
+        add(KEY_VERSIONS, natural(b"", &numbers.expect("the table is short"), ExpiresAt::NEVER))?;
         for (key, value) in self.long_writes.save() {
             add(LONG_WRITE, natural(&key, value, ExpiresAt::NEVER))?;
         }
         for (db, table) in (0..).zip(self.keyspace.into_tables()) {
-            if table.len() == 0 || (db == SESSIONS && !rule!(SnapshotContainsOnceSessions, true)) {
+            if table.len() == 0 {
                 continue;
             }
             add(DATABASE, natural(b"", &[db], ExpiresAt::NEVER))?;
@@ -165,14 +184,13 @@ impl Loader {
         if kind != ELEMENT {
             self.complete_collection();
         }
-        let Store { keyspace, last_session_id, long_writes, .. } = &mut self.store;
+        let Store { keyspace, sessions, long_writes, .. } = &mut self.store;
         match (kind, key, value, expires) {
             (DATABASE, b"", &[db @ ..=USERS], ExpiresAt::NEVER) => self.db = Some(db),
-            (NUMBERS, b"", _, ExpiresAt::NEVER) => {
-                let key_versions;
-                (key_versions, *last_session_id) = borsh::from_slice(value).ok()?;
-                keyspace.key_versions.load(key_versions)?;
+            (KEY_VERSIONS, b"", _, ExpiresAt::NEVER) => {
+                keyspace.key_versions.load(borsh::from_slice(value).ok()?)?;
             }
+            (SESSIONS, b"", _, ExpiresAt::NEVER) => sessions.load(keyspace.secret, value)?,
             (LONG_WRITE, _, _, ExpiresAt::NEVER) => {
                 long_writes.load(key, value, self.only_checks)?
             }
@@ -221,6 +239,10 @@ impl Loader {
             false => Err(LoadError::StateHash { found, promised }),
         }
     }
+}
+
+fn put_piece(chunk: &mut Vec<u8>, kind: u8, Parts { key, value, expires, .. }: Parts<'_>) {
+    borsh::to_writer(chunk, &(kind, expires.0, key, value)).expect("a value is shorter than 4 GiB");
 }
 
 /// Removes a length and this many bytes from `bytes`. Unlike `borsh`, it does not copy them.

@@ -180,7 +180,7 @@ fn expired_keys_with_equal_hashes_are_removed_in_the_same_order_on_all_nodes() {
 #[test]
 fn command_of_a_later_store_version_is_applied_like_an_unknown_command() {
     let [mut newer, mut older] = [Store::new(), Store::new()];
-    for line in ["ONCE OPEN", "? k", "ONCE 1 1 ? k", "MULTI 0 2 ? k 3 SET j v 5 ONCE 1 1 ? k"] {
+    for line in ["? k", "MULTI 0 2 ? k 3 SET j v"] {
         for (store, name) in [(&mut newer, "SETNEXT"), (&mut older, "UNKNOWN")] {
             apply(store, 1, &line.replace('?', name).split(' ').collect::<Vec<_>>());
         }
@@ -188,7 +188,7 @@ fn command_of_a_later_store_version_is_applied_like_an_unknown_command() {
     }
     assert_eq!(newer.len(), 1);
     newer.set_version(STORE_VERSION_NEWEST + 1);
-    assert_eq!(apply(&mut newer, 1, &["ONCE", "1", "1", "SETNEXT", "k"]), Reply::OK);
+    assert_eq!(apply(&mut newer, 1, &["SETNEXT", "k"]), Reply::OK);
     assert_eq!(read(&newer, 1, &["GET", "k"]), Ok(Reply::bulk("next")));
 }
 

@@ -35,8 +35,6 @@ pub type Digest = [u8; 32];
 
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]
 pub struct User {
-    /// The revision that has added this user.
-    id: u32,
     pub name: String,
     pub rules: String,
     /// There are two during a rotation, and the old one is first.
@@ -113,11 +111,6 @@ impl Users {
         self.logins.get(&login).map(|index| &self.users[*index].0)
     }
 
-    /// Returns a number that is equal for both passwords of a user, and 0 without a user.
-    pub(super) fn id_of(&self, login: LoginId) -> u32 {
-        self.of(login).map_or(0, |user| user.id)
-    }
-
     pub(crate) fn rights(&self, login: LoginId) -> &Rights {
         if login == LoginId::OPEN {
             return &ALL_RIGHTS;
@@ -163,12 +156,7 @@ impl Users {
         if self.users.len() >= USERS_MAX {
             return Err(format!("a cluster can have at most {USERS_MAX} users: remove one first"));
         }
-        Ok(User {
-            id: self.revision + 1,
-            name: name.to_owned(),
-            rules: String::new(),
-            passwords: Vec::new(),
-        })
+        Ok(User { name: name.to_owned(), rules: String::new(), passwords: Vec::new() })
     }
 
     /// Each password has only one user, because a client can log in without a name.

@@ -45,7 +45,6 @@ fn create(node: &mut Node, word: &str) {
         "consumers" => "MULTI 0 [5 XGROUP CREATECONSUMER stream g #]",
         "groups" => "MULTI 0 [5 XGROUP CREATE stream # 0]",
         "library" => "FUNCTION LOAD $library",
-        "session" => "ONCE OPEN",
         "subscribers" => return subscribe(node),
         _ => return,
     };

@@ -50,8 +50,6 @@ const LINES: &[&str] = &[
     "XADD x * f $",
     "XREADGROUP GROUP g c COUNT 2 STREAMS x >",
     "XTRIM x MAXLEN 1@",
-    "ONCE OPEN",
-    "ONCE 1 1 APPEND k0 $",
     "PUBLISH c $",
     "INCR l0",
     "GET big",
@@ -75,7 +73,7 @@ fn filled() -> Node {
     ] {
         node.ask(&format!("{start} {}", numbered(pattern, 300)));
     }
-    for line in ["XGROUP CREATE x g 0 MKSTREAM", "ONCE OPEN", "SETRANGE big 999999 x"] {
+    for line in ["XGROUP CREATE x g 0 MKSTREAM", "SETRANGE big 999999 x"] {
         node.ask(line);
     }
     node.slot += 1;

@@ -151,7 +151,7 @@ fn oldest_texts_of_eval_are_evicted_but_loaded_texts_stay() {
 }
 
 #[test]
-fn scripts_run_in_transactions_and_once() {
+fn scripts_run_in_transactions() {
     let mut store = Store::new();
     let count = "return redis.call('incr', 'n')";
     let greedy = "redis.call('incr', 'n') local s = 'x' while true do s = s .. s end";
@@ -159,14 +159,6 @@ fn scripts_run_in_transactions_and_once() {
     let words = [name, "0", "3", "EVAL", count, "0", "3", "EVAL", greedy, "0", "2", "GET", "n"];
     assert_error(&apply(&mut store, &words), "EXECABORT");
     assert_eq!(apply(&mut store, &words[..6]), Reply::Array(vec![Reply::Integer(1)]));
-
-    let Reply::Integer(session) = apply(&mut store, &["ONCE", "OPEN"]) else {
-        panic!("no session")
-    };
-    for _ in 0..2 {
-        let words = ["ONCE", &session.to_string(), "1", "EVAL", count, "0"];
-        assert_eq!(apply(&mut store, &words), Reply::Integer(2));
-    }
 }
 
 #[test]
@@ -222,17 +214,6 @@ fn text_that_compiles_slowly_is_refused() {
         (0..150).map(|n| format!("local function f{n}(a) return a and a.x{n} or {n} end "));
     let text = String::from_iter(ordinary) + "return f7()";
     assert_eq!(apply(&mut Store::new(), &["EVAL", &text, "0"]), Reply::Integer(7));
-}
-
-#[test]
-fn retry_with_once_gets_any_reply_of_a_script_again() {
-    let Some(real) = Real::start() else { return };
-    let mut pair = Pair::new(&real, Protocol::Resp3);
-    assert_eq!(pair.ours(&["ONCE", "OPEN"]), b":1\r\n");
-    for _ in 0..2 {
-        let reply = pair.ours(&["ONCE", "1", "1", "EVAL", "redis.setresp(3) return true", "0"]);
-        assert_eq!(reply, b"#t\r\n");
-    }
 }
 
 /// Writes the first inputs for `make fuzz TARGET=script`, if this command has set `FUZZ_SEEDS`.

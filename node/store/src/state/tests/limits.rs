@@ -123,14 +123,3 @@ fn commands_that_add_no_data_work_above_the_memory_limit() {
         assert!(!run(&mut store, line).is_error(), "{line}");
     }
 }
-
-#[test]
-fn write_beyond_the_memory_limit_uses_no_once_number() {
-    let mut store = Store::new();
-    run(&mut store, "ONCE OPEN");
-    leave_room(&mut store, 0);
-    assert_eq!(run(&mut store, "ONCE 1 1 INCR k").error_code(), Some("OOM"));
-    assert_eq!(run(&mut store, "MULTI 0 5 ONCE 1 1 INCR k").error_code(), Some("EXECABORT"));
-    leave_room(&mut store, 1_000);
-    assert_eq!(run(&mut store, "ONCE 1 1 INCR k"), Reply::Integer(1));
-}

@@ -102,17 +102,12 @@ fn error_names_the_invalid_rule_but_no_password() {
 }
 
 #[test]
-fn once_obeys_the_rules_and_its_session_belongs_to_one_user() {
+fn dropped_password_has_no_rights() {
     let (mut store, app) = with_user("~a +@all");
-    let other = change(&mut store, "other", addition(2, "~* +@all"));
-    expect(&mut store, app, "ONCE OPEN", ":1");
-    expect(&mut store, app, "ONCE 1 1 INCR b", "-NOPERM");
-    expect(&mut store, app, "ONCE 1 1 INCR a", ":1");
-    expect(&mut store, other, "ONCE 1 1 INCR a", "-ONCEEXPIRED");
     let rotated = change(&mut store, "app", UserChange::AddPassword([3; 32]));
     change(&mut store, "app", UserChange::DropOldPassword);
-    expect(&mut store, app, "ONCE 1 1 INCR a", "-NOPERM");
-    expect(&mut store, rotated, "ONCE 1 1 INCR a", ":1");
+    expect(&mut store, app, "INCR a", "-NOPERM");
+    expect(&mut store, rotated, "INCR a", ":1");
 }
 
 #[test]

@@ -1,0 +1,73 @@
+//! What follows each applied command besides its reply: statistics, invalidations, wake-ups and messages.
+
+use paxos::NodeId;
+use rules::rule;
+use store::Recording;
+use store::activity::{CallLog, Caller};
+
+use super::Data;
+use super::batching::{BatchedRequest, RequestKind};
+use super::clients::{ClientId, RequestId};
+
+impl Data {
+    /// Call this after each write of a log entry, behind its reply.
+    pub(super) fn pass_on_changes(&mut self, client: Option<ClientId>) {
+        self.note_changed_keys(client);
+        self.messages.deliver(&mut self.clients, &mut self.store);
+    }
+
+    /// Counts an applied command for its client, or for its node if the client is not here.
+    pub(super) fn count_execution(&mut self, node: NodeId, id: RequestId, log: CallLog) {
+        match self.clients.get(id.client_id) {
+            Some(_) => self.clients.executed(id.client_id, log),
+            None => self.clients.activity.add(log, Caller::Node(node.0)),
+        }
+    }
+
+    /// Updates the connection whose write has made the current reply.
+    pub(super) fn note_own_write(&mut self, request: &BatchedRequest, slot: u64) {
+        let Some(client) = self.clients.get_mut(request.id.client_id) else { return };
+        client.last_write_slot = slot;
+        if let RequestKind::Exec(exec) = &request.kind
+            && let Some(db) = exec.queue.selected_db
+            && self.reply.is_array()
+        {
+            client.connection.db = db;
+        }
+    }
+
+    /// Returns how many expired keys the store has removed since the last call.
+    pub(super) fn count_expired_keys(&mut self) -> u64 {
+        let count = self.store.take_expired_count();
+        self.clients.activity.totals.expired_keys += count;
+        count
+    }
+
+    /// Lets the store record as much about changed keys as the clients of this node need.
+    pub(super) fn choose_recording(&mut self) {
+        self.store.record_changed_keys(
+            match (self.trackers.is_empty(), self.blocking.has_queues()) {
+                (false, _) => Recording::IdsAndNames,
+                (true, true) => Recording::Ids,
+                (true, false) => Recording::Nothing,
+            },
+        );
+    }
+
+    /// Tells trackers and blocked clients. `client` has changed the keys, if it is a client of this node.
+    pub(super) fn note_changed_keys(&mut self, client: Option<ClientId>) {
+        let Some(changed) = self.store.take_changed_keys() else { return };
+        if !self.trackers.is_empty() {
+            // A command also removes expired keys. Its client does not know that they have changed.
+            let has_expired_keys = rule!(ExpiryIsNoOwnWrite, self.count_expired_keys() > 0);
+            self.trackers.invalidate(
+                &mut self.clients,
+                &changed,
+                client.filter(|_| !has_expired_keys),
+            );
+        }
+        if self.blocking.has_queues() {
+            self.blocking.touch_queues(&changed, client);
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! The chunk of a link, from its announcement to its last frame.
+
+use std::sync::Arc;
+
+use store::commands::TrackingMode;
+use store::resp::gateway::{Chunk, FURTHER_BYTES_MAX, Frame, header, kind};
+use store::resp::{Command, ReplyWriter};
+
+use super::reply_buffer::SharedBytes;
+use super::{Client, ClientId, Clients, LONG_REPLY_BYTES, RequestId, Sequence};
+use crate::status::metrics::Op;
+
+#[derive(Debug)]
+pub(super) struct LinkChunk {
+    chunk: Chunk,
+    /// The request of its first command. `None` until that command has passed the checks on arrival.
+    sequence: Option<Sequence>,
+    has_slept: bool,
+}
+
+impl Client {
+    /// Returns the chunk that the next command begins.
+    pub(in crate::data) fn announced_chunk(&self) -> Option<&Chunk> {
+        self.chunk.as_ref().filter(|it| it.sequence.is_none()).map(|it| &it.chunk)
+    }
+
+    /// Returns the chunk that this request begins.
+    pub(in crate::data) fn chunk_of(&self, sequence: Sequence) -> Option<&Chunk> {
+        self.chunk.as_ref().filter(|it| it.sequence == Some(sequence)).map(|it| &it.chunk)
+    }
+
+    /// Call this for each new request of the client.
+    pub(super) fn begin_chunk(&mut self, sequence: Sequence) {
+        if let Some(announced) = self.chunk.as_mut().filter(|it| it.sequence.is_none()) {
+            announced.sequence = Some(sequence);
+            let bytes = announced.chunk.further.capacity();
+            self.count_for(sequence, bytes);
+        }
+    }
+
+    /// Call this for each answered request.
+    pub(super) fn forget_chunk(&mut self, sequence: Sequence) {
+        self.chunk.take_if(|it| it.sequence == Some(sequence));
+    }
+
+    /// Leaves only the first command in the chunk.
+    pub(in crate::data) fn drop_further_commands(&mut self) {
+        if let Some(LinkChunk { chunk, .. }) = &mut self.chunk {
+            chunk.further = Vec::new();
+        }
+    }
+
+    /// Whether `CLIENT REPLY SKIP` or `CLIENT CACHING` makes this request differ from the next ones.
+    pub(in crate::data) fn is_singled_out(&self, sequence: Sequence) -> bool {
+        let tracking = self.connection.tracking.as_ref();
+        let may_cache_others = tracking.is_some_and(|it| it.mode != TrackingMode::OptIn);
+        let wants_others = !self.connection.wants_no_replies;
+        self.wants_reply(sequence) != wants_others
+            || self.may_cache_reply(sequence) != may_cache_others
+    }
+
+    /// Whether frames for this request can be sent now. A request in the log has only answered requests
+    /// before it, unless its link is closed.
+    fn takes_frames(&self, sequence: Sequence) -> bool {
+        self.is_first(sequence) && !self.drops_replies
+    }
+}
+
+impl Clients {
+    pub(in crate::data) fn announce_chunk(&mut self, id: ClientId, chunk: Chunk) {
+        let has_chunk = self.get(id).is_some_and(|client| client.chunk.is_some());
+        if has_chunk || chunk.further.len() > FURTHER_BYTES_MAX {
+            return self.dismiss_now(id);
+        }
+        let chunk = LinkChunk { chunk, sequence: None, has_slept: false };
+        self.update(id, |client| client.chunk = Some(chunk));
+    }
+
+    /// Call this whenever a blocking command goes to sleep.
+    pub(in crate::data) fn report_sleep(&mut self, id: RequestId, command: Command<'_>) {
+        let chunk = self.get_mut(id.client_id).and_then(|client| client.chunk.as_mut());
+        if let Some(chunk) = chunk.filter(|it| it.sequence == Some(id.sequence) && !it.has_slept) {
+            chunk.has_slept = true;
+            self.send_frame(id.client_id, &Frame::Blocked(command));
+        }
+    }
+
+    /// Like [`Clients::complete_or_close`], for one command of a chunk.
+    pub(in crate::data) fn send_executed(
+        &mut self,
+        id: RequestId,
+        op: Op,
+        reply: &mut ReplyWriter,
+    ) {
+        let Some(client) = self.get(id.client_id).filter(|it| it.takes_frames(id.sequence)) else {
+            return;
+        };
+        let took_us = self.now_us.saturating_sub(client.unanswered(id.sequence).arrived_us);
+        let wants_reply = client.wants_reply(id.sequence);
+        let code = self.count_error(reply.error_code());
+        if let Some(counts) = &self.request_counts {
+            counts.observe(op, code, took_us);
+        }
+        if !wants_reply {
+            reply.truncate(0);
+        }
+        if !reply.is_complete() || reply.len_bytes() > self.room_for_reply_bytes(id.client_id) {
+            return self
+                .cut_off(id.client_id, "there is no memory for the reply to its next write");
+        }
+        let header = header(kind::EXECUTED, reply.len_bytes());
+        self.add_output(id.client_id, |client| {
+            let ready = &mut client.replies.ready;
+            if reply.len_bytes() <= LONG_REPLY_BYTES {
+                return ready.copy_both(&header, reply.in_one_piece());
+            }
+            ready.copy(&header);
+            for piece in reply.take_pieces() {
+                ready.push(piece);
+            }
+        });
+    }
+
+    /// Sends the kept frames of a settled chunk.
+    pub(in crate::data) fn send_kept(&mut self, id: RequestId, frames: &Arc<SharedBytes>) {
+        self.add_output(id.client_id, |client| {
+            if client.takes_frames(id.sequence) {
+                client.replies.ready.push_shared(frames);
+            }
+        });
+    }
+
+    /// Answers a request with [`Frame::End`]. The metrics count only the commands of a chunk.
+    pub(in crate::data) fn complete_with_end(&mut self, id: RequestId) {
+        self.finish_uncounted(id, |client| {
+            if client.takes_frames(id.sequence) {
+                client.replies.ready.copy(&header(kind::END, 0));
+            }
+            client.complete_verbatim(id.sequence, Vec::new());
+        });
+    }
+}

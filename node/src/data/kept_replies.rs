@@ -1,0 +1,125 @@
+//! The replies to the last chunk of each session. A gateway asks for them if its link has broken.
+//!
+//! They are not replicated state: each node computes them when it applies the chunk, also in the replay
+//! after a restart. A node may drop them at any time. The gateway then asks another node.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use store::resp::gateway::{ChunkId, SessionId};
+
+use super::clients::{Clients, SharedBytes};
+
+/// Replies are dropped when the node has served for this many seconds since their chunk.
+const KEPT_SECONDS: u64 = 60;
+/// The memory of an entry without its frames.
+const ENTRY_BYTES: usize = 160;
+
+#[derive(Default)]
+pub(super) struct KeptReplies {
+    by_session: BTreeMap<SessionId, Kept>,
+    bytes: usize,
+    /// The seconds in which this node has served. In other times, no gateway can get the replies.
+    second: u64,
+    next_second_us: u64,
+}
+
+struct Kept {
+    number: u64,
+    second: u64,
+    frames: Arc<SharedBytes>,
+}
+
+impl Kept {
+    fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.frames.as_slice().len()
+    }
+}
+
+/// The limit for the frames of one chunk, and for all frames after an eviction. The longest value takes at
+/// most a quarter of the memory for clients.
+pub(super) fn bytes_max(clients: &Clients) -> usize {
+    clients.bytes_max() / 3
+}
+
+impl KeptReplies {
+    pub(super) fn get(&self, id: ChunkId) -> Option<&Arc<SharedBytes>> {
+        let kept = self.by_session.get(&id.session)?;
+        rules::required!(KeptRepliesBelongToOneNumber, kept.number == id.number)
+            .then_some(&kept.frames)
+    }
+
+    /// Replaces the frames of a session. They count as memory of the clients.
+    pub(super) fn keep(&mut self, id: ChunkId, frames: Vec<u8>, clients: &Clients) {
+        let kept = Kept { number: id.number, second: self.second, frames: clients.share(frames) };
+        self.bytes += kept.bytes();
+        if let Some(former) = self.by_session.insert(id.session, kept) {
+            self.bytes -= former.bytes();
+        }
+        self.evict(bytes_max(clients));
+    }
+
+    pub(super) fn forget(&mut self, id: SessionId) {
+        if let Some(kept) = self.by_session.remove(&id) {
+            self.bytes -= kept.bytes();
+        }
+    }
+
+    /// Call this at each tick while the node serves.
+    pub(super) fn tick(&mut self, now_us: u64, clients: &mut Clients) {
+        if now_us >= self.next_second_us {
+            self.next_second_us = now_us + 1_000_000;
+            self.second += 1;
+            let is_old = |(_, kept): &(_, &Kept)| kept.second + KEPT_SECONDS < self.second;
+            for id in Vec::from_iter(self.by_session.iter().filter(is_old).map(|(id, _)| *id)) {
+                self.forget(id);
+            }
+        }
+        self.evict(bytes_max(clients));
+        clients.recount_shared();
+    }
+
+    /// Drops the replies with the highest product of size and age. So a long reply never pushes out a
+    /// much shorter one. The sorting is rare, because it begins only at an eighth above `bytes_max`.
+    fn evict(&mut self, bytes_max: usize) {
+        if self.bytes <= bytes_max + bytes_max / 8 {
+            return;
+        }
+        let weight = |kept: &Kept| kept.bytes() as u64 * (1 + self.second - kept.second);
+        let mut order = Vec::from_iter(self.by_session.iter().map(|(id, it)| (weight(it), *id)));
+        order.sort_unstable_by_key(|entry| Reverse(*entry));
+        for (_, id) in order {
+            if self.bytes <= bytes_max {
+                break;
+            }
+            self.forget(id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn chunk(session: u64) -> ChunkId {
+        ChunkId { session: SessionId(session.into()), number: 1 }
+    }
+
+    #[test]
+    fn long_replies_push_out_only_older_long_ones_and_all_end_after_a_minute() {
+        let (mut kept, mut clients) = (KeptReplies::default(), Clients::default());
+        clients.limit_bytes(4 << 20);
+        kept.keep(chunk(0), vec![0; 1_000], &clients);
+        for second in 1..=KEPT_SECONDS {
+            kept.keep(chunk(second), vec![0; 1 << 20], &clients);
+            kept.tick(second * 1_000_000, &mut clients);
+            assert!(kept.get(chunk(0)).is_some() && kept.get(chunk(second)).is_some());
+            assert_eq!(clients.bytes(), 1_000 + (1 << 20));
+        }
+        for second in KEPT_SECONDS..=2 * KEPT_SECONDS {
+            kept.tick(second * 1_000_000, &mut clients);
+        }
+        assert_eq!((kept.bytes, clients.bytes()), (0, 0));
+    }
+}

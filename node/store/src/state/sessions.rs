@@ -1,0 +1,239 @@
+//! The sessions of gateways. They let the store execute each chunk of commands at most once, and tell a
+//! gateway whether it has done so. `resp::gateway` has the protocol. The replies are not a part of the state.
+//!
+//! A session never expires, because its client may wait for a key for days. The sessions are spread over
+//! *shards* of a fixed size. In a full shard, a new session replaces the one that was not used for the
+//! longest time. A copy of the store shares the shards, so a change copies at most one of them.
+
+use std::sync::Arc;
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use rules::{required, rule};
+use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
+
+use super::Store;
+use crate::keyspace::Secret;
+use crate::resp::gateway::{ChunkId, SessionId};
+
+const SHARD_COUNT: usize = 256;
+const SHARD_SESSIONS_MAX: usize = 256;
+/// A new session may replace a session that was not used for this long.
+const IDLE_MS_MIN: u64 = 60_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "ERR the command was not executed, because gateways have used about {} sessions within the last \
+     minute: let fewer clients write or wait at the same time",
+    SHARD_COUNT * SHARD_SESSIONS_MAX
+)]
+pub struct TooManySessions;
+
+/// The final outcome of a chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Settled {
+    Executed,
+    /// The chunk was not executed, and never will be.
+    Void,
+    /// The session is gone, or has seen a later chunk.
+    Unknown,
+}
+
+#[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
+struct Session {
+    id: SessionId,
+    /// The highest number that was executed or made void.
+    last_number: u64,
+    was_executed: bool,
+    /// The log time of the last use.
+    used_ms: u64,
+}
+
+/// Sorted by id.
+type Shard = Vec<Session>;
+
+#[derive(Clone)]
+pub(super) struct Sessions {
+    shards: Arc<[Arc<Shard>; SHARD_COUNT]>,
+    /// The hashes of all sessions, combined by XOR.
+    hash: u128,
+}
+
+impl Store {
+    /// Creates a session, unless it exists.
+    pub fn open_session(&mut self, id: SessionId) -> Result<(), TooManySessions> {
+        if rule!(OpenKeepsExistingSession, self.session(id).is_some()) {
+            return Ok(());
+        }
+        self.sessions.make_room(shard_of(self.keyspace.secret, id), self.time_ms)?;
+        self.use_number(ChunkId { session: id, number: 0 }, false);
+        Ok(())
+    }
+
+    /// Whether the commands of this chunk may be executed now.
+    pub fn accepts_chunk(&self, id: ChunkId) -> bool {
+        match self.session(id.session) {
+            Some(session) => required!(OnlyHigherNumberIsExecuted, id.number > session.last_number),
+            None => required!(UnknownSessionExecutesNothing, false),
+        }
+    }
+
+    /// Call this when commands of an [accepted](Store::accepts_chunk) chunk were executed.
+    pub fn note_executed_chunk(&mut self, id: ChunkId) {
+        self.use_number(id, true);
+    }
+
+    /// Makes the number of a chunk void, unless the chunk was executed. A repeated call has the same result.
+    pub fn settle_chunk(&mut self, id: ChunkId) -> Settled {
+        let Some(session) = self.session(id.session).filter(|it| it.last_number <= id.number)
+        else {
+            return rule!(
+                UnknownSessionHasUnknownOutcome,
+                Settled::Unknown,
+                instead_of = Settled::Void
+            );
+        };
+        let was_executed = session.was_executed && session.last_number == id.number;
+        rule!(SettleMakesNumberVoid, self.use_number(id, was_executed));
+        if was_executed { Settled::Executed } else { Settled::Void }
+    }
+
+    pub fn clear_sessions(&mut self) {
+        self.sessions = Sessions::default();
+    }
+
+    fn session(&self, id: SessionId) -> Option<&Session> {
+        let shard = &self.sessions.shards[shard_of(self.keyspace.secret, id)];
+        shard.get(shard.binary_search_by_key(&id, |session| session.id).ok()?)
+    }
+
+    fn use_number(&mut self, id: ChunkId, was_executed: bool) {
+        let session =
+            Session { id: id.session, last_number: id.number, was_executed, used_ms: self.time_ms };
+        self.sessions.put(self.keyspace.secret, session);
+    }
+}
+
+/// The secret keeps a client from filling one shard on purpose.
+fn shard_of(secret: Secret, id: SessionId) -> usize {
+    (xxh3_64_with_seed(&id.0.to_le_bytes(), secret.0) % SHARD_COUNT as u64) as usize
+}
+
+impl Session {
+    fn hash(&self) -> u128 {
+        let mut bytes = [0; 16 + 8 + 1 + 8];
+        self.serialize(&mut &mut bytes[..]).expect("a session has this length");
+        xxh3_128(&bytes)
+    }
+}
+
+impl Default for Sessions {
+    fn default() -> Sessions {
+        let empty = Arc::default();
+        Sessions { shards: Arc::new(std::array::from_fn(|_| Arc::clone(&empty))), hash: 0 }
+    }
+}
+
+impl Sessions {
+    fn shard_mut(&mut self, index: usize) -> &mut Shard {
+        Arc::make_mut(&mut Arc::make_mut(&mut self.shards)[index])
+    }
+
+    fn put(&mut self, secret: Secret, session: Session) {
+        self.hash ^= session.hash();
+        let shard = self.shard_mut(shard_of(secret, session.id));
+        match shard.binary_search_by_key(&session.id, |other| other.id) {
+            Ok(place) => self.hash ^= std::mem::replace(&mut shard[place], session).hash(),
+            Err(place) => shard.insert(place, session),
+        }
+    }
+
+    fn make_room(&mut self, index: usize, time_ms: u64) -> Result<(), TooManySessions> {
+        let shard = &self.shards[index];
+        if shard.len() < SHARD_SESSIONS_MAX {
+            return Ok(());
+        }
+        let oldest = (0..shard.len()).min_by_key(|place| shard[*place].used_ms);
+        let oldest = oldest.expect("the shard is full");
+        if time_ms.saturating_sub(shard[oldest].used_ms) < IDLE_MS_MIN {
+            return Err(TooManySessions);
+        }
+        self.hash ^= self.shard_mut(index).remove(oldest).hash();
+        Ok(())
+    }
+
+    /// Returns 0 without sessions.
+    pub(super) fn state_hash(&self) -> u128 {
+        rule!(SnapshotContainsSessions, self.hash)
+    }
+
+    /// Returns the values for a snapshot.
+    pub(super) fn save(&self) -> impl Iterator<Item = Vec<u8>> {
+        let used = self.shards.iter().filter(|it| rule!(SnapshotContainsSessions, !it.is_empty()));
+        used.map(|shard| borsh::to_vec(&**shard).expect("a shard is short"))
+    }
+
+    /// Adds a value of [`Sessions::save`]. Returns `None` if it is invalid.
+    pub(super) fn load(&mut self, secret: Secret, value: &[u8]) -> Option<()> {
+        for session in Shard::try_from_slice(value).ok()? {
+            self.put(secret, session);
+        }
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Applying;
+
+    fn chunk(session: u128, number: u64) -> ChunkId {
+        ChunkId { session: SessionId(session), number }
+    }
+
+    fn pass_time(store: &mut Store, time_ms: u64) {
+        store.mark_time(Applying { slot: time_ms, time_ms, seed: 1 });
+    }
+
+    #[test]
+    fn settled_outcome_never_changes() {
+        let mut store = Store::new();
+        assert_eq!(store.settle_chunk(chunk(7, 1)), Settled::Unknown);
+        store.open_session(SessionId(7)).unwrap();
+        store.note_executed_chunk(chunk(7, 2));
+        let copy = store.clone();
+        for (number, outcome) in [(2, Settled::Executed), (5, Settled::Void)] {
+            for _ in 0..2 {
+                assert_eq!(store.settle_chunk(chunk(7, number)), outcome);
+                assert_eq!(store.settle_chunk(chunk(7, number - 1)), Settled::Unknown);
+                assert!(!store.accepts_chunk(chunk(7, number)));
+                assert!(store.accepts_chunk(chunk(7, number + 1)));
+            }
+        }
+        assert!(copy.accepts_chunk(chunk(7, 5)));
+        assert_ne!(copy.state_hash(), store.state_hash());
+    }
+
+    #[test]
+    fn new_session_replaces_only_one_that_was_idle_for_a_minute() {
+        let mut store = Store::new();
+        pass_time(&mut store, 1);
+        let refused = (0..).find(|id| store.open_session(SessionId(*id)).is_err()).unwrap();
+        assert!((50_000..=65_536).contains(&refused), "{refused}");
+        pass_time(&mut store, IDLE_MS_MIN);
+        assert_eq!(store.open_session(SessionId(refused)), Err(TooManySessions));
+        for id in 0..refused / 2 {
+            store.note_executed_chunk(chunk(id, 1));
+        }
+
+        pass_time(&mut store, 1_000_000 * IDLE_MS_MIN);
+        store.open_session(SessionId(refused)).unwrap();
+        let gone = Vec::from_iter((0..=refused).filter(|id| !store.accepts_chunk(chunk(*id, 2))));
+        assert!(matches!(gone[..], [id] if (refused / 2..refused).contains(&id)), "{gone:?}");
+
+        let mut loaded = Sessions::default();
+        for value in store.sessions.save() {
+            loaded.load(store.keyspace.secret, &value).unwrap();
+        }
+        assert_eq!(loaded.hash, store.sessions.hash);
+    }
+}

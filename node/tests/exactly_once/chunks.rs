@@ -1,0 +1,318 @@
+//! The numbered chunks of gateways: each is executed at most once, and any node can tell its outcome.
+
+mod link;
+
+use store::resp::gateway::{Chunk, Request};
+use store::resp::{CommandBuf, put_word};
+
+use self::link::{chunk, settle};
+use super::cluster::{Cluster, id_of};
+use super::links::Link;
+use super::waiting::{blocked, tell};
+
+/// Returns a cluster, its leader, and a link to a follower.
+fn linked() -> (Cluster, usize, Link) {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let link = Link::with_session(&mut cluster, follower);
+    (cluster, leader, link)
+}
+
+/// PITFALLS 35.
+#[test]
+fn every_node_repeats_the_replies_even_after_a_restart_of_all() {
+    let (mut cluster, _, link) = linked();
+    link.ask_plain(&mut cluster, "HELLO 3; SELECT 2");
+    let random = ["SRANDMEMBER s -40"; 2].join("; ");
+    let lines = format!("INCR n; GET k; SET k v; INCR k; GET k; SADD s a b c; {random}");
+    let frames = link.ask_chunk(&mut cluster, 1, &lines);
+    let replies = Vec::from_iter(frames.split(']'));
+    let start = "[:1] [_] [+OK] [-ERR value is not an integer or out of range] [v] [:3] [*40";
+    assert!(frames.starts_with(start), "{frames}");
+    assert_ne!(replies[6], replies[7], "two reads have the same seed");
+    for _ in 0..2 {
+        for place in 0..3 {
+            assert_eq!(settle(&mut cluster, place, 1), frames);
+        }
+        for place in 0..3 {
+            cluster.restart(place);
+        }
+        cluster.leader();
+    }
+    assert_eq!(tell(&mut cluster, 0, "SELECT 2; GET n"), "+OK $1");
+    cluster.assert_equal();
+}
+
+/// PITFALLS 35.
+#[test]
+pub(crate) fn late_copy_of_a_settled_chunk_is_not_executed() {
+    let (mut cluster, leader, late) = linked();
+    cluster.lose_forwards();
+    late.send_chunk(&mut cluster, 1, "INCR n");
+    cluster.step();
+    assert_eq!(settle(&mut cluster, leader, 1), "end");
+    let link = Link::with_session(&mut cluster, leader);
+    cluster.lose(|_| false);
+    let frames = late.answer(&mut cluster);
+    assert_eq!(link.ask_chunk(&mut cluster, 2, "INCR n"), "[:1] end");
+    assert_eq!(frames, "end");
+    cluster.assert_equal();
+}
+
+/// PITFALLS 109.
+#[test]
+pub(crate) fn removed_session_executes_nothing_and_has_no_outcome() {
+    let (mut cluster, leader, link) = linked();
+    assert_eq!(link.ask_chunk(&mut cluster, 1, "INCR n"), "[:1] end");
+    assert_eq!(settle(&mut cluster, leader, 2), "end");
+    cluster.wait(500);
+    for node in &mut cluster.nodes {
+        node.data.store.clear_sessions();
+    }
+    assert_eq!(settle(&mut cluster, leader, 1), "unknown");
+    assert_eq!(link.ask_chunk(&mut cluster, 2, "INCR n"), "end");
+    assert_eq!(link.ask_plain(&mut cluster, "GET n"), "1");
+}
+
+#[test]
+pub(crate) fn node_with_a_snapshot_knows_the_session_but_not_its_replies() {
+    let (mut cluster, leader, behind) = Cluster::with_follower();
+    let link = Link::with_session(&mut cluster, leader);
+    link.ask_chunk(&mut cluster, 1, "INCR n");
+    cluster.wait(500);
+    cluster.cut_off(behind);
+    link.ask_chunk(&mut cluster, 2, "INCR n");
+    cluster.hand_snapshot(leader, behind);
+    cluster.heal();
+    assert_eq!(settle(&mut cluster, behind, 2), "unknown");
+    assert_eq!(settle(&mut cluster, leader, 2), "[:2] end");
+    link.ask_chunk(&mut cluster, 3, "INCR n");
+    assert_eq!(tell(&mut cluster, behind, "GET n"), "$3");
+    cluster.assert_equal();
+}
+
+#[test]
+fn replies_outlast_an_outage_but_not_a_minute_of_service() {
+    let (mut cluster, leader, link) = linked();
+    link.ask_chunk(&mut cluster, 1, "INCR n");
+    cluster.cut_off(leader);
+    cluster.cut_off(link.place);
+    cluster.wait(70_000);
+    cluster.heal();
+    cluster.leader();
+    assert_eq!(settle(&mut cluster, leader, 1), "[:1] end");
+    cluster.wait(62_000);
+    assert_eq!(settle(&mut cluster, leader, 1), "unknown");
+}
+
+#[test]
+pub(crate) fn transaction_has_all_its_replies_at_every_node() {
+    let (mut cluster, leader, link) = linked();
+    link.ask_plain(&mut cluster, "MULTI; PING; SELECT 1; INCR n; ECHO hi; GET n");
+    let frames = link.ask_chunk(&mut cluster, 1, "EXEC; INCR n");
+    assert_eq!(settle(&mut cluster, leader, 1), "[*5 +PONG +OK :1 hi 1] end");
+    assert_eq!(frames, "[*5 +PONG +OK :1 hi 1] end");
+    assert_eq!(link.ask_plain(&mut cluster, "GET n; WATCH n; MULTI; INCR n"), "1 +OK +OK +QUEUED");
+    tell(&mut cluster, leader, "SELECT 1; INCR n");
+    assert_eq!(link.ask_chunk(&mut cluster, 2, "EXEC"), "[*-1] end");
+    assert_eq!(settle(&mut cluster, leader, 2), "[*-1] end");
+    link.request(&mut cluster, &Request::BreakWatch);
+    link.ask_plain(&mut cluster, "MULTI; INCR n");
+    assert_eq!(link.ask_chunk(&mut cluster, 3, "EXEC"), "*-1");
+}
+
+#[test]
+fn long_job_is_pushed_in_parts_and_its_pop_is_repeated() {
+    let (mut cluster, leader, link) = linked();
+    let job = "j".repeat(5 << 20);
+    assert_eq!(link.ask_chunk(&mut cluster, 1, &format!("RPUSH q {job}; INCR n")), "[:1] end");
+    let expected = format!("[{job}] end");
+    assert!(link.ask_chunk(&mut cluster, 2, "LPOP q; INCR n") == expected);
+    assert!(settle(&mut cluster, leader, 2) == expected);
+    assert_eq!(link.ask_chunk(&mut cluster, 3, "INCR n"), "[:1] end");
+    cluster.assert_equal();
+    assert!(cluster.nodes.iter().all(|node| node.data.clients.bytes() < 1 << 20));
+}
+
+#[test]
+fn command_without_a_log_entry_gets_a_plain_reply_and_ends_its_chunk() {
+    let (mut cluster, _, link) = linked();
+    for (first, number) in ["PING", "GET n", "NOSUCH", "INCRBY n x", "EXEC"].into_iter().zip(1..) {
+        let frames = link.ask_chunk(&mut cluster, number, &format!("{first}; INCR n"));
+        assert_eq!(frames.trim(), tell(&mut cluster, link.place, first));
+    }
+    assert_eq!(link.ask_plain(&mut cluster, "INCR n"), "", "a later command has got the number");
+}
+
+#[test]
+pub(crate) fn chunk_ends_before_a_command_that_needs_the_ordinary_path() {
+    let (mut cluster, leader, link) = linked();
+    tell(&mut cluster, leader, "SETRANGE long 99999 x");
+    let others = "BLPOP q 0; XREAD BLOCK 0 STREAMS s $; PING; SELECT 1; SUBSCRIBE c; INCRBY n x; GET; \
+                  SETNEXT k; GET long; MULTI 0 2 INCR m; PART x; SESSION \x03; USERS \0; GATEWAY x";
+    for (other, number) in others.split("; ").zip(1..) {
+        let frames =
+            link.ask_chunk(&mut cluster, number, &format!("SET k v; GET k; {other}; INCR m"));
+        assert_eq!(frames, "[+OK] [v] end", "{other}");
+    }
+    assert_eq!(link.ask_plain(&mut cluster, "GET m"), "$-1");
+    cluster.assert_equal();
+}
+
+#[test]
+fn damaged_further_commands_are_not_executed() {
+    let (mut cluster, _, link) = linked();
+    let whole = chunk(0, "DEL k other").further;
+    let mut damaged = Vec::from_iter((0..whole.len()).map(|end| whole[..end].to_vec()));
+    let command = CommandBuf::of(["DEL", "k"]);
+    for inside in [&b""[..], &[0xff; 9], &[command.as_command().encoded(), b"\x01"].concat()] {
+        damaged.push(Vec::new());
+        put_word(damaged.last_mut().unwrap(), inside);
+    }
+    for (further, number) in damaged.into_iter().zip(1..) {
+        link.request(&mut cluster, &Request::Chunk(Chunk { further, ..chunk(number, "") }));
+        assert_eq!(link.ask_plain(&mut cluster, "SET k v"), "[+OK] end");
+    }
+    cluster.assert_equal();
+}
+
+/// The client's node cannot foresee these costs, because the chunk itself causes them.
+#[test]
+fn all_nodes_end_a_chunk_at_the_same_costly_command() {
+    let (mut cluster, leader, link) = linked();
+    let cases = [
+        ("SETRANGE a 299999 x; GET a", 1),
+        ("SETRANGE b 999 x; LCS b b LEN", 1),
+        ("SET k v; GETDEL a", 2),
+        ("SET k v; EVAL for\ti=1,3000000\tdo\tend 0", 2),
+    ];
+    for ((lines, count), number) in cases.into_iter().zip(1..) {
+        let frames = link.ask_chunk(&mut cluster, number, &format!("{lines}; INCR n"));
+        assert_eq!(frames.matches('[').count(), count, "{lines}: {frames:.200}");
+        assert!(settle(&mut cluster, leader, number) == frames, "{lines}");
+    }
+    cluster.assert_equal();
+}
+
+#[test]
+pub(crate) fn write_outside_a_chunk_ends_the_link_behind_the_earlier_replies() {
+    let (mut cluster, leader, _) = linked();
+    tell(&mut cluster, leader, "RPUSH q job");
+    for (lines, replies) in [
+        ("LLEN q; DEL q; PING; LLEN q", ":1"),
+        ("LLEN q; BLPOP q 0", ":1"),
+        ("LLEN q; MULTI; DEL q; EXEC; PING", ":1 +OK +QUEUED"),
+    ] {
+        let link = Link::open(&mut cluster, (leader + 1) % 3);
+        let frames = link.ask_plain(&mut cluster, lines);
+        assert_eq!(tell(&mut cluster, leader, "LLEN q"), ":1", "{lines}");
+        assert_eq!(frames, replies);
+        assert!(cluster.is_closing(link.place, link.id));
+    }
+}
+
+#[test]
+fn messages_and_invalidations_have_the_same_order_as_for_a_direct_client() {
+    let (mut cluster, leader, link) = linked();
+    let setup = "HELLO 3; CLIENT TRACKING ON; SUBSCRIBE c";
+    let lines =
+        "SET k 1; GET k; PUBLISH c hi; SET k 2; GET j; EVAL return(redis.call('get','k')) 0; DEL k";
+    link.ask_plain(&mut cluster, setup);
+    let frames = link.ask_chunk(&mut cluster, 1, lines);
+    assert_eq!(frames.matches("invalidate").count(), 2, "{frames}");
+    link.ask_plain(&mut cluster, "UNSUBSCRIBE");
+    let direct = cluster.client(leader);
+    cluster.ask(leader, direct, setup);
+    let replies = cluster.ask(leader, direct, lines);
+    assert_eq!(frames.replace(['[', ']'], ""), replies.replace('$', "") + " end");
+}
+
+#[test]
+fn client_reply_and_client_caching_apply_to_the_right_commands() {
+    let (mut cluster, leader, link) = linked();
+    link.ask_plain(&mut cluster, "CLIENT REPLY SKIP");
+    assert_eq!(link.ask_chunk(&mut cluster, 1, "INCR n; INCR n"), "[] end");
+    link.ask_plain(&mut cluster, "CLIENT REPLY OFF");
+    assert_eq!(link.ask_chunk(&mut cluster, 2, "INCR n; INCR n"), "[] [] end");
+    assert_eq!(settle(&mut cluster, leader, 2), "[] [] end");
+    link.ask_plain(
+        &mut cluster,
+        "CLIENT REPLY ON; HELLO 3; CLIENT TRACKING ON OPTOUT; CLIENT CACHING NO",
+    );
+    assert_eq!(link.ask_chunk(&mut cluster, 3, "INCR n; GET n"), "[:4] end");
+    assert_eq!(link.ask_chunk(&mut cluster, 4, "INCR n; GET n"), "[:5] [5] end");
+}
+
+#[test]
+fn sessions_and_deletions_work_while_all_disks_are_full() {
+    let (mut cluster, leader, link) = linked();
+    link.ask_chunk(&mut cluster, 1, "MSET a 1 b 1 c 1");
+    // Only the leader refuses this chunk.
+    cluster.lose_forwards();
+    link.send_chunk(&mut cluster, 2, "DEL a; SET k v");
+    cluster.step();
+    for place in 0..3 {
+        cluster.set_full(place, true);
+    }
+    cluster.wait(100);
+    cluster.lose(|_| false);
+    assert_eq!(link.answer(&mut cluster), "[:1] end");
+
+    let link = Link::with_session(&mut cluster, link.place);
+    assert!(link.ask_chunk(&mut cluster, 3, "SET k v; DEL b").starts_with("-OOM"));
+    assert_eq!(link.ask_chunk(&mut cluster, 4, "DEL b; DEL c; SET k v; DEL k"), "[:1] [:1] end");
+    assert_eq!(settle(&mut cluster, leader, 4), "[:1] [:1] end");
+    cluster.assert_equal();
+}
+
+#[test]
+pub(crate) fn pop_that_finds_nothing_in_the_log_keeps_its_number() {
+    let (mut cluster, leader, link) = linked();
+    // Only a node with waiters keeps track of turns.
+    blocked(&mut cluster, leader, "BLPOP other 0");
+    assert_eq!(link.ask_chunk(&mut cluster, 1, "BLPOP q 0; INCR n"), "blocked BLPOP q 0");
+    cluster.lose_forwards();
+    tell(&mut cluster, leader, "RPUSH q a");
+    cluster.wait(50);
+    assert!(cluster.lost.iter().any(|lost| lost.from == id_of(link.place)));
+    tell(&mut cluster, leader, "LPOP q");
+    cluster.lose(|_| false);
+    assert_eq!(link.answer(&mut cluster), "");
+
+    // The follower has lost, so it is its turn.
+    let rival = blocked(&mut cluster, leader, "BLPOP q 0");
+    tell(&mut cluster, leader, "RPUSH q b");
+    cluster.wait(50);
+    assert_eq!(link.answer(&mut cluster), "[*2 q b] end");
+    assert_eq!(settle(&mut cluster, leader, 1), "[*2 q b] end");
+    assert_eq!(cluster.replies(leader, rival), "");
+}
+
+#[test]
+fn waiter_with_a_void_number_leaves_the_job_to_the_next_one() {
+    let (mut cluster, leader, stale) = linked();
+    stale.ask_chunk(&mut cluster, 1, "BLPOP q 0");
+    let next = blocked(&mut cluster, stale.place, "BLPOP q 0");
+    assert_eq!(settle(&mut cluster, leader, 1), "end");
+    tell(&mut cluster, leader, "RPUSH q job");
+    cluster.wait(50);
+    assert_eq!(stale.answer(&mut cluster), "end");
+    assert_eq!(cluster.replies(stale.place, next), "*2 $q $job");
+}
+
+#[test]
+fn blocked_reader_reports_its_ids_and_waits_only_for_the_rest_of_its_time() {
+    let (mut cluster, leader, link) = linked();
+    tell(&mut cluster, leader, "XADD s 5-1 f v");
+    let cases =
+        [(9_000, 8_500, "*-1"), (9_000, 9_000, "*-1"), (9_000, u64::MAX, "*-1"), (0, 9, "")];
+    for ((timeout_ms, waited_ms, reply), number) in cases.into_iter().zip(1..) {
+        link.request(&mut cluster, &Request::Chunk(Chunk { waited_ms, ..chunk(number, "") }));
+        let read = format!("XREAD BLOCK {timeout_ms} STREAMS s");
+        cluster.send(link.place, link.id, &format!("{read} $"));
+        cluster.wait(400);
+        let is_blocked = cluster.nodes[link.place].data.is_blocked(link.id);
+        assert_eq!(is_blocked, waited_ms < 9_000);
+        cluster.wait(200);
+        assert_eq!(link.answer(&mut cluster), format!("blocked {read} 5-1 {reply}").trim());
+    }
+}

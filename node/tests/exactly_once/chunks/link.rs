@@ -1,0 +1,87 @@
+//! Sends chunks on a link, and waits for their frames.
+
+use store::resp::CommandBuf;
+use store::resp::gateway::{Chunk, ChunkId, Frame, Request, SessionId};
+
+use crate::exactly_once::cluster::Cluster;
+use crate::exactly_once::links::{Link, parse};
+
+pub(crate) const SESSION: SessionId = SessionId(7);
+
+/// A semicolon and a space separate the commands in `further`.
+pub(crate) fn chunk(number: u64, further: &str) -> Chunk {
+    let id = ChunkId { session: SESSION, number };
+    let mut chunk = Chunk { id, waited_ms: 0, further: Vec::new() };
+    for line in further.split_terminator("; ") {
+        chunk.push(CommandBuf::of(line.split(' ')).as_command());
+    }
+    chunk
+}
+
+/// Settles a chunk on a new link.
+pub(crate) fn settle(cluster: &mut Cluster, place: usize, number: u64) -> String {
+    let link = Link::open(cluster, place);
+    link.request(cluster, &Request::Settle(ChunkId { session: SESSION, number }));
+    link.answer(cluster)
+}
+
+impl Link {
+    pub(crate) fn with_session(cluster: &mut Cluster, place: usize) -> Link {
+        let link = Link::open(cluster, place);
+        link.request(cluster, &Request::Open(SESSION));
+        assert_eq!(link.answer(cluster), "end");
+        link
+    }
+
+    pub(crate) fn send_chunk(self, cluster: &mut Cluster, number: u64, lines: &str) {
+        let (first, further) = lines.split_once("; ").unwrap_or((lines, ""));
+        self.request(cluster, &Request::Chunk(chunk(number, further)));
+        cluster.send(self.place, self.id, first);
+    }
+
+    pub(crate) fn ask_chunk(self, cluster: &mut Cluster, number: u64, lines: &str) -> String {
+        self.send_chunk(cluster, number, lines);
+        self.answer(cluster)
+    }
+
+    pub(crate) fn ask_plain(self, cluster: &mut Cluster, lines: &str) -> String {
+        cluster.send(self.place, self.id, lines);
+        self.answer(cluster)
+    }
+
+    /// Returns the frames when all requests are answered, one of them sleeps, or the link has ended.
+    pub(crate) fn answer(self, cluster: &mut Cluster) -> String {
+        for _ in 0..4_000 {
+            let client = cluster.nodes[self.place].data.clients.get(self.id).unwrap();
+            if !client.has_pending() || client.connection.is_blocked || client.is_closing() {
+                return self.short_frames(cluster);
+            }
+            cluster.step();
+        }
+        panic!("the link gets no answer");
+    }
+
+    /// Shows each [`Frame::Executed`] in brackets, and leaves out the lengths of strings.
+    fn short_frames(self, cluster: &mut Cluster) -> String {
+        let clients = &mut cluster.nodes[self.place].data.clients;
+        let bytes = clients.update(self.id, |client| client.take_replies()).unwrap();
+        let mut shown = Vec::new();
+        for frame in parse(&bytes) {
+            shown.push(match frame {
+                Frame::Reply(bytes) | Frame::Push(bytes) | Frame::Message(_, bytes) => text(bytes),
+                Frame::Executed(bytes) => format!("[{}]", text(bytes)),
+                Frame::Blocked(command) => {
+                    format!("blocked {}", text(&Vec::from_iter(command.words()).join(&b' ')))
+                }
+                Frame::Position(_) => continue,
+                other => format!("{other:?}").to_lowercase(),
+            });
+        }
+        shown.join(" ")
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    let lines = str::from_utf8(bytes).unwrap().lines();
+    Vec::from_iter(lines.filter(|line| !line.starts_with('$') || *line == "$-1")).join(" ")
+}
