@@ -69,7 +69,7 @@ use self::reads::{PendingReads, ReadPath};
 use self::tracking::Trackers;
 pub use self::users::Deferred;
 use crate::exchange::{Event, Lease, Report, Standing, ToConsensus, ToData};
-use crate::os::crash;
+use crate::os::{crash, memory};
 use store::commands::TrackingFigures;
 use store::resp::{Reply, ReplyWriter};
 use store::{Store, Users};
@@ -181,7 +181,7 @@ impl Data {
             kept_replies: KeptReplies::default(),
             monitors: Monitors::default(),
             blocking: Blocking::default(),
-            messages: Messages::default(),
+            messages: Messages::new(memory::ring_bytes_max(&behaviour) as usize),
             sent_away: BTreeSet::new(),
             trackers: Trackers::default(),
             users: Arc::default(),
@@ -393,6 +393,7 @@ impl Data {
         crash::note_applied(below.previous().0);
         self.to_consensus.states.push((below.previous(), self.store.state_hash()));
         rule!(SnapshotClosesSubscribers, self.close_listeners(SNAPSHOT));
+        self.messages.skip_to(below);
         rule!(SnapshotReplacesUsers, self.adopt_users());
         self.blocking.look_at_all_keys();
     }
@@ -425,6 +426,7 @@ impl Data {
         if self.standing.service.serves() {
             self.kept_replies.tick(now.mono_us, &mut self.clients);
         }
+        rule!(IdlePositionAdvances, self.messages.announce_position(&mut self.clients));
         let has_waiting = self.has_listeners() || self.messages.has_strangers();
         if has_waiting && now.mono_us > self.served_us + self.patience_us() {
             self.close_sleepers();

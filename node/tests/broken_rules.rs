@@ -13,8 +13,8 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(feature = "mutants")]
 use crate::exactly_once::{
-    self, chunks, delivery, forwarding, full, held, links, order, pace, time, tracking, users,
-    waiting,
+    self, chunks, delivery, forwarding, full, held, links, order, pace, resuming, time, tracking,
+    users, waiting,
 };
 #[cfg(feature = "mutants")]
 use crate::{follower_reads, rules};
@@ -88,6 +88,15 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     LeftElementWakesNextWaiter:
         waiting::element_goes_to_the_next_client_if_the_woken_one_takes_another,
     SubscriptionBeginsAtApply: delivery::subscription_is_confirmed_when_publish_counts_it,
+    RingKeepsUnheardMessages: resuming::subscriber_gets_the_messages_for_which_nobody_was_counted,
+    SubscriptionHasPosition: resuming::subscriber_gets_the_messages_for_which_nobody_was_counted,
+    IdlePositionAdvances: resuming::idle_subscriber_outlives_the_messages_of_other_channels,
+    ClosingLinkGetsNoPosition: resuming::subscriber_of_a_stopping_node_keeps_its_position,
+    SeenFramesAreNotRepeated: resuming::link_may_break_behind_any_frame_of_a_message,
+    OverflowOfRingIsGap: resuming::full_ring_forgets_the_oldest_position,
+    SnapshotIsGap: resuming::journal_fills_the_ring_but_a_snapshot_does_not,
+    LostMessagesAreGap: resuming::subscriber_cannot_resume_before_lost_events,
+    ResumeNeedsRights: resuming::resuming_needs_a_login_and_the_current_rights,
     SnapshotClosesSubscribers: waiting::waiter_survives_a_snapshot_but_a_subscriber_is_closed,
     LostUpdateClosesSubscribers: delivery::numbers_of_subscribers_are_true_after_a_lost_update,
     EndedLeaseClosesSubscribers:

@@ -14,6 +14,7 @@ mod long_writes;
 mod minority;
 pub(crate) mod order;
 pub(crate) mod pace;
+pub(crate) mod resuming;
 pub(crate) mod time;
 pub(crate) mod tracking;
 pub(crate) mod users;

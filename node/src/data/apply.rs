@@ -46,6 +46,7 @@ impl Data {
             self.note_changed_keys(None);
             self.count_expired_keys();
         }
+        self.messages.end_slot(&mut self.clients, &mut self.store, slot);
         crash::note_applied(slot.0);
         self.first_unapplied = slot.next();
         self.reads.confirmed.retry_past_deadline();

@@ -9,7 +9,7 @@ use config::Behaviour;
 use paxos::Now;
 
 use self::long_writes::LongWrite;
-use super::clients::{ClientId, Exec, OwnedCommand, RequestId};
+use super::clients::{ClientId, Exec, OwnedCommand, RequestId, Resume};
 use crate::exchange::{ToConsensus, UsersAnswer};
 use crate::log::batch::{BatchBuilder, Mode};
 
@@ -54,8 +54,15 @@ pub(super) enum RequestKind {
 #[derive(Debug)]
 pub(super) struct Update {
     pub(super) epoch: u64,
-    /// The client's command. `None` if the node has sent the update by itself.
-    pub(super) command: Option<OwnedCommand>,
+    pub(super) cause: UpdateCause,
+}
+
+#[derive(Debug)]
+pub(super) enum UpdateCause {
+    /// The node has sent the update by itself.
+    Node,
+    Command(OwnedCommand),
+    Resume(Box<Resume>),
 }
 
 /// What this node remembers about one of its batches.
@@ -107,6 +114,11 @@ impl Batches {
     pub(super) fn add_request(&mut self, request: BatchedRequest, steps: usize) {
         self.open.steps += 1 + steps;
         self.open.requests.push(request);
+    }
+
+    /// Counts more work for the last request.
+    pub(super) fn add_steps(&mut self, steps: usize) {
+        self.open.steps += steps;
     }
 
     fn all(&self) -> impl Iterator<Item = &Contents> {

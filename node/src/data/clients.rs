@@ -17,6 +17,7 @@ mod queue;
 mod relief;
 mod replies;
 mod reply_buffer;
+mod resume;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ use relief::Relief;
 pub use replies::Stage;
 use replies::{Pending, ReplyQueue};
 pub(super) use reply_buffer::SharedBytes;
+pub use resume::Resume;
 
 /// Identifies one connection. An id is not used again while the process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -141,6 +141,7 @@ impl Data {
             Route::Subscription(call, change) => {
                 self.messages.request(clients, batches, id, call, change, bytes_max);
             }
+            Route::Resume(resume) => self.messages.request_resume(clients, batches, id, resume),
             Route::Sleep => self.blocking.sleep(clients, &self.store, id),
             Route::LocalExec(exec) => {
                 let reply = match exec.has_failed_watch() {

@@ -5,16 +5,19 @@
 
 use rules::rule;
 use store::commands;
-use store::resp::gateway::{Frame, Request, Status, VERSION};
-use store::resp::{Command, Reply};
+use store::resp::gateway::{Request, Resumption, Status, VERSION};
+use store::resp::{Command, Reply, longer_than};
 
 use super::Data;
-use super::clients::ClientId;
+use super::clients::{ClientId, ClientRequest, Resume};
 use crate::log::session_command::SessionAction;
 use crate::status::metrics::Op;
 
 /// It does not repeat the argument, which may have the id of a session.
 const INVALID: &str = "ERR GATEWAY is only for `paxosctl gateway`";
+
+/// A longer request is invalid, because a list of short names takes several times its length in memory.
+const REQUEST_BYTES_MAX: usize = 4 << 20;
 
 /// The facts for gateways that do not come from the consensus half.
 #[derive(Clone, Debug, Default)]
@@ -32,7 +35,8 @@ impl Data {
     /// Processes a command with the name `GATEWAY`.
     pub(super) fn gateway_request(&mut self, id: ClientId, command: Command<'_>) {
         let Some(client) = self.clients.get_mut(id) else { return };
-        let Some(request) = Request::read(command) else {
+        let is_short = command.encoded().len() <= REQUEST_BYTES_MAX;
+        let Some(request) = is_short.then(|| Request::read(command)).flatten() else {
             return self.refuse(id, &Reply::error(INVALID));
         };
         match request {
@@ -64,19 +68,33 @@ impl Data {
                     self.clients.complete(id, &Reply::error("NOAUTH Authentication required."));
                 }
             }
-            Request::Resume(_) => {
-                if let Some(id) = self.clients.add_own_request(id, Op::Local, 0) {
-                    self.clients.complete_frame(id, &Frame::Unknown);
-                }
+            Request::Resume(resumption) if !client.connection.is_subscriber() => {
+                self.begin_resume(id, resumption);
             }
-            Request::Link { .. } => self.refuse(id, &Reply::error(INVALID)),
+            Request::Link { .. } | Request::Resume(_) => self.refuse(id, &Reply::error(INVALID)),
             Request::Open(session) => self.submit_session_action(id, SessionAction::Open(session)),
             Request::Chunk(chunk) => self.clients.announce_chunk(id, chunk),
             Request::Settle(chunk) => self.submit_session_action(id, SessionAction::Settle(chunk)),
         }
     }
 
-    /// Sends a [`Frame::Refusal`]. The commands behind the request are not executed.
+    fn begin_resume(&mut self, client_id: ClientId, resumption: Resumption) {
+        let (resume, bytes_max) = (Resume::new(resumption), self.command_bytes_max());
+        let added = self.clients.add_own_request(client_id, Op::Write, resume.bytes.min(bytes_max));
+        let Some(id) = added else { return };
+        if resume.bytes > bytes_max {
+            let error = format!("ERR the subscriptions would be {}", longer_than(bytes_max));
+            return self.clients.complete(id, &Reply::error(error));
+        }
+        // If this node has old rules, the gateway tries another node.
+        if let Err(error) = resume.check_rights(&self.clients, &self.users, id) {
+            return self.clients.complete(id, &error);
+        }
+        self.clients.await_alone(id);
+        self.begin(id, ClientRequest::Resume(Box::new(resume)));
+    }
+
+    /// Sends an error without a frame. The commands behind the request are not executed.
     fn refuse_gateway(&mut self, id: ClientId, why: &str) {
         self.clients.refuse_protocol(id, format!("-ERR {why}\r\n").as_bytes());
     }

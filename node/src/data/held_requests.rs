@@ -101,6 +101,7 @@ impl Data {
             }
             ClientRequest::Session(_) => {}
             ClientRequest::Exec(_) => self.clients.unwatch(id.client_id),
+            ClientRequest::Resume(_) => {}
             ClientRequest::Unwatch(own_reply) => {
                 self.clients.unwatch(id.client_id);
                 return self.clients.complete(*id, own_reply);

@@ -6,21 +6,29 @@
 //! and a change of leader loses no message.
 //!
 //! If this node may have missed messages or an update, it closes all its subscribers, and begins again
-//! with numbers of zero. So no subscriber has a gap in silence.
+//! with numbers of zero. So no subscriber has a gap in silence. A subscriber behind a gateway then
+//! continues at another node (`resuming.rs`).
 
+mod missed;
+mod resuming;
+mod ring;
 mod sentinel;
 mod subscribers;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use paxos::NodeId;
+use paxos::{NodeId, Slot};
 use rules::rule;
 use store::commands::{Handler, Spec, SubscriberUpdate, SubscriptionChange};
-use store::resp::{Command, Protocol, Reply, ReplyWriter, longer_than};
-use store::{Applying, Limit, Publication, Store, Topic};
+use store::resp::{Command, Reply, ReplyWriter, longer_than};
+use store::{Applying, Limit, Store, Topic};
 
+use self::resuming::Announcement;
+use self::ring::Ring;
 use self::subscribers::Subscribers;
-use super::batching::{BatchedRequest, Batches, LARGE_BYTES, RequestKind, Update, own_steps};
+use super::batching::{
+    BatchedRequest, Batches, LARGE_BYTES, RequestKind, Update, UpdateCause, own_steps,
+};
 use super::clients::{Call, ClientId, Clients, NOBODY, RequestId, Stage};
 use super::name_index::{Name, entry_bytes};
 use crate::log::batch::Mode;
@@ -49,6 +57,8 @@ pub(super) struct Messages {
     /// The log time from which `PUBLISH` no longer counts the subscribers of this node.
     lease_end_ms: u64,
     counts: MessageCounts,
+    ring: Ring,
+    announcement: Announcement,
 }
 
 /// What has happened since the last call of [`Messages::take_counts`].
@@ -66,6 +76,10 @@ pub(super) fn change_of(spec: &Spec) -> Option<SubscriptionChange> {
 }
 
 impl Messages {
+    pub(super) fn new(ring_bytes_max: usize) -> Messages {
+        Messages { ring: Ring::new(ring_bytes_max), ..Messages::default() }
+    }
+
     pub(super) fn take_counts(&mut self) -> MessageCounts {
         std::mem::take(&mut self.counts)
     }
@@ -106,7 +120,8 @@ impl Messages {
         bytes_max: usize,
     ) {
         if clients.is_stranger(id.client_id) {
-            return match sentinel::allows(self.strangers.bytes_of(id.client_id), call, change) {
+            let is_allowed = sentinel::allows(self.strangers.bytes_of(id.client_id), call, change);
+            return match is_allowed && !clients.is_link(id.client_id) {
                 true => self.change_subscriptions(clients, id, call, change),
                 false => clients.complete(id, &Reply::error("NOAUTH Authentication required.")),
             };
@@ -134,19 +149,15 @@ impl Messages {
         }
         let mut update = SubscriberUpdate::new(self.begins_numbers());
         names.into_iter().for_each(|name| update.push(change, name));
-        if update.as_command().encoded().len() > UPDATE_BYTES_MAX {
-            clients.count_refusal(Limit::Size);
-            let error = format!(
-                "ERR the names have more than {UPDATE_BYTES_MAX} bytes: use several commands"
-            );
-            return clients.complete(id, &Reply::error(error));
+        if let Err(error) = check_size(clients, &update) {
+            return clients.complete(id, &error);
         }
         clients.set_stage(id, Stage::InBatch, 0);
         rule!(
             SubscriptionBeginsAtApply,
-            self.log_update(clients, batches, id, &update, Some(call)),
+            self.log_update(clients, batches, id, &update, UpdateCause::Command(call.into_owned())),
             instead_of = {
-                self.log_update(clients, batches, NOBODY, &update, None);
+                self.log_update(clients, batches, NOBODY, &update, UpdateCause::Node);
                 self.change_subscriptions(clients, id, call, change);
             }
         );
@@ -166,11 +177,11 @@ impl Messages {
         batches: &mut Batches,
         id: RequestId,
         update: &SubscriberUpdate,
-        call: Option<Call<'_>>,
+        cause: UpdateCause,
     ) {
         let command = update.as_command();
         batches.add_command(Mode::default(), &[command.encoded()], false);
-        let update = Update { epoch: self.epoch, command: call.map(Call::into_owned) };
+        let update = Update { epoch: self.epoch, cause };
         let request = BatchedRequest { id, kind: RequestKind::Update(update) };
         batches.add_request(request, own_steps(command.len(), command.encoded().len()));
         self.has_numbers = true;
@@ -194,7 +205,7 @@ impl Messages {
         {
             update.push(SubscriptionChange { topic, subscribes: false }, &name);
         }
-        self.log_update(clients, batches, NOBODY, &update, None);
+        self.log_update(clients, batches, NOBODY, &update, UpdateCause::Node);
     }
 
     /// Applies an update of the node `from`. `request` is `None` if this process has not sent it.
@@ -217,18 +228,21 @@ impl Messages {
         } else if rule!(EndedLeaseClosesSubscribers, update.epoch == self.epoch) {
             self.close_subscribers(clients, LEASE_ENDED);
         }
-        let Some(call) = update.command.as_ref().map(|command| command.call()) else { return };
-        let change = change_of(call.spec).expect("only subscriptions have updates");
-        if update.epoch != self.epoch {
-            clients.close_with_unknown_outcome(id);
-        } else {
-            // The rules may have changed since the command arrived. The log counts it already.
-            if clients.check_rights(store.users(), id, call).is_err() {
-                clients.dismiss_now(id.client_id);
-            }
-            self.change_subscriptions(clients, id, call, change);
-            if clients.get(id.client_id).is_none() {
-                self.unsubscribe_all(clients, id.client_id);
+        match &update.cause {
+            UpdateCause::Node => {}
+            _ if update.epoch != self.epoch => clients.close_with_unknown_outcome(id),
+            UpdateCause::Resume(resume) => self.resume(clients, store.users(), id, resume),
+            UpdateCause::Command(command) => {
+                let call = command.call();
+                let change = change_of(call.spec).expect("only subscriptions have updates");
+                // The rules may have changed since the command arrived. The log counts it already.
+                if clients.check_rights(store.users(), id, call).is_err() {
+                    clients.dismiss_now(id.client_id);
+                }
+                self.change_subscriptions(clients, id, call, change);
+                if clients.get(id.client_id).is_none() {
+                    self.unsubscribe_all(clients, id.client_id);
+                }
             }
         }
     }
@@ -272,6 +286,7 @@ impl Messages {
         }
         self.count_subscriptions(clients, client_id);
         clients.executed_at_once(client_id, call);
+        rule!(SubscriptionHasPosition, self.send_position(clients, client_id));
         clients.complete_with_unasked(id, &confirmations.into_bytes());
     }
 
@@ -308,9 +323,10 @@ impl Messages {
         let former = std::mem::take(self);
         let has_stale_numbers =
             former.has_stale_numbers || former.has_subscribers() || !former.departed.is_empty();
-        let Messages { subscribers, strangers, epoch, in_flight_count, counts, .. } = former;
+        let Messages { subscribers, strangers, epoch, in_flight_count, counts, ring, .. } = former;
         *self = Messages {
             counts,
+            ring,
             epoch: epoch + 1,
             has_stale_numbers,
             in_flight_count,
@@ -331,67 +347,64 @@ impl Messages {
     pub(super) fn announce_master(&self, clients: &mut Clients, text: &str) {
         let message = sentinel::switch_master(text);
         for subscribers in [&self.subscribers, &self.strangers] {
-            subscribers.deliver(&message, None, clients);
-            subscribers.deliver(&message, Some(sentinel::PATTERN), clients);
+            subscribers.deliver(&message, None, None, clients);
+            subscribers.deliver(&message, None, Some(sentinel::PATTERN), clients);
         }
     }
 
     /// Call this after each command of a log entry, and after its time mark, because keys expire there.
     pub(super) fn deliver(&mut self, clients: &mut Clients, store: &mut Store) {
-        if store.take_has_lost_events() && self.has_subscribers() {
+        let has_lost_events = store.take_has_lost_events();
+        let has_gap = store.take_has_lost_unheard() || has_lost_events;
+        let messages = store.take_messages();
+        if !has_gap && messages.is_empty() {
+            return;
+        }
+        if has_lost_events && self.has_subscribers() {
             self.close_subscribers(clients, "a write had too many keyspace events");
         }
-        for message in store.take_messages() {
-            // The store has dropped the earlier messages for which it counted no subscriber.
-            let has_ended = store.time_ms() >= self.lease_end_ms;
-            if rule!(NoMessageAfterEndedLease, has_ended) && self.has_subscribers() {
-                self.close_subscribers(clients, LEASE_ENDED);
+        // Without a lease, the store has not counted the subscribers of this node for these messages.
+        let has_ended = store.time_ms() >= self.lease_end_ms;
+        if rule!(NoMessageAfterEndedLease, has_ended) && self.has_subscribers() {
+            self.close_subscribers(clients, LEASE_ENDED);
+        }
+        if rule!(LostMessagesAreGap, has_gap) {
+            self.ring.push_gap();
+        }
+        for message in messages {
+            if message.is_heard {
+                let (subscribers, position) = (&self.subscribers, Some(self.ring.end()));
+                self.counts.delivered += subscribers.deliver(&message, position, None, clients);
+                for pattern in &message.patterns {
+                    self.counts.delivered +=
+                        subscribers.deliver(&message, position, Some(pattern), clients);
+                }
             }
-            let subscribers = &self.subscribers;
-            self.counts.delivered += subscribers.deliver(&message, None, clients);
-            for pattern in &message.patterns {
-                self.counts.delivered += subscribers.deliver(&message, Some(pattern), clients);
+            if rule!(RingKeepsUnheardMessages, true, instead_of = message.is_heard) {
+                self.ring.push(message);
             }
         }
+    }
+
+    /// Call this after each slot. No message may remain for the next slot, because a snapshot would lack it.
+    pub(super) fn end_slot(&mut self, clients: &mut Clients, store: &mut Store, slot: Slot) {
+        self.deliver(clients, store);
+        self.ring.begin_slot(slot.next());
+    }
+
+    /// Call this when a snapshot with the slots below `below` has replaced the store.
+    pub(super) fn skip_to(&mut self, below: Slot) {
+        self.ring.begin_slot(below);
+        rule!(SnapshotIsGap, self.ring.clear());
     }
 }
 
-impl Subscribers {
-    /// Sends a message to the subscribers of its channel, or to those of one pattern. Returns their number.
-    fn deliver(&self, message: &Publication, pattern: Option<&[u8]>, clients: &mut Clients) -> u64 {
-        let (topic, name) = match pattern {
-            Some(pattern) => (Topic::Pattern, pattern),
-            None => (message.topic, &message.channel[..]),
-        };
-        let (mut in_resp2, mut in_resp3) = (None, None);
-        let mut count = 0;
-        for id in self.of(topic).clients_of(name) {
-            if !clients.admit_unasked(id, message.channel.len() + message.payload.len()) {
-                continue;
-            }
-            let protocol = clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();
-            let bytes = if protocol == Protocol::Resp2 { &mut in_resp2 } else { &mut in_resp3 };
-            let bytes =
-                bytes.get_or_insert_with(|| clients.share(encode(message, pattern, protocol)));
-            clients.send_shared(id, bytes);
-            count += 1;
-        }
-        count
+fn check_size(clients: &Clients, update: &SubscriberUpdate) -> Result<(), Reply> {
+    if update.as_command().encoded().len() <= UPDATE_BYTES_MAX {
+        return Ok(());
     }
-}
-
-fn encode(message: &Publication, pattern: Option<&[u8]>, protocol: Protocol) -> Vec<u8> {
-    let mut writer = ReplyWriter::new(protocol, usize::MAX);
-    writer.push(3 + usize::from(pattern.is_some()));
-    match pattern {
-        Some(pattern) => {
-            writer.bulk("pmessage");
-            writer.bulk(pattern);
-        }
-        None if message.topic == Topic::ShardChannel => writer.bulk("smessage"),
-        None => writer.bulk("message"),
-    }
-    writer.bulk(&message.channel);
-    writer.bulk(&message.payload);
-    writer.into_bytes()
+    clients.count_refusal(Limit::Size);
+    Err(Reply::error(format!(
+        "ERR the names have more than {UPDATE_BYTES_MAX} bytes: use several commands"
+    )))
 }

@@ -12,7 +12,7 @@ use super::Data;
 use super::batching::LARGE_BYTES;
 use super::blocking::Attempt;
 use super::chunk_plan::{ChunkPlan, head_for_exec};
-use super::clients::{Call, Client, Exec, Growth, Request, RequestId};
+use super::clients::{Call, Client, Exec, Growth, Request, RequestId, Resume};
 use super::hold::Hold;
 use super::messages::change_of;
 use crate::log::batch::Mode;
@@ -45,6 +45,7 @@ pub(super) enum Route<'a> {
     Subscription(Call<'a>, SubscriptionChange),
     /// The action joins the open batch, even if memory or disks are full.
     Session(SessionAction),
+    Resume(&'a Resume),
     /// The blocking command waits for its keys.
     Sleep,
     /// The transaction needs no log entry.
@@ -94,6 +95,10 @@ impl Data {
                 hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
                 self.check_write(id, client, 0)?;
                 Ok(Route::Session(action))
+            }
+            Request::Resume(resume) => {
+                self.check_alone(id, client, resume.bytes)?;
+                Ok(Route::Resume(resume))
             }
             Request::Barrier => {
                 self.check_alone(id, client, 0)?;

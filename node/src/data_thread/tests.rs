@@ -8,6 +8,7 @@ use faulty_disk::FaultyDisk;
 use super::*;
 use crate::consensus_thread::tests::{Alone, ask, live};
 
+mod gateways;
 mod strangers;
 
 /// Waits until `holds` returns true. Checks this between iterations.

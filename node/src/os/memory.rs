@@ -95,7 +95,16 @@ pub fn share_out(behaviour: &mut Behaviour, available_bytes: Option<u64>) -> u64
         command = command_bytes,
         "memory limits"
     );
-    log
+    log - ring_bytes_max(behaviour).min(log / 2)
+}
+
+/// Returns the memory for recent messages (`data/messages/ring.rs`). It is taken from the log's share.
+pub fn ring_bytes_max(behaviour: &Behaviour) -> u64 {
+    const BYTES_MAX: u64 = 64 << 20;
+    match behaviour.clients_bytes_max {
+        0 => BYTES_MAX,
+        clients => (clients / 8).min(BYTES_MAX),
+    }
 }
 
 /// Returns the length of the longest command. The divisors are below 32 and 16, because the kernel keeps a

@@ -32,6 +32,7 @@ pub use resp;
 pub use rights::Categories;
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
+pub use state::subscribers::match_channel;
 pub use state::{
     Applying, DatabaseFigures, Digest, EventFlags, Joined, Limits, LoadError, Loader, LoginId,
     Part, PastDeadline, Reading, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, ScriptCounts, Sender,

@@ -232,6 +232,11 @@ impl Store {
         std::mem::take(&mut self.keyspace.effects.has_lost_events)
     }
 
+    /// Like [`Store::take_has_lost_events`], for messages without a subscriber.
+    pub fn take_has_lost_unheard(&mut self) -> bool {
+        std::mem::take(&mut self.keyspace.effects.has_lost_unheard)
+    }
+
     /// Returns how many expired keys were removed since the last call.
     pub fn take_expired_count(&mut self) -> u64 {
         std::mem::take(&mut self.expired_count)
@@ -355,6 +360,7 @@ impl Store {
             self.events.entry_steps = 0;
         }
         self.events.command_bytes = 0;
+        self.events.unheard_bytes = 0;
         self.pass_time(applying.time_ms);
     }
 }

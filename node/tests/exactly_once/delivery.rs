@@ -112,10 +112,10 @@ pub(crate) fn subscriber_of_a_paused_node_is_closed_when_its_lease_has_ended() {
     let subscriber = subscribed(&mut cluster, follower, "SUBSCRIBE news");
     cluster.held.insert(follower);
     cluster.wait(LONG_PAUSE_MS);
-    assert_eq!(tell(&mut cluster, leader, "PUBLISH news missed"), ":0");
     cluster.held.clear();
     cluster.wait(1_000);
-    assert!(cluster.is_closing(follower, subscriber), "a connected subscriber has a gap");
+    assert_eq!(tell(&mut cluster, leader, "PUBSUB NUMSUB news"), "*2 $news :0");
+    assert!(cluster.is_closing(follower, subscriber), "the subscriber will miss the next message");
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn each_reply_and_each_push_is_one_frame() {
     tell(&mut cluster, leader, "SET k 2");
     assert_eq!(link.frames(&mut cluster), "Push(>2 invalidate *1 k)");
     let frames = link.ask(&mut cluster, "SUBSCRIBE a b");
-    assert!(frames.ends_with("Reply(>3 subscribe a :1 >3 subscribe b :2)"), "{frames}");
+    assert!(frames.contains("Position Reply(>3 subscribe a :1 >3 subscribe b :2)"), "{frames}");
 }
 
 #[test]

@@ -68,7 +68,12 @@ fn log_in(cluster: &mut Cluster, place: usize, number: u8) -> ClientId {
 }
 
 /// Makes a change of which `follower` knows nothing yet, although it still serves.
-fn change_unseen(cluster: &mut Cluster, leader: usize, follower: usize, unseen: UserChange) {
+pub(super) fn change_unseen(
+    cluster: &mut Cluster,
+    leader: usize,
+    follower: usize,
+    unseen: UserChange,
+) {
     cluster.lose(move |envelope| envelope.to == id_of(follower));
     change(cluster, leader, unseen);
     cluster.lose(|_| false);

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use store::resp::Reply;
 
 use super::{
-    Call, ClientId, Clients, Exec, OwnedCommand, REQUEST_BYTES, RequestId, Stage, request_bytes,
+    Call, ClientId, Clients, Exec, OwnedCommand, REQUEST_BYTES, RequestId, Resume, Stage,
+    request_bytes,
 };
 use crate::data::hold::Hold;
 use crate::log::session_command::SessionAction;
@@ -26,6 +27,7 @@ pub enum ClientRequest {
     /// `UNWATCH`, or another command that ends the watching of keys, with its reply.
     Unwatch(Reply),
     Exec(Box<Exec>),
+    Resume(Box<Resume>),
     /// Stands for a command that waits for the current users (`data/users.rs`).
     Barrier,
     /// A gateway opens a session, or settles a chunk.
@@ -37,6 +39,7 @@ pub enum Request<'a> {
     Command(Call<'a>),
     Unwatch(&'a Reply),
     Exec(&'a mut Box<Exec>),
+    Resume(&'a Resume),
     Barrier,
     Session(SessionAction),
 }
@@ -49,6 +52,7 @@ impl ClientRequest {
             ClientRequest::Exec(exec) => Request::Exec(exec),
             ClientRequest::Barrier => Request::Barrier,
             ClientRequest::Session(action) => Request::Session(*action),
+            ClientRequest::Resume(resume) => Request::Resume(resume),
         }
     }
 
@@ -59,6 +63,7 @@ impl ClientRequest {
                 REQUEST_BYTES
             }
             ClientRequest::Exec(exec) => exec.len_bytes() + REQUEST_BYTES,
+            ClientRequest::Resume(resume) => resume.bytes + REQUEST_BYTES,
         }
     }
 }

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::reply_buffer::SharedBytes;
 use super::{Client, ClientId, Clients, LONG_REPLY_BYTES, RequestId, Stage};
+use store::resp::gateway::Position;
 use store::resp::{Reply, ReplyWriter};
 
 /// The node closes a client that reads nothing for this time, while at least `OUT_BYTES_PAUSE`
@@ -186,14 +187,24 @@ impl Clients {
         self.change(id, |client| client.push_unasked(bytes));
     }
 
+    /// Returns how many bytes of missed messages a subscriber may get at once. Room for new ones remains.
+    pub(in crate::data) fn missed_bytes_max(&self, id: ClientId) -> usize {
+        self.room_for_reply_bytes(id).min(UNASKED_BYTES_MAX / 2)
+    }
+
     /// Prepares a message for [`Clients::send_shared`].
     pub(in crate::data) fn share(&self, bytes: Vec<u8>) -> Arc<SharedBytes> {
         SharedBytes::new(bytes, &self.budget.shared_bytes)
     }
 
     /// Like [`Clients::send_unasked`], but does not copy a long message.
-    pub(in crate::data) fn send_shared(&mut self, id: ClientId, message: &Arc<SharedBytes>) {
-        self.change(id, |client| client.push_shared(message));
+    pub(in crate::data) fn send_shared(
+        &mut self,
+        id: ClientId,
+        position: Option<Position>,
+        message: &Arc<SharedBytes>,
+    ) {
+        self.change(id, |client| client.push_shared(position, message));
     }
 
     /// Whether the node may read more from this connection's socket.

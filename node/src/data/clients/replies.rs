@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use rules::rule;
-use store::resp::gateway::{header, kind};
+use store::resp::gateway::{Position, header, kind};
 
 use super::reply_buffer::{ReplyBuffer, SharedBytes};
 use super::{Client, Sequence};
@@ -18,6 +18,8 @@ const PENDING_MAX: usize = 16 * 1024;
 const REQUEST_BYTES_MAX: usize = 32 << 20;
 /// Maximum length of one write to a socket. A longer one would delay other clients.
 const WRITE_BYTES_MAX: usize = 256 << 10;
+/// The length of a [`Position`] in a frame.
+const POSITION_BYTES: usize = 12;
 
 /// The current stage of an unanswered request. Some later requests have to wait because of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -249,9 +251,13 @@ impl Client {
     }
 
     /// Like [`Client::push_unasked`], but does not copy a long message that can be sent now.
-    pub(super) fn push_shared(&mut self, message: &Arc<SharedBytes>) {
+    pub(super) fn push_shared(&mut self, position: Option<Position>, message: &Arc<SharedBytes>) {
         if self.connection.is_link {
-            self.push_verbatim(&header(kind::PUSH, message.as_slice().len()));
+            let Some(position) = position else { return };
+            let mut encoded = [0; POSITION_BYTES];
+            borsh::to_writer(&mut encoded[..], &position).expect("a position has this length");
+            self.push_verbatim(&header(kind::MESSAGE, POSITION_BYTES + message.as_slice().len()));
+            self.push_verbatim(&encoded);
         }
         if self.drops_replies || self.replies.answered_below > self.replies.front {
             return self.push_verbatim(message.as_slice());

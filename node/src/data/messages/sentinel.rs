@@ -18,7 +18,14 @@ const STRANGER_BYTES_MAX: usize = 2 << 10;
 
 pub(super) fn switch_master(text: &str) -> Publication {
     let (channel, payload) = (CHANNEL.into(), text.as_bytes().into());
-    Publication { topic: Topic::Channel, channel, payload, patterns: Vec::new() }
+    Publication {
+        topic: Topic::Channel,
+        channel,
+        payload,
+        patterns: Vec::new(),
+        is_heard: true,
+        lacks_payload: false,
+    }
 }
 
 /// Whether a stranger may send this command. `bytes` is the memory of its subscriptions.

@@ -142,7 +142,10 @@ fn send(topic: Topic, mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyW
             db.store.keyspace.publish(message);
             reply.count(count);
         }
-        None => reply.count(0),
+        None => {
+            db.store.publish_unheard(topic, channel, payload);
+            reply.count(0);
+        }
     }
     Ok(())
 }

@@ -49,6 +49,11 @@ pub struct Publication {
     pub payload: Box<[u8]>,
     /// The subscribed patterns that match the channel.
     pub patterns: Vec<Box<[u8]>>,
+    /// False if the store has counted no subscriber. Only a subscriber that is moving to another node gets
+    /// such a message.
+    pub is_heard: bool,
+    /// Whether `payload` is empty because an unheard message was too long.
+    pub lacks_payload: bool,
 }
 
 #[derive(Clone, Default)]
@@ -58,6 +63,8 @@ pub(crate) struct Effects {
     pub(crate) messages: Vec<Publication>,
     /// Whether `messages` lacks keyspace events.
     pub(crate) has_lost_events: bool,
+    /// Whether `messages` may lack unheard messages.
+    pub(crate) has_lost_unheard: bool,
 }
 
 impl Topic {

@@ -60,7 +60,7 @@ pub(super) enum Change {
         other: u8,
     },
     Published(Box<Publication>),
-    /// The message of a keyspace event.
+    /// The message of a keyspace event, or a message without a subscriber.
     Event(Box<Publication>),
     LostEvent,
 }
@@ -194,7 +194,8 @@ impl Keyspace {
     /// Does the part of a change that cannot be undone: marks the key as changed for `WATCH`, and
     /// frees the old value.
     fn complete(&mut self, db: u8, place: Place, change: Change) {
-        self.change_count += 1;
+        // A message copies no part of the tree.
+        self.change_count += u64::from(!matches!(change, Change::Published(_) | Change::Event(_)));
         if let Change::Renamed { from, .. } = &change {
             let id = self.key_id(from.db, &from.key);
             self.change_count += 1;

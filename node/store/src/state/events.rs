@@ -4,6 +4,9 @@
 //! An event is published like the message of a `PUBLISH`. But it must never change the outcome of a
 //! write, and the removal of an expired key cannot fail. So events have their own limits for steps and
 //! memory. Beyond them, events are *lost*, and the nodes close their subscribers.
+//!
+//! A message or an event without a subscriber is *unheard*. The nodes keep it for subscribers that are
+//! moving. It must not change an outcome either, so it has a further limit.
 
 use std::fmt;
 
@@ -14,10 +17,14 @@ use super::subscribers::publication;
 use super::users::LoginId;
 use crate::activity::CallLog;
 use crate::budget::Budget;
-use crate::keyspace::{ExpiresAt, Kind, Record, SUBSCRIBERS, Topic, natural};
+use crate::keyspace::{ExpiresAt, Kind, Publication, Record, SUBSCRIBERS, Topic, natural};
 
 /// The most work for the events of one log entry.
 const STEPS_MAX: usize = 1 << 25;
+/// The most memory for the unheard messages of one command. Beyond half of it, they lose their payloads.
+const UNHEARD_BYTES_MAX: usize = 4 << 20;
+/// About the memory of an unheard message without its bytes.
+const UNHEARD_BYTES: usize = 256;
 
 /// The key of the [`EventFlags`] in the hidden database of the subscribers.
 const FLAGS_KEY: &[u8] = b"notify-keyspace-events";
@@ -112,6 +119,8 @@ pub(super) struct Events {
     pub(super) entry_steps: usize,
     /// The memory of the events of this command so far.
     pub(super) command_bytes: usize,
+    /// The same for its unheard messages.
+    pub(super) unheard_bytes: usize,
 }
 
 impl Store {
@@ -150,6 +159,26 @@ impl Store {
         }
     }
 
+    pub(crate) fn publish_unheard(&mut self, topic: Topic, channel: &[u8], payload: &[u8]) {
+        let bytes = &mut self.events.unheard_bytes;
+        *bytes += UNHEARD_BYTES + channel.len();
+        if *bytes > UNHEARD_BYTES_MAX {
+            self.keyspace.effects.has_lost_unheard = true;
+            return;
+        }
+        let lacks_payload = *bytes + payload.len() > UNHEARD_BYTES_MAX / 2;
+        let payload = if lacks_payload { b"" } else { payload };
+        *bytes += payload.len();
+        self.keyspace.publish_event(Publication {
+            topic,
+            channel: channel.into(),
+            payload: payload.into(),
+            patterns: Vec::new(),
+            is_heard: false,
+            lacks_payload,
+        });
+    }
+
     fn publish_event(&mut self, channel: &[u8], payload: &[u8]) {
         if self.events.command_bytes > self.reply_bytes_max() {
             return self.keyspace.lose_event();
@@ -162,7 +191,7 @@ impl Store {
         let outcome = publication(view, Topic::Channel, channel, payload);
         self.events.entry_steps = STEPS_MAX - request.budget.steps_left();
         match outcome {
-            Ok(None) => {}
+            Ok(None) => self.publish_unheard(Topic::Channel, channel, payload),
             Ok(Some((message, _))) => {
                 self.events.command_bytes += message.memory_bytes();
                 self.keyspace.publish_event(message);

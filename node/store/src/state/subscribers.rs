@@ -51,10 +51,16 @@ pub(crate) fn subscriber_count(view: View<'_>, topic: Topic, name: &[u8]) -> Out
     Ok(numbers(view, topic).filter_map(|numbers| numbers.get(name)).map(number).sum())
 }
 
-pub(crate) fn matches(view: View<'_>, pattern: &[u8], channel: &[u8]) -> Outcome<bool> {
+/// Returns whether the subscribers of a pattern get the messages of a channel, and the number of comparisons.
+pub fn match_channel(pattern: &[u8], channel: &[u8]) -> (bool, usize) {
     let mut steps = MATCH_STEPS_MAX;
     let matches = glob::matches(pattern, channel, &mut steps).unwrap_or(false);
-    view.spend(1 + (MATCH_STEPS_MAX - steps + pattern.len()) / COMPARISONS_PER_STEP)?;
+    (matches, MATCH_STEPS_MAX - steps + pattern.len())
+}
+
+pub(crate) fn matches(view: View<'_>, pattern: &[u8], channel: &[u8]) -> Outcome<bool> {
+    let (matches, comparisons) = match_channel(pattern, channel);
+    view.spend(1 + comparisons / COMPARISONS_PER_STEP)?;
     Ok(matches)
 }
 
@@ -79,6 +85,13 @@ pub(crate) fn publication(
         return Ok(None);
     }
     let patterns = patterns.into_iter().map(Box::from).collect();
-    let message = Publication { topic, channel: channel.into(), payload: payload.into(), patterns };
+    let message = Publication {
+        topic,
+        channel: channel.into(),
+        payload: payload.into(),
+        patterns,
+        is_heard: true,
+        lacks_payload: false,
+    };
     Ok(Some((message, count)))
 }

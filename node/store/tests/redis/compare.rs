@@ -164,8 +164,8 @@ impl Pair {
         let text = |channel: &[u8], payload: &[u8]| {
             format!("{} {}", channel.escape_ascii(), payload.escape_ascii())
         };
-        let messages = self.store.take_messages();
-        let ours = Vec::from_iter(messages.iter().map(|it| text(&it.channel, &it.payload)));
+        let messages = self.store.take_messages().into_iter().filter(|message| message.is_heard);
+        let ours = Vec::from_iter(messages.map(|it| text(&it.channel, &it.payload)));
         // The reply to `PING` comes behind all earlier messages.
         let subscriber = self.subscriber.as_mut().expect("events are switched on");
         subscriber.send(&[vec![b"PING".to_vec()]]);

@@ -134,7 +134,7 @@ fn subscribed(flags: &str, patterns: impl IntoIterator<Item = impl AsRef<[u8]>>)
 fn messages(store: &mut Store) -> Vec<String> {
     assert!(!store.take_has_lost_events());
     let mut lines = Vec::new();
-    for message in store.take_messages() {
+    for message in store.take_messages().into_iter().filter(|message| message.is_heard) {
         lines.push(format!(
             "{} {}",
             message.channel.escape_ascii(),

@@ -1,0 +1,53 @@
+//! The request with which a gateway continues the subscriptions of its client at this node.
+
+use store::resp::gateway::{Position, Resumption};
+use store::resp::{CommandBuf, Reply};
+use store::{Users, commands};
+
+use super::call::{Call, OwnedCommand};
+use super::{Clients, RequestId};
+use crate::data::name_index::entry_bytes;
+
+/// The commands for [`Resumption::names`].
+const COMMANDS: [&[u8]; 3] = [b"subscribe", b"psubscribe", b"ssubscribe"];
+
+/// A [`Resumption`] with its names as commands, so that they need the same rights.
+#[derive(Clone, Debug)]
+pub struct Resume {
+    pub position: Position,
+    pub seen_count: u32,
+    /// The memory of the subscriptions.
+    pub bytes: usize,
+    commands: Vec<OwnedCommand>,
+}
+
+impl Resume {
+    pub fn new(Resumption { position, seen_count, names }: Resumption) -> Resume {
+        let bytes = names.iter().flatten().map(|name| entry_bytes(name)).sum();
+        let mut commands = Vec::new();
+        for (command, mut names) in COMMANDS.into_iter().zip(names) {
+            // The log would count a repeated name twice.
+            names.sort_unstable();
+            names.dedup();
+            if !names.is_empty() {
+                let spec = commands::lookup(command).expect("the table has this command");
+                let words = [command].into_iter().chain(names.iter().map(Vec::as_slice));
+                commands.push(OwnedCommand::new(spec, CommandBuf::of(words)));
+            }
+        }
+        Resume { position, seen_count, bytes, commands }
+    }
+
+    pub fn calls(&self) -> impl Iterator<Item = Call<'_>> {
+        self.commands.iter().map(OwnedCommand::call)
+    }
+
+    pub fn check_rights(
+        &self,
+        clients: &Clients,
+        users: &Users,
+        id: RequestId,
+    ) -> Result<(), Reply> {
+        self.calls().try_for_each(|call| clients.check_rights(users, id, call))
+    }
+}

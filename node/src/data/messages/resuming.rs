@@ -1,0 +1,126 @@
+//! Subscribers behind gateways. A gateway knows the position of each subscriber. After a move, it asks the
+//! new node to *resume* there.
+//!
+//! This goes through the log like a `SUBSCRIBE`. So the node has applied all that the former node has
+//! delivered, and the missed messages end exactly where the new ones begin.
+
+use rules::rule;
+use store::Users;
+use store::commands::SubscriberUpdate;
+use store::resp::gateway::{Frame, Position};
+
+use super::{Messages, change_of, check_size, missed};
+use crate::data::batching::{Batches, UpdateCause};
+use crate::data::clients::{ClientId, Clients, RequestId, Resume, Stage};
+
+/// Time between two positions for a subscriber, if the log has advanced.
+const POSITION_US: u64 = 1_000_000;
+/// Like `POSITION_US`, while the ring fills quickly.
+const URGENT_POSITION_US: u64 = 100_000;
+/// About the length of a frame with a position.
+const POSITION_BYTES: usize = 32;
+/// A look at this many messages of the ring counts as one step of a batch.
+const MESSAGES_PER_STEP: usize = 16;
+
+/// The last time at which all subscribers were told their position.
+#[derive(Debug, Default)]
+pub(super) struct Announcement {
+    at_us: u64,
+    position: Position,
+    quarter_count: usize,
+}
+
+impl Messages {
+    /// Adds the update for a resuming subscriber to the open batch.
+    pub(in crate::data) fn request_resume(
+        &mut self,
+        clients: &mut Clients,
+        batches: &mut Batches,
+        id: RequestId,
+        resume: &Resume,
+    ) {
+        let mut update = SubscriberUpdate::new(self.begins_numbers());
+        for call in resume.calls() {
+            let change = change_of(call.spec).expect("these commands subscribe");
+            for name in call.command.words_after(1) {
+                update.push(change, name);
+            }
+        }
+        if let Err(error) = check_size(clients, &update) {
+            return clients.complete(id, &error);
+        }
+        clients.set_stage(id, Stage::InBatch, 0);
+        self.log_update(
+            clients,
+            batches,
+            id,
+            &update,
+            UpdateCause::Resume(Box::new(resume.clone())),
+        );
+        let missed_count = self.ring.since(resume.position).map_or(0, |missed| missed.len());
+        batches.add_steps(missed_count / MESSAGES_PER_STEP);
+    }
+
+    /// Call this when the update of [`Messages::request_resume`] is applied.
+    pub(super) fn resume(
+        &mut self,
+        clients: &mut Clients,
+        users: &Users,
+        id: RequestId,
+        resume: &Resume,
+    ) {
+        let client_id = id.client_id;
+        for call in resume.calls() {
+            let topic = change_of(call.spec).expect("these commands subscribe").topic;
+            for name in call.command.words_after(1) {
+                self.subscribers.of_mut(topic).add(client_id, name);
+            }
+        }
+        self.count_subscriptions(clients, client_id);
+        // The rules may have changed since the request arrived.
+        if let Err(error) =
+            rule!(ResumeNeedsRights, resume.check_rights(clients, users, id), instead_of = Ok(()))
+        {
+            self.unsubscribe_all(clients, client_id);
+            return clients.complete(id, &error);
+        }
+        let bytes_max = clients.missed_bytes_max(client_id);
+        let frames = clients.get(client_id).and_then(|client| {
+            let protocol = client.connection.protocol;
+            missed::frames(&self.ring, &self.subscribers, client_id, resume, protocol, bytes_max)
+        });
+        let Some(mut frames) = frames else {
+            self.unsubscribe_all(clients, client_id);
+            return clients.complete_frame(id, &Frame::Unknown);
+        };
+        Frame::Position(self.ring.end()).put(&mut frames);
+        Frame::End.put(&mut frames);
+        clients.complete_frames(id, vec![frames]);
+    }
+
+    /// Call this at each tick. Otherwise the position of an idle subscriber would fall out of the rings.
+    pub(in crate::data) fn announce_position(&mut self, clients: &mut Clients) {
+        let (position, quarter_count) = (self.ring.end(), self.ring.quarter_count());
+        let last = &self.announcement;
+        let pause_us =
+            if quarter_count == last.quarter_count { POSITION_US } else { URGENT_POSITION_US };
+        if position == last.position || clients.now_us < last.at_us + pause_us {
+            return;
+        }
+        self.announcement = Announcement { at_us: clients.now_us, position, quarter_count };
+        for id in self.subscribers.clients() {
+            self.send_position(clients, id);
+        }
+    }
+
+    pub(super) fn send_position(&self, clients: &mut Clients, id: ClientId) {
+        if !clients.is_link(id) {
+            return;
+        }
+        // A closing link gets no messages, so its position must not advance.
+        if rule!(ClosingLinkGetsNoPosition, !clients.admit_unasked(id, POSITION_BYTES)) {
+            return clients.end_link(id);
+        }
+        clients.send_frame(id, &Frame::Position(self.ring.end()));
+    }
+}

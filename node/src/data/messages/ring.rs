@@ -1,0 +1,107 @@
+//! Gives each message its position, and keeps the newest messages for subscribers that move to this node.
+//!
+//! All nodes count the same messages, so they compute the same positions. But the ring is not replicated
+//! state: its size depends on the machine, and no snapshot contains it.
+
+use std::collections::VecDeque;
+
+use paxos::Slot;
+use rules::rule;
+use store::resp::gateway::Position;
+use store::{Publication, Topic};
+
+/// About the memory of a kept message, without its bytes.
+const MESSAGE_BYTES: usize = 128;
+/// A payload may take this part of the ring. So one huge message does not push out all others.
+const PAYLOAD_DIVISOR: usize = 4;
+
+#[derive(Debug)]
+pub(super) struct KeptMessage {
+    pub(super) position: Position,
+    pub(super) topic: Topic,
+    pub(super) channel: Box<[u8]>,
+    /// `None` if it was too long. Then only the subscribers of this message cannot move.
+    pub(super) payload: Option<Box<[u8]>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Ring {
+    messages: VecDeque<KeptMessage>,
+    /// The ring has all messages from this position on.
+    start: Position,
+    /// The position of the next message.
+    end: Position,
+    bytes: usize,
+    bytes_max: usize,
+    /// The memory of all messages that were ever added.
+    added_bytes: usize,
+}
+
+impl KeptMessage {
+    pub(super) fn memory_bytes(&self) -> usize {
+        MESSAGE_BYTES + self.channel.len() + self.payload.as_ref().map_or(0, |it| it.len())
+    }
+}
+
+fn behind(position: Position) -> Position {
+    Position { index: position.index.saturating_add(1), ..position }
+}
+
+impl Ring {
+    pub(super) fn new(bytes_max: usize) -> Ring {
+        Ring { bytes_max, ..Ring::default() }
+    }
+
+    pub(super) fn end(&self) -> Position {
+        self.end
+    }
+
+    /// Increases each time a quarter of the ring is filled with new messages.
+    pub(super) fn quarter_count(&self) -> usize {
+        self.added_bytes / (self.bytes_max / 4).max(1)
+    }
+
+    pub(super) fn begin_slot(&mut self, slot: Slot) {
+        self.end = Position { slot: slot.0, index: 0 };
+    }
+
+    /// Call this if messages before the end are missing.
+    pub(super) fn clear(&mut self) {
+        self.messages = VecDeque::new();
+        self.start = self.end;
+        self.bytes = 0;
+    }
+
+    /// Call this if the store has lost messages. Together they take one position.
+    pub(super) fn push_gap(&mut self) {
+        self.end = behind(self.end);
+        self.added_bytes += self.bytes_max;
+        self.clear();
+    }
+
+    pub(super) fn push(&mut self, message: Publication) {
+        let Publication { topic, channel, payload, lacks_payload, .. } = message;
+        let keeps_payload = !lacks_payload && payload.len() <= self.bytes_max / PAYLOAD_DIVISOR;
+        let payload = keeps_payload.then_some(payload);
+        let message = KeptMessage { position: self.end, topic, channel, payload };
+        self.end = behind(self.end);
+        self.bytes += message.memory_bytes();
+        self.added_bytes += message.memory_bytes();
+        self.messages.push_back(message);
+        while self.bytes > self.bytes_max
+            && let Some(oldest) = self.messages.pop_front()
+        {
+            self.bytes -= oldest.memory_bytes();
+            rule!(OverflowOfRingIsGap, self.start = behind(oldest.position));
+        }
+    }
+
+    /// Returns the messages from `position` on, or `None` if some of them may be missing.
+    pub(super) fn since(
+        &self,
+        position: Position,
+    ) -> Option<impl ExactSizeIterator<Item = &KeptMessage>> {
+        let first = self.messages.partition_point(|message| message.position < position);
+        (self.start..=self.end).contains(&position).then(|| self.messages.range(first..))
+    }
+}

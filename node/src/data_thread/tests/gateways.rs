@@ -1,0 +1,65 @@
+//! The links and the heartbeats of gateways, with real sockets.
+
+use store::resp::gateway::{Frame, Request, VERSION};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::*;
+
+async fn send(stream: &mut TcpStream, request: Request) {
+    let mut bytes = Vec::new();
+    request.put(&mut bytes);
+    stream.write_all(&bytes).await.expect("it is open");
+}
+
+async fn link(alone: &Alone) -> TcpStream {
+    let mut link = TcpStream::connect(alone.listen().await).await.expect("it listens");
+    send(&mut link, Request::Link { version: VERSION, cluster_uuid: String::new() }).await;
+    assert_eq!(ask(&mut link, "PING\r\n").await, "R\x07\0\0\0+PONG\r\n");
+    link
+}
+
+async fn rest(mut link: TcpStream) -> String {
+    let mut rest = String::new();
+    link.read_to_string(&mut rest).await.expect("it is not reset");
+    rest
+}
+
+async fn beat(stream: &mut TcpStream) {
+    send(stream, Request::Status { version: VERSION, with_commands: false }).await;
+    let mut bytes = Vec::new();
+    while !matches!(Frame::take(&mut &bytes[..]), Ok(Some(Frame::Status(_)))) {
+        assert_ne!(stream.read_buf(&mut bytes).await.expect("it is open"), 0);
+    }
+}
+
+#[test]
+fn kill_and_quit_close_the_client_but_a_stop_only_ends_the_link() {
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let (killed, mut quitting) = (link(alone).await, link(alone).await);
+        quitting.write_all(b"CLIENT KILL TYPE normal\r\nQUIT\r\n").await.expect("it is open");
+        assert_eq!(rest(killed).await, "C\0\0\0\0");
+        assert_eq!(rest(quitting).await, "R\x04\0\0\0:1\r\nR\x05\0\0\0+OK\r\nC\0\0\0\0");
+        let moving = link(alone).await;
+        alone.stop();
+        assert_eq!(rest(moving).await, "");
+    });
+}
+
+#[test]
+fn new_links_neither_displace_nor_delay_the_heartbeat_of_their_gateway() {
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let address = alone.listen().await;
+        alone.handle.thread.borrow_mut().set_open(false);
+        alone.handle.thread.borrow_mut().behaviour.connections_max = 8;
+        let mut heartbeat = TcpStream::connect(address).await.expect("it listens");
+        beat(&mut heartbeat).await;
+        let _links = [(); 20].map(|()| std::net::TcpStream::connect(address).expect("it listens"));
+        until(&alone.handle, |it| it.data.clients.activity.totals.connections_received == 21).await;
+        // No stranger from this address gets a turn while the test holds this lock.
+        let socket = alone.handle.thread.borrow().connections.sockets.values().next().cloned();
+        let socket = socket.expect("a connection");
+        let _turn = socket.turns[0].lock().await;
+        beat(&mut heartbeat).await;
+    });
+}
