@@ -312,10 +312,13 @@ impl Client {
         let first = unsent.next().expect("the caller has a command");
         // An `EXEC` goes alone, because it can select another database.
         let count_max = if link.queues { 0 } else { self.further_count_max };
+        // The request is one argument of a command, so it must stay below the limit of the nodes.
+        let half_command_bytes = shared.nodes.cluster().map_or(0, |it| it.command_bytes_max / 2);
+        let bytes_max = FURTHER_BYTES_MAX.min(half_command_bytes as usize);
         let mut command_count = 1;
         for command in unsent.take(count_max) {
             let bytes = first.encoded().len() + chunk.further.len() + command.encoded().len();
-            if bytes > FURTHER_BYTES_MAX || Effect::of(command) != Effect::None {
+            if bytes > bytes_max || Effect::of(command) != Effect::None {
                 break;
             }
             chunk.push(command);

@@ -1,7 +1,7 @@
 //! The memory of a gateway.
 
 use gateway_core::Reason;
-use resp::gateway::Frame::Reply;
+use resp::gateway::Frame::{End, Reply};
 
 use crate::stage::{MEMORY_BYTES_MAX, OK, Stage};
 
@@ -46,4 +46,17 @@ fn error_for_a_too_long_command_follows_the_earlier_replies() {
     stage.expect("link; GET k", &[Reply(OK)]);
     assert!(stage.replies(client).starts_with("+OK\r\n-ERR Protocol error: invalid bulk length"));
     assert!(stage.is_closed(client));
+}
+
+#[test]
+fn chunk_stays_below_a_low_limit_for_commands() {
+    let mut stage = Stage::new(&["n1"]);
+    for status in stage.nodes.values_mut() {
+        status.command_bytes_max = 1_024;
+    }
+    stage.pass(2);
+    let client = stage.gateway.accept();
+    stage.send(client, &["INCR n"; 100].join("; "));
+    stage.expect("link; open 1", &[End]);
+    stage.expect("chunk 1.1+29; INCR n", &[]);
 }
