@@ -1,11 +1,13 @@
 //! Real nodes that end during a request. `PAXOS_CRASH` needs the feature `mutants`.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use monitoring::crash::{Cause, CrashReport};
 use node::snapshot::load_newest;
 use node::survivor;
+use store::resp::CommandBuf;
+use store::resp::gateway::{Chunk, ChunkId, Request, SessionId, VERSION, kind};
 use wait::blocking::{eventually, until};
 
 use crate::processes::Site;
@@ -76,6 +78,49 @@ fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
         assert_eq!(report(&site, id).crash, None);
     }
     assert!(skip(&site, 3, "999.1.1.0.0").contains("stop the node first"));
+}
+
+/// Sends a request and a command on a new link to node 1. Returns the kind of the first frame.
+fn ask_on_link(site: &Site, request: &Request, command: &str) -> Option<u8> {
+    let (config, mut bytes) = (&site.configs[0], Vec::new());
+    Request::Link { version: VERSION, cluster_uuid: config.cluster_uuid.clone() }.put(&mut bytes);
+    request.put(&mut bytes);
+    let mut link = TcpStream::connect(config.listen.client).ok()?;
+    link.write_all(&[&bytes, command.as_bytes()].concat()).ok()?;
+    let mut first = [0];
+    link.read_exact(&mut first).ok().map(|()| first[0])
+}
+
+#[test]
+fn crash_in_a_chunk_names_its_command_and_no_gateway_repeats_it_after_the_skip() {
+    let site = Site::format();
+    let start = |id| site.start(id, &[("PAXOS_CRASH", "APPEND panic")]);
+    let mut nodes = [1, 2].map(start);
+    let id = ChunkId { session: SessionId(7), number: 1 };
+    until("a session", || ask_on_link(&site, &Request::Open(id.session), "") == Some(kind::END));
+    let mut chunk = Chunk { id, waited_ms: 0, further: Vec::new() };
+    chunk.push(CommandBuf::of(["APPEND", "bad", "1"]).as_command());
+    let crash = std::thread::scope(|scope| {
+        scope.spawn(|| assert_eq!(ask_on_link(&site, &Request::Chunk(chunk), "SET k v\r\n"), None));
+        let crash = eventually("a node blames the request", || {
+            for (node, id) in nodes.iter_mut().zip(1..) {
+                if !node.is_running() {
+                    *node = start(id);
+                }
+            }
+            report(&site, 1).crash.or(report(&site, 2).crash)
+        });
+        drop(nodes);
+        crash
+    });
+    assert_eq!(crash.command, "APPEND");
+    for id in [1, 2] {
+        assert_eq!(skip(&site, id, &crash.position.to_string()), "");
+    }
+    let _nodes = [1, 2].map(start);
+    until("no skipped write", || site.answers(1, "EXISTS k bad\r\n", ":0"));
+    let answer = eventually("an answer", || ask_on_link(&site, &Request::Settle(id), ""));
+    assert_eq!(answer, kind::UNKNOWN);
 }
 
 #[test]

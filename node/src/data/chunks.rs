@@ -24,7 +24,7 @@ use crate::status::metrics::Op;
 
 /// A chunk ends behind the command with which its replies or the steps of its writes reach these limits.
 pub(super) const REPLY_BYTES_MAX: usize = 256 << 10;
-const WRITE_STEPS_MAX: usize = 1 << 20;
+const WRITE_STEPS_MAX: usize = 128 * 1024;
 /// A chunk ends before a read with a longer reply, or with which its reads would need more steps.
 const READ_BYTES_MAX: usize = 64 << 10;
 const READ_STEPS_MAX: usize = 4 * 1024;

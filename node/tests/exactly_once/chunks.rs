@@ -2,6 +2,7 @@
 
 mod link;
 
+use rand::prelude::*;
 use store::resp::gateway::{Chunk, Request};
 use store::resp::{CommandBuf, put_word};
 
@@ -261,6 +262,48 @@ fn sessions_and_deletions_work_while_all_disks_are_full() {
     assert!(link.ask_chunk(&mut cluster, 3, "SET k v; DEL b").starts_with("-OOM"));
     assert_eq!(link.ask_chunk(&mut cluster, 4, "DEL b; DEL c; SET k v; DEL k"), "[:1] [:1] end");
     assert_eq!(settle(&mut cluster, leader, 4), "[:1] [:1] end");
+    cluster.assert_equal();
+}
+
+#[test]
+fn sessions_and_deletions_work_while_the_memory_is_full() {
+    // An empty store counts as 1 MiB.
+    let behaviour = config::Behaviour { store_bytes_max: 1 << 20, ..Default::default() };
+    let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
+    let leader = cluster.leader();
+    let link = Link::with_session(&mut cluster, leader);
+    assert!(link.ask_chunk(&mut cluster, 1, "SET k v; DEL k").starts_with("-OOM"));
+    assert_eq!(link.ask_chunk(&mut cluster, 2, "DEL k; LPOP q; SET k v"), "[:0] [$-1] end");
+    assert_eq!(settle(&mut cluster, leader, 2), "[:0] [$-1] end");
+}
+
+/// Any client can open a link, and ignore the protocol.
+#[test]
+fn requests_in_any_order_keep_the_invariants() {
+    let (mut cluster, _, mut link) = linked();
+    let mut random = SmallRng::seed_from_u64(1);
+    let lines = "PING; GET k; MULTI; EXEC; WATCH k; RESET; HELLO 3; CLIENT REPLY SKIP; SUBSCRIBE c; \
+                 INCR k; DEL k; PUBLISH c m; RPUSH q j; BLPOP q 0.01";
+    let lines = Vec::from_iter(lines.split("; "));
+    let mut executed_count = 0;
+    for number in 1..3_000 {
+        let some = Vec::from_iter(lines.choose_multiple(&mut random, 3).copied());
+        let chunk = chunk(number, some[0]);
+        let has_room = cluster.nodes[link.place].data.clients.has_room(link.id);
+        match random.random_range(0..9) {
+            0 if has_room => link.request(&mut cluster, &Request::Open(chunk.id.session)),
+            1 if has_room => link.request(&mut cluster, &Request::Settle(chunk.id)),
+            2 if has_room => link.request(&mut cluster, &Request::Chunk(chunk)),
+            3 | 4 if has_room => link.send_chunk(&mut cluster, number, &some.join("; ")),
+            5 | 6 if has_room => cluster.send(link.place, link.id, some[0]),
+            _ => executed_count += link.answer(&mut cluster).matches('[').count(),
+        }
+        if cluster.is_closing(link.place, link.id) || random.random_ratio(1, 20) {
+            cluster.nodes[link.place].data.close(link.id);
+            link = Link::open(&mut cluster, random.random_range(0..3));
+        }
+    }
+    assert!(executed_count > 50, "only {executed_count} commands were executed");
     cluster.assert_equal();
 }
 

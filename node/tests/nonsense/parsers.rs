@@ -8,6 +8,7 @@ use bytes::Bytes;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Journal};
 use node::log::entry::Entry;
+use node::log::session_command::{ChunkBody, SessionAction};
 use node::snapshot::load_newest;
 use node::wire::{self, FRAME_BYTES_MAX, FrameDecoder, HANDSHAKE_FRAME_BYTES_MAX};
 use store::resp::{RequestLimits, RequestParser};
@@ -166,6 +167,13 @@ fn record(bytes: &[u8]) -> bool {
 /// Parses the payload of a log entry, with all its batches and their commands.
 fn batch(bytes: &[u8]) -> bool {
     let Ok(entry) = Entry::read(&Bytes::copy_from_slice(bytes)) else { return false };
+    for batch in entry.batches() {
+        for logged in batch.commands().filter(|it| SessionAction::read(it.command).is_some()) {
+            std::hint::black_box(
+                ChunkBody::read(logged.command).map(|body| body.further().count()),
+            );
+        }
+    }
     entry.batches().map(|batch| batch.without_growth().commands().count()).sum::<usize>() > 0
 }
 
