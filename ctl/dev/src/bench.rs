@@ -16,6 +16,7 @@ use ctl::local_setup::NodeProgram;
 use ctl::ui::Cell;
 
 mod curves;
+mod gateway;
 mod large;
 mod plot;
 mod queues;
@@ -23,6 +24,7 @@ mod report;
 mod rows;
 mod servers;
 mod session;
+mod summary;
 mod tables;
 mod usage;
 

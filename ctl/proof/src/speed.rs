@@ -31,6 +31,8 @@ pub struct Workload {
     pub write: Write,
     /// The requests per second of an open loop. `None` for a closed loop.
     pub rate: Option<f64>,
+    /// Whether all clients use one connection, each with one request at a time.
+    pub shares_connection: bool,
 }
 
 /// The command with which a workload writes. A collection has about 100 elements. So the collections hold
@@ -58,6 +60,7 @@ impl Workload {
         keys: 100_000,
         write: Write::Set,
         rate: None,
+        shares_connection: false,
     };
     pub const MANY_CLIENTS: Workload = Workload { clients: 64, ..Workload::ONE_CLIENT };
     /// With pipelines, the work for a command limits the speed, and not the network.

@@ -57,6 +57,19 @@ fn path() -> String {
 }
 
 #[test]
+fn gateway_is_compared_with_haproxy() {
+    let dir = tempfile::tempdir().unwrap();
+    let report = json(&bench(&path(), dir.path(), "one socket", &["--duration=1s", "--rounds=1"]));
+    let figures = row(&report["gateway"], "gateway: 64 on one socket", "paxos-gateway").unwrap();
+    assert!(number(&figures["per_second"]["median"]) > 0.0, "{figures}");
+    if report["versions"]["paxos-haproxy"].is_null() {
+        return crate::skipped("haproxy is not installed (Debian: haproxy)");
+    }
+    assert!(number(&figures["of_haproxy"]["median"]) > 0.0, "{figures}");
+    assert_eq!(left_behind(dir.path()), [""; 0]);
+}
+
+#[test]
 fn all_installed_servers_are_measured_in_turns() {
     let dir = tempfile::tempdir().unwrap();
     let output = bench(&path(), dir.path(), "1 client", &["--duration=700ms", "--rounds=2"]);

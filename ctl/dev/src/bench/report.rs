@@ -16,7 +16,7 @@ use super::plot::{Line, Plot, Point, Scale, short};
 use super::rows::Table;
 use super::servers::{PAXOS, REPLICATED};
 use super::session::{Load, Results, distinct};
-use super::tables;
+use super::summary;
 use ctl::common::write_atomically;
 use ctl::error::Result;
 
@@ -61,7 +61,7 @@ impl Report<'_> {
     }
 
     fn head(&self) -> Markup {
-        let ratio = |name| tables::ratio(&self.results.loads, name, PAXOS.name, REPLICATED.name);
+        let ratio = |name| summary::ratio(&self.results.loads, name, PAXOS.name, REPLICATED.name);
         let ratios =
             Vec::from_iter(Workload::STANDARD.iter().filter_map(|(it, _)| Some((it, ratio(it)?))));
         html! {

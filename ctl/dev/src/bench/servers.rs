@@ -13,6 +13,7 @@ use bench::relay::Relay;
 use config::{Members, PeerSecurity};
 use monitoring::metrics::{JOURNAL_SYNC_DURATION, SNAPSHOT_SLOT};
 use proof::client::Target;
+use proof::connection::Connection;
 use proof::resp::Reply;
 use proof::speed::{self, succeeded};
 use tokio::time::Instant;
@@ -59,9 +60,15 @@ pub(super) enum Layout {
     Tls,
     /// Five nodes with the preset `wan`: see [`Running::set_distance`].
     Distant,
+    /// The clients use `paxosctl gateway`.
+    Gateway,
+    /// The clients reach the leader through HAProxy in TCP mode.
+    Haproxy,
 }
 
 pub(super) const PAXOS: Server = Server::new("paxos", Product::Paxos(Layout::Plain), 3);
+pub(super) const GATEWAY: Server = Server::new("paxos-gateway", Product::Paxos(Layout::Gateway), 3);
+pub(super) const HAPROXY: Server = Server::new("paxos-haproxy", Product::Paxos(Layout::Haproxy), 3);
 pub(super) const BASELINE: Server = Server::new("baseline", Product::Baseline(Layout::Plain), 3);
 pub(super) const REPLICATED: Server = Server::new("redis-replicated", Product::RedisWithDisk, 3);
 pub(super) const SYNCED: Server = Server::new("redis-synced", Product::RedisWithDisk, 1);
@@ -71,7 +78,7 @@ pub(super) const ETCD: Server = Server::new("etcd", Product::Etcd, 3);
 /// A running server. Its processes are killed when this value is dropped.
 #[derive(Default)]
 pub(super) struct Running {
-    /// The client addresses and the processes, each with the leader first.
+    /// The client addresses and the processes, each with the leader first. A proxy has the only address.
     pub(super) addresses: Vec<String>,
     pub(super) pids: Vec<u32>,
     /// The Paxos cluster, and the id of its leader.
@@ -141,12 +148,17 @@ pub(super) fn versions(
     let mut versions = BTreeMap::new();
     for server in BTreeMap::from_iter(servers.map(|it| (it.name, it))).into_values() {
         let (text_before, package) = match server.product {
+            Product::Paxos(Layout::Haproxy) => ("version ", Some("haproxy")),
             Product::Paxos(_) | Product::Baseline(_) => ("paxos-node ", None),
             Product::RedisWithDisk | Product::Redis => ("v=", Some("redis-server")),
             Product::Etcd => ("etcd Version: ", Some("etcd-server")),
         };
-        let (name, program) = (server.name, server.program(args)?);
-        match (version_of(&program, text_before), package) {
+        let name = server.name;
+        let (program, option) = match server.product {
+            Product::Paxos(Layout::Haproxy) => (haproxy(), "-v"),
+            _ => (server.program(args)?, "--version"),
+        };
+        match (version_of(&program, option, text_before), package) {
             (Some(version), _) => drop(versions.insert(name, version)),
             (None, Some(package)) => context.ui.say(format!(
                 "skipped {name}: {} is not installed (Debian: apt-get install {package})",
@@ -161,8 +173,8 @@ pub(super) fn versions(
     Ok(versions)
 }
 
-fn version_of(program: &Path, text_before: &str) -> Option<String> {
-    let output = Command::new(program).arg("--version").stdin(Stdio::null()).output().ok()?;
+fn version_of(program: &Path, option: &str, text_before: &str) -> Option<String> {
+    let output = Command::new(program).arg(option).stdin(Stdio::null()).output().ok()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let (_, version) = text.lines().next()?.split_once(text_before)?;
     version.split_whitespace().next().map(str::to_owned)
@@ -241,8 +253,17 @@ impl Server {
         if !relays.is_empty() {
             relays.swap(0, index);
         }
+        let mut proxies = Vec::new();
+        if matches!(layout, Layout::Gateway | Layout::Haproxy) {
+            let listen = SocketAddr::from(([127, 0, 0, 1], args.base_port + 99));
+            let proxy = start_proxy(layout, listen, &addresses[0], dir).await?;
+            addresses = vec![listen.to_string()];
+            pids.push(proxy.0.id());
+            proxies.push(proxy);
+        }
         Ok(Running {
             addresses,
+            _processes: proxies,
             pids,
             relays,
             paxos: Some((cluster, leader)),
@@ -313,6 +334,44 @@ impl Server {
 fn running(addresses: Vec<String>, processes: Vec<ChildProcess>) -> Running {
     let pids = processes.iter().map(|process| process.0.id()).collect();
     Running { addresses, pids, _processes: processes, ..Running::default() }
+}
+
+/// Debian installs it in a folder that only root has in its `PATH`.
+fn haproxy() -> PathBuf {
+    let of_debian = PathBuf::from("/usr/sbin/haproxy");
+    if of_debian.exists() { of_debian } else { "haproxy".into() }
+}
+
+async fn start_proxy(
+    layout: Layout,
+    listen: SocketAddr,
+    leader: &str,
+    dir: &Path,
+) -> Result<ChildProcess> {
+    check_ports(&[listen])?;
+    let mut command;
+    if layout == Layout::Gateway {
+        let own = std::env::current_exe().map_err(internal("find this program"))?;
+        command = Command::new(own.with_file_name("paxosctl"));
+        command.args(["gateway", leader, "--listen", &listen.to_string()]);
+    } else {
+        let path = dir.join("haproxy.cfg");
+        let text = format!(
+            "global\n nbthread 1\n maxconn 400\nlisten paxos\n mode tcp\n bind {listen}\n server leader {leader}\n \
+             timeout connect 5s\n timeout client 1m\n timeout server 1m\n"
+        );
+        common::write_atomically(&path, text)?;
+        command = Command::new(haproxy());
+        command.arg("-f").arg(path);
+    }
+    let log = dir.join("proxy.log");
+    let proxy = start_process(command, &log)?;
+    let ping = async || {
+        let mut connection = Connection::open(&listen.to_string(), PATIENCE).await?;
+        succeeded(connection.call(&[b"PING"]).await?)
+    };
+    until_ready("the proxy", &log, ping).await?;
+    Ok(proxy)
 }
 
 /// Lets the nodes of a cluster that has never run reach each other through relays.

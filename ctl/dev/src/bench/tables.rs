@@ -11,7 +11,8 @@ use super::servers::Layout::{Plain, Spread, Tls};
 use super::servers::Product::{Baseline, Paxos};
 use super::servers::{BASELINE, ETCD, PAXOS, REDIS, REPLICATED, SYNCED, Server};
 use super::session::{Load, Results, Session, Step, Work, distinct};
-use super::{large, queues};
+use super::summary::{Summary, ratio};
+use super::{gateway, large, queues};
 
 /// The standard workloads, without their names.
 const STANDARD: &[Workload] = &{
@@ -84,6 +85,7 @@ pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
         }
         sessions.push(Session { server, steps });
     }
+    sessions.extend(gateway::sessions(lasts, rounds));
     sessions.extend(queues::sessions(lasts));
     sessions.extend(large::sessions(lasts));
     for server in [PAXOS, BASELINE, REDIS] {
@@ -112,38 +114,13 @@ pub(super) fn of(results: &Results) -> Vec<Table> {
     let tables = [
         comparison(results),
         commands(results),
+        gateway::table(results),
         queues::table(results),
         large::collections(results),
         large::keys(results),
         costs(results),
     ];
     tables.into_iter().filter(|table| !table.rows.is_empty()).collect()
-}
-
-/// The median, the lowest and the highest of some numbers.
-#[derive(Clone, Copy, Debug, PartialEq, serde::Serialize)]
-pub(super) struct Summary {
-    pub(super) median: f64,
-    pub(super) min: f64,
-    pub(super) max: f64,
-}
-
-impl Summary {
-    fn of(numbers: impl Iterator<Item = f64>) -> Option<Summary> {
-        let mut sorted: Vec<f64> = numbers.filter(|number| number.is_finite()).collect();
-        sorted.sort_by(f64::total_cmp);
-        let (min, max) = (*sorted.first()?, *sorted.last()?);
-        let median = f64::midpoint(sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2]);
-        Some(Summary { median, min, max })
-    }
-}
-
-/// Compares the throughput of two servers, within each round.
-pub(super) fn ratio(loads: &[Load], name: &str, server: &str, rival: &str) -> Option<Summary> {
-    let of = |server| loads.iter().filter(move |it| it.name == name && it.server == server);
-    let in_round =
-        |own: &Load| Some(own.per_second / of(rival).find(|it| it.x == own.x)?.per_second);
-    Summary::of(of(server).filter_map(in_round))
 }
 
 fn comparison(results: &Results) -> Table {
@@ -177,7 +154,7 @@ fn comparison(results: &Results) -> Table {
                 std::mem::take(&mut title).to_owned(),
                 server.name.to_owned(),
                 grouped(speed.median as u64),
-                or_dash(ratio.map(|it| format!("{:.2} ({:.2}-{:.2})", it.median, it.min, it.max))),
+                or_dash(ratio.map(Summary::with_range)),
             ];
             for (key, decimals, number) in figures {
                 json[key] = json!(number);
@@ -264,17 +241,5 @@ fn costs(results: &Results) -> Table {
         head: &["100 B", "server", "value", "of Redis"],
         legend: &["memory: resident in the leader, some seconds after the last write."],
         rows,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn summary_ignores_a_division_by_zero() {
-        let summary = Summary::of([4.0, f64::INFINITY, 1.0, 9.0, f64::NAN, 2.0].into_iter());
-        assert_eq!(summary, Some(Summary { median: 3.0, min: 1.0, max: 9.0 }));
-        assert_eq!(Summary::of(std::iter::empty()), None);
     }
 }

@@ -1,5 +1,6 @@
 //! Clients for servers that speak the Redis protocol: our nodes, and Redis.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -29,6 +30,18 @@ impl Server {
     /// Blocks this thread, which must not belong to a runtime.
     pub fn measure(&self, workload: Workload, length: Length) -> Result<Measured> {
         block_on(async {
+            if workload.shares_connection {
+                let client = |connection, number, stopwatch| {
+                    run_shared(
+                        connection,
+                        Requests::new(workload, self.key_prefix, number),
+                        workload.clients,
+                        stopwatch,
+                    )
+                };
+                return Stopwatch::run(workload, length, vec![self.connect(0).await?], client)
+                    .await;
+            }
             let mut clients = Vec::new();
             for number in 0..workload.clients {
                 let requests = Requests::new(workload, self.key_prefix, number as u64);
@@ -102,6 +115,29 @@ async fn run(
         stopwatch.answered(due, pipeline);
     }
     Ok(())
+}
+
+/// Each of the callers sends its next request as soon as it has its own reply.
+async fn run_shared(
+    mut connection: Connection,
+    mut requests: Requests,
+    caller_count: usize,
+    stopwatch: Rc<Stopwatch>,
+) -> Result<()> {
+    let (mut out, mut unanswered) = (BytesMut::new(), VecDeque::new());
+    loop {
+        while unanswered.len() < caller_count
+            && let Some(due) = stopwatch.next_due().await
+        {
+            out.clear();
+            requests.append_next(&mut out);
+            connection.send(&out).await?;
+            unanswered.push_back(due);
+        }
+        let Some(due) = unanswered.pop_front() else { return Ok(()) };
+        succeeded(connection.receive().await?)?;
+        stopwatch.answered(due, 1);
+    }
 }
 
 /// Sends the `count` requests in `out`. Waits for their replies, and until `replicas` replicas have them.
