@@ -13,6 +13,7 @@ mod first_start;
 mod five_minutes;
 mod floor_plan;
 mod follower_reads;
+mod gateway;
 mod greedy;
 mod guides;
 mod handover;

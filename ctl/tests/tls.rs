@@ -20,22 +20,22 @@ use crate::local_cluster::{APP, PASSWORD, SOON, TestCluster, start_with_users};
 use wait::until;
 
 /// Makes a certificate of a year with the CA in `folder`, as if this had happened `age_days` ago.
-fn issue(folder: &Path, address: &str, age_days: u64) -> Pair {
+pub(crate) fn issue(folder: &Path, address: &str, age_days: u64) -> Pair {
     let authority = Authority::load(&folder.join("ca.pem"), &folder.join("ca.key")).unwrap();
     let made = SystemTime::now() - Duration::from_secs(age_days * 24 * 60 * 60);
     authority.issue(&[address], made).unwrap()
 }
 
 /// A cluster with one user, and a CA in its folder.
-struct Encrypted {
-    cluster: TestCluster,
-    ca: PathBuf,
+pub(crate) struct Encrypted {
+    pub(crate) cluster: TestCluster,
+    pub(crate) ca: PathBuf,
     tls: Tls,
 }
 
 impl Encrypted {
     /// Starts nodes that require TLS.
-    async fn start(servers: u32) -> Encrypted {
+    pub(crate) async fn start(servers: u32) -> Encrypted {
         let cluster = start_with_users(servers, &[APP]).await;
         let ca = cluster.dir.path().join("ca.pem");
         Authority::create(&ca, &ca.with_extension("key"), SystemTime::now()).unwrap();
@@ -49,7 +49,7 @@ impl Encrypted {
         issue(self.cluster.dir.path(), &self.cluster.spec.address.to_string(), age_days)
     }
 
-    fn reload(&self, pair: &Pair, allow_plain: bool) -> deploy::Result<()> {
+    pub(crate) fn reload(&self, pair: &Pair, allow_plain: bool) -> deploy::Result<()> {
         for node in &self.cluster.nodes {
             let mut config = NodeConfig::load(node.config_path()).unwrap();
             config.tls = Some(pair.settings(allow_plain));

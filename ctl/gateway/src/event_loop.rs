@@ -35,9 +35,10 @@ const REFUSED_MAX: usize = 32;
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 /// The time limit for connecting to a node, and the time between two checks of this connection.
 const CHECK_TICKS: u64 = 20;
-/// A [`Peer::Closed`] ends when it has sent nothing for the first time, or at the latest after the second.
+/// A [`Peer::Closed`] ends when it has its replies, and has sent nothing for this long.
 const QUIET_TICKS: u64 = 3;
-const CLOSED_TICKS_MAX: u64 = 50;
+/// After this time, it ends in any case.
+const CLOSED_TICKS_MAX: u64 = 300;
 const STOP_WITHIN: Duration = Duration::from_secs(5);
 
 pub(crate) struct EventLoop {
@@ -225,6 +226,8 @@ impl EventLoop {
         entry.check_at_tick = self.tick + CHECK_TICKS;
         let stream = entry.connection.stream();
         match entry.peer {
+            Peer::Closed { at_tick }
+                if self.tick < at_tick + CLOSED_TICKS_MAX && os::has_undelivered(stream) => {}
             Peer::Closed { .. } => self.remove(socket),
             Peer::Node { .. } if stream.peer_addr().is_err() || os::loses_all_packets(stream) => {
                 self.fail(socket, &io::Error::other("its machine does not answer"));

@@ -48,15 +48,26 @@ fn configure(socket: &Socket, idle: Duration) -> io::Result<()> {
 
 /// Whether the other machine has stopped acknowledging data or probes. The option `TCP_USER_TIMEOUT` is no
 /// alternative, because it also ends a connection whose node only pauses reading.
-#[expect(unsafe_code, reason = "no socket library has a function for `TCP_INFO`")]
 pub(crate) fn loses_all_packets(stream: &TcpStream) -> bool {
+    let [_, _, retransmissions, probes] = tcp_info(stream);
+    retransmissions.max(probes) >= UNANSWERED_PACKETS_MAX
+}
+
+/// Whether the other machine still lacks some bytes, after the sending side was shut down.
+pub(crate) fn has_undelivered(stream: &TcpStream) -> bool {
+    const FIN_WAIT_1: u8 = 4;
+    let [state, ..] = tcp_info(stream);
+    state == FIN_WAIT_1
+}
+
+#[expect(unsafe_code, reason = "no socket library has a function for `TCP_INFO`")]
+fn tcp_info(stream: &TcpStream) -> [u8; 4] {
     let (fd, mut fields, mut size) = (stream.as_raw_fd(), [0_u8; 4], 4);
     // SAFETY: the kernel writes at most `size` bytes, which are the first fields of `tcp_info`.
     unsafe {
         libc::getsockopt(fd, libc::SOL_TCP, libc::TCP_INFO, fields.as_mut_ptr().cast(), &mut size)
     };
-    let [_state, _congestion_state, retransmissions, probes] = fields;
-    retransmissions.max(probes) >= UNANSWERED_PACKETS_MAX
+    fields
 }
 
 /// Whether a connection to `address` would arrive at the listener at `own`.

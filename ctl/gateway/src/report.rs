@@ -216,7 +216,7 @@ impl Report {
             let nodes = gateway.conditions().map(|(address, it)| format!("{address} {it}"));
             warn!(
                 "no node can serve ({}); trying again. Run `paxosctl status`, and check that these are the \
-                 client ports, and that no firewall blocks them",
+                 client ports, that the cluster has TLS if you use --tls or --ca, and that no firewall is between",
                 Vec::from_iter(nodes).join("; ")
             );
         }

@@ -10,6 +10,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::hostile_hosts::node_that_answers;
+use crate::gateway::process::Gateway;
 use crate::inventory::paxosctl;
 use crate::lab_site::{HEALTHY, Said, Site};
 use crate::make_target::free_base_port;
@@ -32,7 +33,14 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
     let Some(site) = Site::new("mon", 3) else { return };
     let watched = Watched::start(&site);
     let inventory = hosts::load(&watched.inventory).unwrap();
-    let clients = inventory.hosts.iter().map(hosts::Host::client_endpoint).collect();
+    let clients = Vec::from_iter(inventory.hosts.iter().map(hosts::Host::client_endpoint));
+    let gateway = Gateway::start(&clients.join(" "));
+    let list = site.path(".monitor/prometheus/gateways.yml");
+    let text = std::fs::read_to_string(&list).unwrap().replace("NAME", &watched.cluster);
+    std::fs::write(list, text.replace("[]", &format!("[\"{}\"]", gateway.http()))).unwrap();
+    watched.wait_for("the gateway is scraped", |w| {
+        w.number("paxos_gateway_serving_nodes") == Some(3.0)
+    });
     let load = Load::start(Spec::new(Target::open(clients), 2));
 
     watched.wait_for("three nodes are scraped", |w| w.number("cluster:up:sum") == Some(3.0));

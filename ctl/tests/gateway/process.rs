@@ -1,0 +1,137 @@
+//! A real `paxosctl gateway`, and a client that compares the bytes of its replies.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
+
+use ctl::local::{self, ChildProcess, spawn_child};
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::NamedTempFile;
+use wait::blocking::eventually;
+
+use crate::local_cluster::{PASSWORD, SOON};
+use crate::node_program::paxosctl_binary;
+
+pub(crate) struct Gateway {
+    process: ChildProcess,
+    trace: NamedTempFile,
+}
+
+impl Gateway {
+    /// Starts a gateway at free ports, whose clients wait as long as the tests.
+    pub(crate) fn start(arguments: &str) -> Gateway {
+        Gateway::start_with(&[], &format!("{arguments} --listen 127.0.0.1:0 --hold 2m"))
+    }
+
+    /// `limits` are options of `prlimit`. The process has no inventory, no `HOME`, and cannot write to its folder.
+    pub(crate) fn start_with(limits: &[&str], arguments: &str) -> Gateway {
+        let trace = NamedTempFile::new().unwrap();
+        let mut command = Command::new("prlimit");
+        command.args(limits).args([paxosctl_binary(), "gateway", "--http=127.0.0.1:0"]);
+        command.args(arguments.split_whitespace());
+        command.env_clear().current_dir("/proc").stderr(trace.reopen().unwrap());
+        Gateway { process: spawn_child(command).unwrap(), trace }
+    }
+
+    pub(crate) fn trace(&self) -> String {
+        std::fs::read_to_string(&self.trace).unwrap()
+    }
+
+    /// Waits for a text in the trace, and returns the rest of its line.
+    #[track_caller]
+    pub(crate) fn says(&self, text: &str) -> String {
+        eventually(text, || Some(self.trace().split_once(text)?.1.split_once('\n')?.0.to_owned()))
+    }
+
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.says("listening for clients at ").split(' ').next().unwrap().parse().unwrap()
+    }
+
+    pub(crate) fn http(&self) -> SocketAddr {
+        self.says("/healthz at ").parse().unwrap()
+    }
+
+    pub(crate) async fn code_of(&self, page: &str) -> u16 {
+        monitoring::http::get(&self.http().to_string(), page, SOON).await.unwrap().code
+    }
+
+    pub(crate) async fn until_metric(&self, name: &str, is_wanted: impl Fn(f64) -> bool) {
+        let (http, name) = (self.http(), format!("paxos_gateway_{name}"));
+        wait::until(&name, async || local::metric(http, &name).await.is_some_and(&is_wanted)).await;
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.process.0.id()
+    }
+
+    pub(crate) fn terminate(&self) {
+        kill_process(Pid::from_child(&self.process.0), Signal::TERM).unwrap();
+    }
+
+    pub(crate) fn exit_code(&mut self) -> Option<i32> {
+        eventually("the gateway ends", || self.process.0.try_wait().unwrap()).code()
+    }
+
+    pub(crate) fn connect(&self) -> Client {
+        let stream = TcpStream::connect(self.address()).unwrap();
+        stream.set_read_timeout(Some(SOON)).unwrap();
+        Client(stream)
+    }
+
+    pub(crate) fn log_in(&self) -> Client {
+        let mut client = self.connect();
+        client.call(&format!("AUTH app {PASSWORD}"), "+OK");
+        client
+    }
+}
+
+impl Drop for Gateway {
+    fn drop(&mut self) {
+        crate::show(&format!("the trace of the gateway:\n{}", self.trace()));
+    }
+}
+
+/// In all texts, `|` stands for the end of a line.
+pub(crate) struct Client(pub(crate) TcpStream);
+
+impl Client {
+    pub(crate) fn send(&mut self, lines: &str) {
+        self.0.write_all((lines.replace('|', "\r\n") + "\r\n").as_bytes()).unwrap();
+    }
+
+    #[track_caller]
+    pub(crate) fn expect(&mut self, lines: &str) {
+        let expected = lines.replace('|', "\r\n") + "\r\n";
+        let mut received = String::new();
+        let result = (&self.0).take(expected.len() as u64).read_to_string(&mut received);
+        assert!(received == expected, "{received:.300} instead of {lines:.300} ({result:?})");
+    }
+
+    #[track_caller]
+    pub(crate) fn call(&mut self, commands: &str, replies: &str) {
+        self.send(commands);
+        self.expect(replies);
+    }
+
+    /// Returns all lines up to `last`.
+    pub(crate) fn read_through(&mut self, last: &str) -> String {
+        let mut received = String::new();
+        while !received.ends_with(&format!("{last}\r\n")) {
+            assert_eq!((&self.0).take(1).read_to_string(&mut received).unwrap(), 1, "{received}");
+        }
+        received.replace("\r\n", "|")
+    }
+
+    /// Sets the key `large`, and returns the reply to a `GET` of it.
+    pub(crate) fn set_large(&mut self) -> String {
+        let value = format!("$900000|{}", "123456789".repeat(100_000));
+        self.call(&format!("*3|$3|SET|$5|large|{value}"), "+OK");
+        value
+    }
+
+    /// Checks that the connection ends here, without a reset.
+    #[track_caller]
+    pub(crate) fn expect_end(self) {
+        assert_eq!(std::io::read_to_string(self.0).unwrap(), "");
+    }
+}
