@@ -306,6 +306,23 @@ fn files_of_the_data_half_call_each_other_in_one_direction() {
     assert!(!cycle(uses_in_data_half(&files)).is_empty(), "the test misses a call upwards");
 }
 
+#[test]
+fn each_wait_in_the_design_names_a_test() {
+    let (_, design) = sources("node/DESIGN.md").remove(0);
+    let (_, table) = design.split_once("| the request waits for |").expect("a table of waits");
+    let files = [
+        "node/src",
+        "node/tests/exactly_once",
+        "node/tests/sockets",
+        "node/tests/follower_reads.rs",
+    ];
+    let tests: String = files.into_iter().flat_map(sources).map(|(_, text)| text).collect();
+    for row in table.lines().skip(2).take_while(|line| !line.is_empty()) {
+        let name = row.rsplit('`').nth(1).unwrap_or(row);
+        assert!(tests.contains(&format!("fn {name}()")), "no such test: {row}");
+    }
+}
+
 fn module_in_data_half(file: &str) -> String {
     file.strip_prefix("node/src/data/").map_or("data".to_owned(), module_of)
 }

@@ -34,6 +34,13 @@ impl TestNode {
         proposals
     }
 
+    /// Runs only the data half, so that no batch is executed. Returns the number of all sent batches.
+    fn turn_without_consensus(&mut self) -> usize {
+        let engine = &mut self.engine;
+        engine.data.turn(self.now, &mut engine.consensus.to_data, &mut Default::default());
+        engine.data.to_consensus.batches.len()
+    }
+
     fn accept(&mut self, proposals: &[(Slot, usize)]) {
         let ballot = self.engine.replica.leading().expect("this node leads");
         for &(slot, _) in proposals {
@@ -65,4 +72,59 @@ fn writes_between_distant_nodes_wait_for_no_earlier_ones() {
     node.pass(20_000);
     node.accept(&first);
     assert_eq!(sizes(&node.proposals_for(100)), [1; 100]);
+}
+
+#[test]
+fn batches_in_flight_stay_within_both_windows() {
+    for (window_batches, expected_count) in [(2, 2), (256, 4)] {
+        let behaviour =
+            config::Behaviour { window_batches, window_bytes: 1 << 20, ..Default::default() };
+        let mut node = TestNode::with(3, 0, behaviour);
+        node.lead_under_a_lease();
+        node.engine.consensus.to_data.standing.batch_bytes_max = 100_000;
+        node.turn_without_consensus();
+        let client = node.connect();
+        for _ in 0..20 {
+            node.ask(client, &[b"SET", b"k", &[b'v'; 60_000]]);
+        }
+        assert_eq!(node.turn_without_consensus(), expected_count);
+    }
+}
+
+#[test]
+fn write_behind_a_full_batch_is_refused_in_time_but_one_behind_large_writes_waits() {
+    let (mut node, filler) = TestNode::single();
+    let [small, large] = [(); 2].map(|()| node.connect());
+    let large_write: [&[u8]; 3] = [b"SET", b"k", &[b'v'; 100_000]];
+    for _ in 0..3 {
+        node.ask(filler, &large_write);
+    }
+    for _ in 0..5_000 {
+        node.ask(filler, &[b"INCR", b"n"]);
+    }
+    node.turn_without_consensus();
+    node.ask(small, &[b"INCR", b"n"]);
+    node.ask(large, &large_write);
+    let overloaded = "-TRYAGAIN The cluster is overloaded, the command was not executed\r\n";
+    for (passed_us, expected) in [(900_000, ""), (100_000, overloaded)] {
+        node.now.mono_us += passed_us;
+        node.turn_without_consensus();
+        assert_eq!([small, large, filler].map(|id| node.read_text(id)), [expected, "", ""]);
+    }
+}
+
+#[test]
+fn transaction_of_a_greedy_client_joins_no_batch_at_the_memory_limit() {
+    let (mut node, client) = TestNode::single();
+    node.ask(client, &[b"SETRANGE", b"k", b"1500000", b"x"]);
+    node.ask(client, &[b"GETEX", b"k"]);
+    node.turn();
+    node.engine.data.clients.limit_bytes(1 << 20);
+    for words in [&[&b"MULTI"[..]][..], &[b"INCR", b"n"], &[b"EXEC"]] {
+        node.ask(client, words);
+    }
+    node.turn();
+    assert!(node.read(client).ends_with(b"+QUEUED\r\n"));
+    node.turn();
+    assert_eq!(node.read_text(client), "*1\r\n:1\r\n");
 }
