@@ -157,7 +157,7 @@ pub struct Data {
     random: SmallRng,
     /// The store writes each reply here, so that a short one needs no new memory.
     reply: ReplyWriter,
-    /// Like `reply`, for the trial of a read in `route.rs`. Only its length is used.
+    /// Like `reply`, for the trial of a read in `admission.rs`. Only its length is used.
     trial_reply: RefCell<ReplyWriter>,
 }
 

@@ -99,9 +99,8 @@ impl Data {
                     self.clients.watch_failed(id.client_id);
                 }
             }
-            ClientRequest::Session(_) => {}
+            ClientRequest::Session(_) | ClientRequest::Resume(_) => {}
             ClientRequest::Exec(_) => self.clients.unwatch(id.client_id),
-            ClientRequest::Resume(_) => {}
             ClientRequest::Unwatch(own_reply) => {
                 self.clients.unwatch(id.client_id);
                 return self.clients.complete(*id, own_reply);

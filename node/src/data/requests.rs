@@ -93,11 +93,12 @@ impl Data {
         let call = Call { spec, command };
         let is_never_queued =
             matches!(spec.connection_effect, ConnectionEffect::Closes | ConnectionEffect::Resets);
-        if rule!(LinkWritesOnlyInChunks, lacks_chunk(self.clients.get(id)?, spec)) {
+        let client = self.clients.get(id)?;
+        if rule!(LinkWritesOnlyInChunks, lacks_chunk(client, spec)) {
             self.clients.close_after_replies(id);
         } else if let Handler::Transaction(step) = spec.handler {
             self.transact(id, step, call);
-        } else if self.queue_of(id).is_some() && !is_never_queued {
+        } else if client.queue.is_some() && !is_never_queued {
             return (!self.queue_command(id, call)).then_some(spec);
         } else if let Err(reply) = commands::validate(spec, command) {
             self.clients.activity.add_rejected(spec.name);

@@ -61,7 +61,7 @@ impl Client {
 
     /// Whether frames for this request can be sent now. A request in the log has only answered requests
     /// before it, unless its link is closed.
-    fn takes_frames(&self, sequence: Sequence) -> bool {
+    fn can_send_frames(&self, sequence: Sequence) -> bool {
         self.is_first(sequence) && !self.drops_replies
     }
 }
@@ -92,7 +92,8 @@ impl Clients {
         op: Op,
         reply: &mut ReplyWriter,
     ) {
-        let Some(client) = self.get(id.client_id).filter(|it| it.takes_frames(id.sequence)) else {
+        let Some(client) = self.get(id.client_id).filter(|it| it.can_send_frames(id.sequence))
+        else {
             return;
         };
         let took_us = self.now_us.saturating_sub(client.unanswered(id.sequence).arrived_us);
@@ -124,7 +125,7 @@ impl Clients {
     /// Sends the kept frames of a settled chunk.
     pub(in crate::data) fn send_kept(&mut self, id: RequestId, frames: &Arc<SharedBytes>) {
         self.add_output(id.client_id, |client| {
-            if client.takes_frames(id.sequence) {
+            if client.can_send_frames(id.sequence) {
                 client.replies.ready.push_shared(frames);
             }
         });
@@ -133,7 +134,7 @@ impl Clients {
     /// Answers a request with [`Frame::End`]. The metrics count only the commands of a chunk.
     pub(in crate::data) fn complete_with_end(&mut self, id: RequestId) {
         self.finish_uncounted(id, |client| {
-            if client.takes_frames(id.sequence) {
+            if client.can_send_frames(id.sequence) {
                 client.replies.ready.copy(&header(kind::END, 0));
             }
             client.complete_verbatim(id.sequence, Vec::new());
