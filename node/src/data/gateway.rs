@@ -10,6 +10,7 @@ use store::resp::{Command, Reply, longer_than};
 
 use super::Data;
 use super::clients::{ClientId, ClientRequest, Resume};
+use super::name_index::entry_bytes;
 use crate::log::session_command::SessionAction;
 use crate::status::metrics::Op;
 
@@ -79,7 +80,8 @@ impl Data {
     }
 
     fn begin_resume(&mut self, client_id: ClientId, resumption: Resumption) {
-        let (resume, bytes_max) = (Resume::new(resumption), self.command_bytes_max());
+        let bytes = resumption.names.iter().flatten().map(|name| entry_bytes(name)).sum();
+        let (resume, bytes_max) = (Resume::new(resumption, bytes), self.command_bytes_max());
         let added = self.clients.add_own_request(client_id, Op::Write, resume.bytes.min(bytes_max));
         let Some(id) = added else { return };
         if resume.bytes > bytes_max {

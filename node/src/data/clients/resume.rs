@@ -6,7 +6,6 @@ use store::{Users, commands};
 
 use super::call::{Call, OwnedCommand};
 use super::{Clients, RequestId};
-use crate::data::name_index::entry_bytes;
 
 /// The commands for [`Resumption::names`].
 const COMMANDS: [&[u8]; 3] = [b"subscribe", b"psubscribe", b"ssubscribe"];
@@ -22,8 +21,7 @@ pub struct Resume {
 }
 
 impl Resume {
-    pub fn new(Resumption { position, seen_count, names }: Resumption) -> Resume {
-        let bytes = names.iter().flatten().map(|name| entry_bytes(name)).sum();
+    pub fn new(Resumption { position, seen_count, names }: Resumption, bytes: usize) -> Resume {
         let mut commands = Vec::new();
         for (command, mut names) in COMMANDS.into_iter().zip(names) {
             // The log would count a repeated name twice.
