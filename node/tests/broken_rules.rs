@@ -13,11 +13,13 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(feature = "mutants")]
 use crate::exactly_once::{
-    self, chunks, delivery, forwarding, full, held, links, order, pace, resuming, time, tracking,
-    users, waiting,
+    self, chunks, delivery, forwarding, full, held, links, moves, order, pace, resuming, time,
+    tracking, users, waiting,
 };
 #[cfg(feature = "mutants")]
 use crate::{follower_reads, rules};
+#[cfg(feature = "mutants")]
+use gateway_core::Rule as GatewayRule;
 #[cfg(feature = "mutants")]
 use node::{Rule, break_rules};
 #[cfg(feature = "mutants")]
@@ -136,8 +138,28 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
 });
 
 #[cfg(feature = "mutants")]
+const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
+    ChunkIsSettledBeforeItIsRepeated: moves::write_whose_reply_is_lost_is_executed_once,
+    ChunkIsSettledBeforeItIsRepeated: moves::late_copy_of_a_moved_write_is_not_executed,
+    ChunkWaitsForEarlierReplies: moves::repeated_read_does_not_see_the_write_behind_it,
+    SettledRepliesArePassedOnOnce: moves::partly_answered_pipeline_gets_each_reply_once,
+    UnknownOutcomeClosesClient: moves::client_is_closed_if_no_node_has_the_reply_to_its_write,
+    MoveBreaksWatch: moves::transaction_aborts_if_its_watched_key_has_changed_before_a_move,
+    MoveRepeatsQueuedCommands: moves::open_transaction_moves_with_its_commands,
+    MoveInvalidatesCache: moves::cache_keeps_no_old_value_if_its_invalidation_is_lost,
+    BlockedCommandKeepsItsIds: moves::reader_gets_the_entry_that_was_added_during_its_move,
+    ResumptionSkipsSeenFrames: moves::moved_subscriber_gets_each_message_once,
+});
+
+#[cfg(feature = "mutants")]
 #[test]
 fn every_mutant_is_caught_and_tests_pass_without_mutants() {
     caught::assert_all_caught(&Rule::ALL, CAUGHT_BY, break_rules);
     caught::assert_all_caught(&StoreRule::ALL, STORE_CAUGHT_BY, store::break_rules);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn every_mutant_of_the_gateway_is_caught() {
+    caught::assert_all_caught(&GatewayRule::ALL, GATEWAY_CAUGHT_BY, gateway_core::break_rules);
 }

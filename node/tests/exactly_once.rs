@@ -12,6 +12,7 @@ pub(crate) mod held;
 pub(crate) mod links;
 mod long_writes;
 mod minority;
+pub(crate) mod moves;
 pub(crate) mod order;
 pub(crate) mod pace;
 pub(crate) mod resuming;

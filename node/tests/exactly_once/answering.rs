@@ -46,12 +46,16 @@ pub(super) fn send(data: &mut Data, now: Now, id: ClientId, command: Command<'_>
     }
 }
 
-pub(super) fn resume_deferred(data: &mut Data, now: Now) {
+/// Returns whether there was a deferred command.
+pub(super) fn resume_deferred(data: &mut Data, now: Now) -> bool {
+    let mut has_resumed = false;
     for deferred in data.take_deferred() {
+        has_resumed = true;
         if let Some(spec) = data.resume(now, &deferred) {
             answer(data, now, deferred.id, spec, deferred.command.as_command());
         }
     }
+    has_resumed
 }
 
 fn answer(data: &mut Data, now: Now, id: ClientId, spec: &'static Spec, command: Command<'_>) {

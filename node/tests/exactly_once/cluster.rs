@@ -75,6 +75,22 @@ pub(crate) fn configuration(count: usize) -> Configuration {
     }
 }
 
+/// Returns replies without the lengths of bulk strings: `+OK :1 $value`.
+pub(crate) fn as_text(bytes: Vec<u8>) -> String {
+    let text = String::from_utf8(bytes).expect("the tests use text");
+    let mut words = Vec::new();
+    let mut lines = text.split("\r\n");
+    while let Some(line) = lines.next() {
+        match line.strip_prefix('$') {
+            Some(length) if length != "-1" => {
+                words.push(format!("${}", lines.next().expect("a bulk string")));
+            }
+            _ => words.push(line.to_owned()),
+        }
+    }
+    words.join(" ").trim().to_owned()
+}
+
 impl Cluster {
     pub(crate) fn new(count: usize) -> Cluster {
         Cluster::with_clocks(&vec![0; count])
@@ -434,22 +450,10 @@ impl Cluster {
         }
     }
 
-    /// Returns all replies so far, without the lengths of bulk strings: `+OK :1 $value`.
+    /// Returns all replies so far ([`as_text`]).
     pub(crate) fn replies(&mut self, place: usize, client: ClientId) -> String {
         let session = self.nodes[place].data.clients.get_mut(client).expect("it is open");
-        let bytes = session.take_replies();
-        let text = String::from_utf8(bytes).expect("the tests use text");
-        let mut words = Vec::new();
-        let mut lines = text.split("\r\n");
-        while let Some(line) = lines.next() {
-            match line.strip_prefix('$') {
-                Some(length) if length != "-1" => {
-                    words.push(format!("${}", lines.next().expect("a bulk string")));
-                }
-                _ => words.push(line.to_owned()),
-            }
-        }
-        words.join(" ").trim().to_owned()
+        as_text(session.take_replies())
     }
 
     /// Sends commands as one pipeline, and returns the replies when all have arrived.

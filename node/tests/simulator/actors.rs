@@ -1,25 +1,25 @@
 //! Blocked clients and subscribers. [`proof::delivery`] draws their requests and checks their replies.
-//! This module connects them to the simulated nodes.
+//! This module connects them to the simulated nodes and gateways.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
 use paxos::NodeId;
-use proof::delivery::{Actor, Effect, Finding, Record};
+use proof::delivery::{Actor, Effect, Finding, GATEWAY, Record};
 use proof::resp::{self, Reply};
 use store::Reading;
 use store::resp::Protocol;
 
 use super::MS;
 use super::calm::CALM_US_MAX;
+use super::clients::Server;
 use super::coverage::Rare;
 use super::machine::Connection;
+use super::requests::HANG_UP_US;
 use super::simulation::{Event, Simulation};
 
 const ROUND_INTERVAL_US: u64 = 120 * MS;
 const CHECK_INTERVAL_US: u64 = 200 * MS;
-/// Longer than the way of a request, so that the end of a connection does not overtake it.
-const HANG_UP_US: u64 = 500;
 
 #[derive(Default)]
 pub struct Actors {
@@ -29,8 +29,9 @@ pub struct Actors {
 
 struct Connected {
     actor: Actor,
-    node: NodeId,
-    nonce: u64,
+    server: Server,
+    /// The node and its nonce. `None` behind a gateway.
+    process: Option<(NodeId, u64)>,
     unread: BytesMut,
     asked_us: u64,
     sleep: Sleep,
@@ -54,21 +55,25 @@ impl Simulation {
             return;
         }
         for actor in self.actors.record.begin_round(&mut |end| self.chance.below(end)) {
-            let node = *self.chance.pick(&self.ids());
-            self.connect(actor, node);
+            let server = self.draw_server();
+            self.connect(actor, server);
         }
-        self.after(ROUND_INTERVAL_US, Event::Round);
+        // With single faults, no waiter is ever closed. Many waiters make a run slow.
+        let factor = if self.plan.has_single_faults { 2 } else { 1 };
+        self.after(factor * ROUND_INTERVAL_US, Event::Round);
     }
 
-    fn connect(&mut self, actor: Actor, node: NodeId) {
-        let Some(nonce) = self.machines[&node].nonce() else { return };
-        let connection = self.new_connection();
+    fn connect(&mut self, actor: Actor, server: Server) {
+        if !self.is_up(server) {
+            return;
+        }
+        let connection = self.dial(server);
         self.after(actor.think_ms * MS, Event::ActorSends { connection });
         self.after(actor.stay_ms * MS, Event::ActorLeaves { connection });
         let connected = Connected {
             actor,
-            node,
-            nonce,
+            server,
+            process: self.process_at(server),
             unread: BytesMut::new(),
             asked_us: self.time_us,
             sleep: Sleep::NotYet,
@@ -81,17 +86,17 @@ impl Simulation {
     pub(super) fn actor_sends(&mut self, connection: Connection) {
         let Actors { record, connected } = &mut self.actors;
         let Some(own) = connected.get_mut(&connection) else { return };
-        let (node, nonce) = (own.node, own.nonce);
-        let Some(commands) = own.actor.send(record, node.0 as usize, self.time_us * 1_000) else {
+        let Connected { server, process, .. } = *own;
+        let node = process.map_or(GATEWAY, |(node, _)| node.0 as usize);
+        let Some(commands) = own.actor.send(record, node, self.time_us * 1_000) else {
             return self.disconnect_actor(connection);
         };
         own.asked_us = self.time_us;
         own.sleep = Sleep::NotYet;
         let mut out = BytesMut::new();
         commands.iter().for_each(|command| resp::encode(&mut out, command));
-        self.trace(|| format!("actor {} > {node} {commands:?}", connection.0));
-        let delay_us = self.chance.between(20, 400);
-        self.after(delay_us, Event::Request { node, nonce, connection, bytes: out.freeze() });
+        self.trace(|| format!("actor {} > {server:?} {commands:?}", connection.0));
+        self.transmit(process, connection, out.freeze());
     }
 
     pub(super) fn actor_receives(&mut self, connection: Connection, bytes: &[u8]) {
@@ -99,7 +104,7 @@ impl Simulation {
         let Some(own) = connected.get_mut(&connection) else { return };
         own.unread.extend_from_slice(bytes);
         while let Some(reply) = resp::take(&mut own.unread).expect("a node speaks RESP") {
-            self.clients.check_patience(own.asked_us, self.time_us, &reply);
+            self.clients.check_patience(own.server, own.asked_us, self.time_us, &reply);
             own.actor.receive(record, self.time_us * 1_000, &reply);
             let survived = std::mem::take(&mut own.survived);
             if matches!(reply, Reply::Array(_) | Reply::Bulk(_)) {
@@ -115,7 +120,10 @@ impl Simulation {
 
     pub(super) fn actor_leaves(&mut self, connection: Connection) {
         let Actors { record, connected } = &self.actors;
-        if connected.get(&connection).is_some_and(|own| own.actor.may_leave(record)) {
+        let Some(Connected { actor, .. }) = connected.get(&connection) else { return };
+        // A worker that leaves would excuse a lost element.
+        let must_stay = self.plan.has_single_faults && !actor.is_subscribed(record);
+        if actor.may_leave(record) && !must_stay {
             self.disconnect_actor(connection);
         }
     }
@@ -124,12 +132,12 @@ impl Simulation {
         let Some(mut own) = self.actors.connected.remove(&connection) else { return };
         own.actor.close(&mut self.actors.record, self.time_us * 1_000);
         self.trace(|| format!("actor {} is disconnected", connection.0));
-        self.after(HANG_UP_US, Event::HangUp { node: own.node, nonce: own.nonce, connection });
+        self.hang_up(own.process, connection);
     }
 
     /// Returns the connections of the actors at a node, also those that the node has not seen yet.
     pub(super) fn actors_at(&self, node: NodeId) -> Vec<Connection> {
-        let here = self.actors.connected.iter().filter(|(_, own)| own.node == node);
+        let here = self.actors.connected.iter().filter(|(_, own)| own.server == Server::Node(node));
         here.map(|(connection, _)| *connection).collect()
     }
 
@@ -140,7 +148,7 @@ impl Simulation {
         if own.has_met_snapshot {
             let is_subscribed = own.actor.is_subscribed(&self.actors.record);
             self.coverage.add(Rare::SubscriberClosedForSnapshot, is_subscribed.into());
-        } else if self.checker.configuration().contains(own.node)
+        } else if own.process.is_some_and(|(node, _)| self.checker.configuration().contains(node))
             && !self.clients.has_waited(own.asked_us, self.time_us, 0)
         {
             self.checker.fail(format!("actor {} is closed before its waiting time", connection.0));
@@ -151,7 +159,8 @@ impl Simulation {
     pub(super) fn watch_actors(&mut self, node: NodeId, has_installed: bool) {
         let Some(process) = &self.machines[&node].process else { return };
         let has_dropped_store = process.node.data.to_consensus.report.has_dropped_store;
-        for (connection, own) in self.actors.connected.iter_mut().filter(|it| it.1.node == node) {
+        let actors = self.actors.connected.iter_mut();
+        for (connection, own) in actors.filter(|(_, own)| own.server == Server::Node(node)) {
             own.has_met_snapshot |= has_installed || has_dropped_store;
             if has_installed && own.sleep == Sleep::Asleep {
                 own.survived.insert(Rare::WaiterSurvivedSnapshot);
@@ -188,7 +197,7 @@ impl Simulation {
         }
         self.expect_deliveries();
         if let Some((leader, _)) = self.leaders().first().copied() {
-            self.connect(self.actors.record.last_producer(), leader);
+            self.connect(self.actors.record.last_producer(), Server::Node(leader));
         }
         self.expect_deliveries();
         for connection in Vec::from_iter(self.actors.connected.keys().copied()) {
@@ -217,17 +226,21 @@ impl Simulation {
 
     /// Reads the queues in the newest store. A request of a client could hide a missed wake-up.
     fn read_queues(&self) -> Vec<Reply> {
-        let halves = self.up().map(|(_, process)| &process.node.data);
-        let store = &halves.max_by_key(|data| data.first_unapplied()).expect("a node runs").store;
         let mut replies = Vec::new();
         for command in self.actors.record.reads() {
             let words = Vec::from_iter(command.iter().map(|word| &word[..]));
-            let reading = Reading { clock_ms: store.time_ms(), seed: 0 };
-            let reply = store.read(reading, &words).expect("no queue expires");
-            let parsed = resp::take(&mut BytesMut::from(&reply.to_bytes(Protocol::Resp2)[..]));
-            replies.extend(parsed.expect("the store speaks RESP"));
+            replies.push(self.read_newest_store(&words));
         }
         replies
+    }
+
+    pub(super) fn read_newest_store(&self, words: &[&[u8]]) -> Reply {
+        let halves = self.up().map(|(_, process)| &process.node.data);
+        let store = &halves.max_by_key(|data| data.first_unapplied()).expect("a node runs").store;
+        let reading = Reading { clock_ms: store.time_ms(), seed: 0 };
+        let reply = store.read(reading, words).expect("these keys do not expire");
+        let parsed = resp::take(&mut BytesMut::from(&reply.to_bytes(Protocol::Resp2)[..]));
+        parsed.ok().flatten().expect("the store speaks RESP")
     }
 }
 

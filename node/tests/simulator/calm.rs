@@ -26,13 +26,17 @@ impl Simulation {
         self.expect("the nodes have not caught up", |simulation| simulation.is_level());
         self.calm_us = self.time_us.saturating_sub(self.plan.faults_us);
         self.expect("some requests have no reply", |simulation| simulation.is_settled());
+        self.judge_feed();
         self.judge_actors();
-        self.stand_trial();
+        if !self.plan.has_single_faults {
+            self.stand_trial();
+        }
         self.read_everything();
         self.expect("not all keys expired", |simulation| {
             simulation.up().all(|(_, process)| process.node.data.store.figures().expiring == 0)
         });
         self.expect_peace();
+        self.expect("a gateway keeps a client that has left", Simulation::are_gateways_tidy);
     }
 
     fn calm_down(&mut self) {
@@ -40,6 +44,7 @@ impl Simulation {
         self.calm = true;
         self.end_rounds();
         self.cut.clear();
+        self.heal_gateways();
         // When the quiet phase begins, all links are created again. Frames on the old links are
         // lost.
         self.queue.retain(|_, event| !matches!(event, Event::Deliver { .. } | Event::Stop { .. }));

@@ -15,6 +15,7 @@ use super::broken::Broken;
 use super::coverage::{Coverage, Rare};
 use super::machine::Connection;
 use super::plan::Plan;
+use super::setup::node_at;
 
 /// Allowed error of a key's lifetime, in percent. The drift of the leader's clock is added to it.
 const TTL_ERROR_PERCENT: u64 = 1;
@@ -27,9 +28,16 @@ const ROUNDING_US: u64 = 2_000;
 /// that, clients only read these keys.
 const UNKNOWN_MAX: usize = 8;
 
+/// What a client connects to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Server {
+    Node(NodeId),
+    Gateway(usize),
+}
+
 pub struct Client {
     pub number: u32,
-    pub node: NodeId,
+    pub server: Server,
     pub connection: Option<Connection>,
     unread: BytesMut,
     pub(super) asked: VecDeque<Asked>,
@@ -110,6 +118,7 @@ pub struct Clients {
     ttl_error_percent: u64,
     /// The setting `hold_ms` of the nodes, in µs.
     hold_us: u64,
+    has_single_faults: bool,
     /// Time at which the clients last noticed a change of leader or a new fault.
     steady_since_us: u64,
     /// The leader's ballot and the number of faults at `steady_since_us`.
@@ -135,7 +144,7 @@ impl Clients {
     pub fn new(plan: &Plan, broken: Option<Broken>) -> Clients {
         let client = |number| Client {
             number,
-            node: NodeId(1),
+            server: Server::Node(NodeId(1)),
             connection: None,
             unread: BytesMut::new(),
             asked: VecDeque::new(),
@@ -152,6 +161,7 @@ impl Clients {
             broken,
             all: (0..plan.clients).map(client).collect(),
             hold_us: plan.behaviour.hold_ms * 1_000,
+            has_single_faults: plan.has_single_faults,
             ttl_error_percent: TTL_ERROR_PERCENT + drift_percent,
             ..Clients::default()
         }
@@ -188,7 +198,7 @@ impl Clients {
             };
             self.check_order(index, &asked.what, &reply);
             self.check_counter(index, &asked.what, &reply);
-            self.check_patience(self.all[index].asked_us, time_us, &reply);
+            self.check_patience(self.all[index].server, self.all[index].asked_us, time_us, &reply);
             if let Some(to) = self.answered(index, time_us, &asked, &reply) {
                 turn = Some(to.or(turn.flatten()));
             }
@@ -249,7 +259,12 @@ impl Clients {
     }
 
     /// A change of leader is no reason for an error: only the end of the waiting time is one.
-    pub fn check_patience(&mut self, asked_us: u64, time_us: u64, reply: &Reply) {
+    pub fn check_patience(&mut self, server: Server, asked_us: u64, time_us: u64, reply: &Reply) {
+        if let Server::Gateway(_) = server {
+            self.violation =
+                forbidden_error(reply, self.has_single_faults).or(self.violation.take());
+            return;
+        }
         let Reply::Error(text) = reply else { return };
         let gives_up = matches!(reply.error_word(), Some("CLUSTERDOWN" | "TRYAGAIN"));
         if gives_up && !text.contains("was removed") && !self.has_waited(asked_us, time_us, 0) {
@@ -303,8 +318,7 @@ impl Clients {
                 What::Exec { place, .. } => self.history[place].outcome = Outcome::Failed,
                 _ => {}
             }
-            let to = reply.moved_to().and_then(|address| address.strip_prefix('n'));
-            return Some(to.and_then(|id| id.split(':').next()?.parse().ok()).map(NodeId));
+            return Some(reply.moved_to().and_then(node_at));
         }
         match &asked.what {
             What::Recorded(place) => self.done(time_us, *place, reply),
@@ -460,6 +474,14 @@ impl Clients {
     pub fn first_asked(&self, index: usize) -> Option<&[Vec<u8>]> {
         self.all[index].asked.front().map(|asked| &asked.argv[..])
     }
+}
+
+/// Returns the text of an error that a client of a gateway must not get.
+pub fn forbidden_error(reply: &Reply, has_single_faults: bool) -> Option<String> {
+    let Reply::Error(text) = reply else { return None };
+    let is_refusal = matches!(reply.error_word(), Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN"));
+    let is_excused = !has_single_faults && text.starts_with("CLUSTERDOWN The gateway");
+    (is_refusal && !is_excused).then(|| format!("a client of a gateway got an error: {text}"))
 }
 
 /// Returns the name of the key's group. The checker checks each group of keys separately. Keys with

@@ -90,6 +90,24 @@ rare! {
     PatternMessage: "a subscriber of a pattern got a message",
     SubscriberSurvivedElection: "a subscriber stayed through an election, and then got a message",
     SubscriberClosedForSnapshot: "a subscriber was closed because its node got a snapshot",
+    SingleFaultHidden: "no client of a gateway noticed a single fault",
+    GatewayFollowedMembers: "gateways followed the replacement of a member",
+    ChunkOfSeveral: "a chunk of several commands was executed",
+    ChunkCut: "a node ended a chunk before its last command",
+    LeftInFrame: "a gateway left a node in the middle of a frame",
+    LeftInChunk: "a gateway left a node with a partly answered chunk",
+    LeftBlocked: "a gateway left a node with a blocked command",
+    LeftInSettle: "a gateway left a node that was settling a chunk",
+    SettledExecuted: "a chunk was settled as executed",
+    SettledVoid: "a chunk was settled as void",
+    LateCopyVoid: "the late copy of a settled chunk was not executed",
+    MissedMessageResumed: "a moved subscriber got a message that it had missed",
+    ResumedInsideMessage: "a subscriber moved between two frames of one message",
+    SettledUnknown: "a node did not know the replies of a chunk",
+    ClosedInDoubt: "a gateway closed a client because no node knew its outcome",
+    ClosedBeforeGap: "a gateway closed a subscriber because no node had its messages",
+    ClosedWithoutService: "a gateway closed a client because no node served in time",
+    GatewayCrashed: "a gateway crashed",
     MemberAdded: "a new learner was requested",
     LearnerPromoted: "the promotion of a learner was requested",
     MembersSwapped: "the replacement of members was requested",
@@ -130,6 +148,9 @@ pub const LEFT_TO_PROTOCOL: &[Rare] = &[Rare::StaleTally];
 
 /// The events of blocked clients and subscribers. Even a quick run must reach them.
 pub const OF_ACTORS: RangeInclusive<Rare> = Rare::WokenBlpop..=Rare::SubscriberClosedForSnapshot;
+
+/// The events of gateways that a few runs with one fault at a time must reach.
+pub const OF_GATEWAYS: RangeInclusive<Rare> = Rare::SingleFaultHidden..=Rare::MissedMessageResumed;
 
 impl Coverage {
     pub fn refused(&mut self, refusal: &Refusal) {

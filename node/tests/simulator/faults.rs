@@ -14,6 +14,14 @@ use super::simulation::{Event, Simulation};
 use super::{MS, SECOND};
 
 impl Simulation {
+    pub(super) fn suffer_faults(&mut self) {
+        self.after(self.plan.fault_every_us, Event::Fault);
+        if self.plan.change_every_us > 0 {
+            self.after(self.plan.change_every_us, Event::Change);
+        }
+        self.pass(self.plan.faults_us);
+    }
+
     pub(super) fn fault(&mut self) {
         if self.calm {
             return;
@@ -81,6 +89,9 @@ impl Simulation {
                 self.back_up(victim);
                 self.after(delay_us, Event::PutBack { node: victim });
             }
+            Fault::BreakWires => _ = self.make_wires_fragile(),
+            Fault::CutOffGateways => _ = self.cut_gateways(leader),
+            Fault::CrashGateway => self.crash_gateway(),
             Fault::Transfer => {
                 let to = self.chance.one_in(2).then_some(victim);
                 self.transfer(leader, to);
@@ -155,7 +166,7 @@ impl Simulation {
         self.after(delay_us, Event::PowerCut { node, nonce });
     }
 
-    fn pause(&mut self, node: NodeId) {
+    pub(super) fn pause(&mut self, node: NodeId) {
         let until_us = self.time_us + self.chance.between(MS, 1_200 * MS);
         if self.process(node).is_some() && !self.paused_until_us.contains_key(&node) {
             self.coverage.count(Rare::Paused);

@@ -128,8 +128,11 @@ impl Simulation {
         self.checker.ended(node);
         self.wake(node);
         for connection in BTreeSet::from_iter(connections.into_iter().chain(self.actors_at(node))) {
-            self.reach_client(connection, Event::Closed { connection });
+            if !self.is_wire(connection) {
+                self.reach_client(connection, Event::Closed { connection });
+            }
         }
+        self.break_wires_of(node);
         self.after(back_in_us, Event::Start { node });
         if self.plan.hints {
             for peer in self.ids().into_iter().filter(|peer| *peer != node) {

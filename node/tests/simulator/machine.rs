@@ -305,7 +305,7 @@ impl Machine {
         let Start {
             journal,
             log,
-            engine: node,
+            engine: mut node,
             snapshots: kept,
             snapshot_below,
             uncovered_bytes,
@@ -313,6 +313,8 @@ impl Machine {
             found,
             ..
         } = loading::load(origin, now, &mut |_| ())?;
+        node.data.profile.node = self.id.0;
+        node.data.profile.is_open = true;
         let remembered = Remembered::of(&node.replica);
         let own = Hello {
             versions: wire::Versions::OURS,

@@ -1,6 +1,7 @@
 //! The simulator of whole nodes. In virtual time, it runs the real code of a node: replica,
 //! journal, loading, store, snapshots, wire format and request validation. The simulated disks
-//! lose unsynced data, write blocks only in part, corrupt data and become full.
+//! lose unsynced data, write blocks only in part, corrupt data and become full. In most runs, some
+//! clients use real gateways.
 //!
 //! `cargo test -p node --test simulator` runs few seeds, so that it is quick. `SEEDS=100000` runs
 //! more seeds on all cores, beginning with seed `FROM=…`. The test shortens a failing run. Then it
@@ -9,6 +10,8 @@
 #![allow(unreachable_pub, reason = "modules of a test target, not of a library")]
 
 mod actors;
+#[path = "../exactly_once/answering.rs"]
+mod answering;
 mod asking;
 mod broken;
 mod calm;
@@ -22,6 +25,8 @@ mod clock;
 mod coverage;
 mod disks;
 mod faults;
+mod feed;
+mod gateways;
 mod identities;
 mod links;
 mod lives;
@@ -34,13 +39,15 @@ mod requests;
 mod seeds;
 mod setup;
 mod simulation;
+mod single_faults;
 mod trials;
 mod turns;
 
+use std::ops::RangeInclusive;
 use std::sync::Mutex;
 
 use broken::{Broken, SEEDS_MAX};
-use coverage::{LEFT_TO_PROTOCOL, OF_ACTORS, Rare};
+use coverage::{LEFT_TO_PROTOCOL, OF_ACTORS, OF_GATEWAYS, Rare};
 use plan::TRAITS;
 use rare::Event;
 use seeds::{Less, Simulator, check, describe, shrink};
@@ -93,7 +100,7 @@ fn every_command_has_an_effect_in_a_quick_run() {
 
 /// Returns short runs with blocked clients, subscribers and many snapshots, each with its seed.
 fn runs_with_actors() -> impl Iterator<Item = (u64, Outcome)> {
-    let less = Less::parse("without=trial").expect("it is valid");
+    let less = Less::parse("without=trial,gateways").expect("it is valid");
     let seeds = (0..).filter(|seed| plan::favours_snapshots(*seed)).take(SEEDS_MAX as usize);
     seeds.map(move |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() })))
 }
@@ -101,13 +108,28 @@ fn runs_with_actors() -> impl Iterator<Item = (u64, Outcome)> {
 /// A few seeds are enough to reach all events of blocked clients and subscribers.
 #[test]
 fn waiters_and_subscribers_have_an_effect() {
-    let mut runs = runs_with_actors();
-    let mut missing = Vec::from_iter(Rare::ALL.iter().filter(|rare| OF_ACTORS.contains(rare)));
+    expect_events(runs_with_actors(), &OF_ACTORS);
+}
+
+fn expect_events(mut runs: impl Iterator<Item = (u64, Outcome)>, events: &RangeInclusive<Rare>) {
+    let mut missing = Vec::from_iter(Rare::ALL.iter().filter(|rare| events.contains(rare)));
     while !missing.is_empty() {
         let (seed, life) = runs.next().unwrap_or_else(|| panic!("never happened: {missing:?}"));
         assert_eq!(life.violation, None, "seed {seed}");
         missing.retain(|rare| life.coverage.of(**rare) == 0);
     }
+}
+
+/// Returns the runs with one fault at a time, each with its seed.
+fn runs_with_single_faults() -> impl Iterator<Item = (u64, Outcome)> {
+    let seeds = (0..).filter(|seed| plan::has_single_faults(*seed)).take(SEEDS_MAX as usize);
+    seeds.map(|seed| (seed, run(Run { seed, ..Run::default() })))
+}
+
+/// A few seeds are enough to reach the rare cases of a move.
+#[test]
+fn clients_of_gateways_notice_no_single_fault() {
+    expect_events(runs_with_single_faults(), &OF_GATEWAYS);
 }
 
 #[test]
@@ -175,6 +197,30 @@ fn mutants_of_waiters_and_subscribers_are_detected() {
             check(&text).contains(harm).then_some((seed, text))
         });
         node::break_rules(&[]);
+        let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} is not found"));
+        let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));
+        eprintln!("mutant: {name:36} seed {seed}: {}", String::from_iter(text));
+    }
+}
+
+/// Breaks rules of the gateway. The simulator must detect the expected harm. `broken_rules.rs` has a
+/// scenario for each rule.
+#[test]
+fn every_mutant_of_moves_is_detected() {
+    use gateway_core::Rule::*;
+    for (rule, harm) in [
+        (ChunkIsSettledBeforeItIsRepeated, ""),
+        (MoveBreaksWatch, "not linearizable"),
+        (MoveInvalidatesCache, "a client stays behind"),
+        (BlockedCommandKeepsItsIds, "a reader has not got the next entry"),
+        (ResumptionSkipsSeenFrames, "a gap or a double"),
+    ] {
+        gateway_core::break_rules(&[rule]);
+        let found = runs_with_single_faults().find_map(|(seed, life)| {
+            let text = life.violation?;
+            check(&text).contains(harm).then_some((seed, text))
+        });
+        gateway_core::break_rules(&[]);
         let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} is not found"));
         let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));
         eprintln!("mutant: {name:36} seed {seed}: {}", String::from_iter(text));

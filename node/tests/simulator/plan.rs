@@ -4,6 +4,7 @@
 use config::{Behaviour, Election, Reads};
 use journal::Options;
 
+use super::broken::Broken;
 use super::chance::Chance;
 use super::seeds::Less;
 use super::{MS, SECOND};
@@ -63,6 +64,10 @@ pub struct Plan {
     pub types: Option<u64>,
     /// Whether blocked clients and subscribers take part (`actors.rs`).
     pub has_actors: bool,
+    /// Number of gateways. Half of the clients and actors use them.
+    pub gateways: usize,
+    /// Whether the run has one fault at a time (`single_faults.rs`).
+    pub has_single_faults: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +116,11 @@ pub enum Fault {
     /// The node's disks are copied, and later replaced by this older copy.
     OlderCopy,
     Transfer,
+    /// For a while, connections between gateways and nodes break at any byte.
+    BreakWires,
+    /// For a while, no bytes pass between the gateways and the leader.
+    CutOffGateways,
+    CrashGateway,
 }
 
 const FAULTS: [Fault; 35] = [
@@ -156,7 +166,7 @@ pub const CHUNK_BYTES: usize = 256 << 10;
 
 /// Properties of a run, such as lost messages or clock drift. When a failing run is shortened, each
 /// of them is switched off if the run still fails without it.
-pub const TRAITS: [&str; 15] = [
+pub const TRAITS: [&str; 16] = [
     "loss",
     "changes",
     "duplicates",
@@ -171,11 +181,49 @@ pub const TRAITS: [&str; 15] = [
     "roaming",
     "types",
     "actors",
+    "gateways",
     "trial",
 ];
 
 impl Plan {
-    pub fn leave_out(&mut self, less: &Less) {
+    pub fn of(seed: u64, broken: Option<Broken>, less: &Less, chance: &mut Chance) -> Plan {
+        let mut plan = Plan::draw(chance);
+        // These values do not come from `chance`, because an additional draw would change the runs
+        // of all seeds.
+        plan.gather_us = [0, 0, 0, 50, 0, 0, 1_000, 0][seed as usize % 8];
+        plan.larger_segments = [1, 1, 4, 1, 1, 16, 1, 1][seed as usize % 8];
+        if matches!(seed % 8, 1 | 6) {
+            plan.chunk_bytes = 1_000;
+        }
+        plan.types = types_of(seed);
+        plan.has_actors = has_actors(seed) && broken.is_none();
+        if plan.has_actors && favours_snapshots(seed) {
+            plan.favour_snapshots();
+        }
+        if broken.is_none() {
+            plan.gateways = gateways_of(seed);
+            if has_single_faults(seed) {
+                plan.keep_faults_single();
+            }
+        }
+        plan.leave_out(less);
+        if plan.gateways > 0 {
+            plan.add_faults_of_gateways();
+        }
+        // The simulation of these three defects can handle only one open request of each client. So
+        // clients must wait for each reply, and must not send pipelines.
+        if matches!(
+            broken,
+            Some(Broken::RepliesBeforeApply | Broken::ReadsWithoutRound | Broken::StaleTakenForNew)
+        ) {
+            plan.pipeline = 1;
+            plan.transactions = false;
+            plan.types = None;
+        }
+        plan
+    }
+
+    fn leave_out(&mut self, less: &Less) {
         for name in &less.without {
             match name.as_str() {
                 "loss" => self.loss_ppm = 0,
@@ -192,6 +240,7 @@ impl Plan {
                 "roaming" => self.roaming = false,
                 "types" => self.types = None,
                 "actors" => self.has_actors = false,
+                "gateways" if !self.has_single_faults => self.gateways = 0,
                 _kind_of_fault => {}
             }
         }
@@ -200,7 +249,7 @@ impl Plan {
 
     /// Changes the plan so that running nodes often fall behind, and get a snapshot while they have
     /// waiters and subscribers. Other runs do this rarely, because a restart ends all connections.
-    pub fn favour_snapshots(&mut self) {
+    fn favour_snapshots(&mut self) {
         self.nodes = self.nodes.max(3);
         self.faults = vec![Fault::Isolate, Fault::OneWay, Fault::HealLinks, Fault::HealLinks];
         self.fault_every_us = 500 * MS;
@@ -213,7 +262,35 @@ impl Plan {
         self.think_us = 40 * MS;
     }
 
-    pub fn draw(chance: &mut Chance) -> Plan {
+    /// Removes all that could be a second fault, and lets each kind of client take part.
+    fn keep_faults_single(&mut self) {
+        self.has_single_faults = true;
+        self.gateways = self.gateways.max(1);
+        self.nodes = self.nodes.max(3);
+        self.spares = 0;
+        self.change_every_us = 0;
+        self.wild_wall_clock = false;
+        self.loss_ppm = 0;
+        self.stall_ppm = 0;
+        self.bulk_bytes_per_s = 0;
+        self.in_order = true;
+        self.has_actors = true;
+        self.transactions = true;
+        self.clients = self.clients.max(2);
+        self.pipeline = 4;
+        self.think_us = 40 * MS;
+        self.value_bytes = self.value_bytes.min(1_000);
+        self.patience_us = 5 * SECOND;
+    }
+
+    /// Lets about a quarter of the faults hit the gateways.
+    fn add_faults_of_gateways(&mut self) {
+        let kinds =
+            [Fault::BreakWires, Fault::CutOffGateways, Fault::BreakWires, Fault::CrashGateway];
+        self.faults.extend(kinds.into_iter().cycle().take(self.faults.len() / 3));
+    }
+
+    fn draw(chance: &mut Chance) -> Plan {
         let segment_bytes = *chance.pick(&[16 << 10, 16 << 10, 64 << 10, 256 << 10]);
         let nodes = *chance.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5]);
         let mut plan = Plan {
@@ -255,6 +332,8 @@ impl Plan {
             roaming: !chance.one_in(4),
             types: None,
             has_actors: false,
+            gateways: 0,
+            has_single_faults: false,
         };
         if chance.one_in(4) {
             plan.bulk_bytes_per_s = *chance.pick(&[10_000, 40_000, 160_000]);
@@ -294,13 +373,23 @@ pub fn types_of(seed: u64) -> Option<u64> {
 }
 
 /// Returns [`Plan::has_actors`] for a seed.
-pub fn has_actors(seed: u64) -> bool {
+fn has_actors(seed: u64) -> bool {
     matches!(seed % 5, 1 | 2)
 }
 
 /// Whether a seed uses [`Plan::favour_snapshots`]. All these seeds have actors.
 pub fn favours_snapshots(seed: u64) -> bool {
     seed % 15 == 7
+}
+
+/// Returns [`Plan::gateways`] for a seed.
+fn gateways_of(seed: u64) -> usize {
+    [0, 1, 2, 1, 0, 2, 1][seed as usize % 7]
+}
+
+/// Whether a seed uses [`Plan::keep_faults_single`].
+pub fn has_single_faults(seed: u64) -> bool {
+    matches!(seed % 13, 3 | 8) && !favours_snapshots(seed)
 }
 
 /// Chooses about half of the fault kinds at random. The result contains frequent kinds several

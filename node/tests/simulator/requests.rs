@@ -8,49 +8,102 @@ use store::resp::Protocol;
 
 use super::asking::encode;
 use super::broken::Broken;
-use super::clients::{Client, Next};
+use super::clients::{Client, Next, Server};
 use super::coverage::Rare;
+use super::gateways::Way;
 use super::machine::Connection;
 use super::simulation::{Event, Simulation};
 use super::{MS, SECOND};
+
+/// Longer than the way of a request, so that the end of a connection does not overtake it.
+pub const HANG_UP_US: u64 = 500;
 
 impl Simulation {
     pub(super) fn act(&mut self, client: usize) {
         self.resend();
         if self.clients_work && !self.clients.waits(client) {
-            let (plan, chance) = (&self.plan, &mut self.chance);
-            let Some(_) = self.machines[&self.clients.all[client].node].nonce() else {
+            if !self.is_up(self.clients.all[client].server) {
                 return self.turn_to(client, None);
-            };
-            let bytes = self.clients.ask(client, self.time_us, plan, chance);
+            }
+            let bytes = self.clients.ask(client, self.time_us, &self.plan, &mut self.chance);
             self.send(client, bytes);
         }
     }
 
     pub(super) fn ask_leader(&mut self, key: &Bytes, action: Action) {
         if let Some((leader, _)) = self.leaders().first().copied() {
-            self.move_to(0, leader);
+            self.move_to(0, Server::Node(leader));
         }
         let bytes = self.clients.ask_for(0, self.time_us, key, action);
         self.send(0, bytes);
     }
 
     fn send(&mut self, client: usize, bytes: Bytes) {
-        let node = self.clients.all[client].node;
-        let Some(nonce) = self.machines[&node].nonce() else {
+        let Client { server, connection, .. } = self.clients.all[client];
+        if !self.is_up(server) {
             self.lose(client);
             return self.turn_to(client, None);
-        };
-        let connection = match self.clients.all[client].connection {
-            Some(connection) => connection,
-            None => self.new_connection(),
-        };
+        }
+        let connection = connection.unwrap_or_else(|| self.dial(server));
         self.clients.all[client].connection = Some(connection);
         self.clients.all[client].asked_us = self.time_us;
-        let delay_us = self.chance.between(20, 400);
-        self.after(delay_us, Event::Request { node, nonce, connection, bytes });
+        self.transmit(self.process_at(server), connection, bytes);
         let replies = self.clients.all[client].replies;
         self.after(self.plan.patience_us, Event::Impatient { client, replies });
+    }
+
+    pub(super) fn draw_server(&mut self) -> Server {
+        match self.plan.has_single_faults || (self.plan.gateways > 0 && self.chance.one_in(2)) {
+            true => Server::Gateway(self.chance.below(self.plan.gateways as u64) as usize),
+            false => Server::Node(*self.chance.pick(&self.ids())),
+        }
+    }
+
+    pub(super) fn is_up(&self, server: Server) -> bool {
+        matches!(server, Server::Gateway(_)) || self.process_at(server).is_some()
+    }
+
+    /// Returns the id and the nonce if the server is a running node.
+    pub(super) fn process_at(&self, server: Server) -> Option<(NodeId, u64)> {
+        let Server::Node(node) = server else { return None };
+        Some((node, self.machines[&node].nonce()?))
+    }
+
+    pub(super) fn dial(&mut self, server: Server) -> Connection {
+        match server {
+            Server::Node(_) => self.new_connection(),
+            Server::Gateway(gateway) => self.dial_gateway(gateway),
+        }
+    }
+
+    /// Sends requests to the process of a node, or else to the gateway of the connection.
+    pub(super) fn transmit(
+        &mut self,
+        to: Option<(NodeId, u64)>,
+        connection: Connection,
+        bytes: Bytes,
+    ) {
+        let Some((node, nonce)) = to else {
+            return self.write_wire(connection, Way::ToGateway, &bytes);
+        };
+        let delay_us = self.chance.between(20, 400);
+        self.after(delay_us, Event::Request { node, nonce, connection, bytes });
+    }
+
+    /// Like `transmit`, for the end of a connection.
+    pub(super) fn hang_up(&mut self, to: Option<(NodeId, u64)>, connection: Connection) {
+        match to {
+            Some((node, nonce)) => {
+                self.after(HANG_UP_US, Event::HangUp { node, nonce, connection })
+            }
+            None => self.desert_wire(connection),
+        }
+    }
+
+    fn client_hangs_up(&mut self, client: usize) {
+        if let Client { server, connection: Some(connection), .. } = self.clients.all[client] {
+            self.hang_up(self.process_at(server), connection);
+        }
     }
 
     pub(super) fn new_connection(&mut self) -> Connection {
@@ -71,6 +124,7 @@ impl Simulation {
 
     pub(super) fn reply(&mut self, connection: Connection, bytes: &[u8]) {
         let Some(client) = self.client_of(connection) else {
+            self.feed_receives(connection, bytes);
             return self.actor_receives(connection, bytes);
         };
         self.trace(|| format!("client {client} < {}", bytes.escape_ascii()));
@@ -85,6 +139,7 @@ impl Simulation {
 
     pub(super) fn closed(&mut self, connection: Connection) {
         self.disconnect_actor(connection);
+        self.disconnect_from_feed(connection);
         if let Some(client) = self.client_of(connection) {
             self.lose(client);
             self.turn_to(client, None);
@@ -118,11 +173,10 @@ impl Simulation {
             return;
         }
         self.coverage.count(Rare::ClientGaveUp);
-        let node = self.clients.all[client].node;
-        let connection = self.clients.all[client].connection;
-        if let (Some(connection), Some(nonce)) = (connection, self.machines[&node].nonce()) {
-            self.after(100, Event::HangUp { node, nonce, connection });
+        if self.plan.has_single_faults {
+            self.checker.fail(format!("a client of a gateway is stuck: client {client}"));
         }
+        self.client_hangs_up(client);
         self.lose(client);
         self.turn_to(client, None);
     }
@@ -131,9 +185,9 @@ impl Simulation {
     /// client notices this at once, and does not have to wait for its timeout.
     pub(super) fn close_dead_connections(&mut self) {
         for client in 0..self.clients.all.len() {
-            let Client { node, connection, .. } = &self.clients.all[client];
-            if let Some(connection) = *connection
-                && !self.process(*node).is_some_and(|process| process.knows(connection))
+            if let Client { server: Server::Node(node), connection: Some(connection), .. } =
+                self.clients.all[client]
+                && !self.process(node).is_some_and(|process| process.knows(connection))
             {
                 self.closed(connection);
             }
@@ -147,40 +201,29 @@ impl Simulation {
             && !self.clients.all[client].watching
             && self.chance.one_in(3)
         {
-            let node = *self.chance.pick(&self.ids());
-            self.move_to(client, node);
+            let server = self.draw_server();
+            self.move_to(client, server);
         }
         let delay_us = self.chance.between(1, 2 * self.plan.think_us);
         self.after(delay_us, Event::Act { client });
     }
 
-    /// Connects the client to the given node, or to a random one if there is none. After a short
+    /// Connects the client to the given node, or to any server if there is none. After a short
     /// delay, the client sends its next requests there.
     fn turn_to(&mut self, client: usize, node: Option<NodeId>) {
-        let ids = self.ids();
-        let node = match node {
-            Some(node) => node,
-            None => *self.chance.pick(&ids),
-        };
-        self.move_to(client, node);
+        let server = node.map_or_else(|| self.draw_server(), Server::Node);
+        self.move_to(client, server);
         // The client waits a little. Otherwise it would send requests without a pause while there
         // is no leader.
         let delay_us = self.chance.between(MS, 20 * MS);
         self.after(delay_us, Event::Act { client });
     }
 
-    fn move_to(&mut self, client: usize, node: NodeId) {
-        let from = self.clients.all[client].node;
-        if from == node {
-            return;
-        }
-        self.clients.all[client].node = node;
-        let connection = self.clients.all[client].connection;
-        self.clients.forget_connection(client);
-        if let Some(connection) = connection
-            && let Some(nonce) = self.machines[&from].nonce()
-        {
-            self.after(100, Event::HangUp { node: from, nonce, connection });
+    fn move_to(&mut self, client: usize, server: Server) {
+        if self.clients.all[client].server != server {
+            self.client_hangs_up(client);
+            self.clients.forget_connection(client);
+            self.clients.all[client].server = server;
         }
     }
 

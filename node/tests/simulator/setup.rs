@@ -19,6 +19,11 @@ pub fn member(id: NodeId) -> Member {
     Member { client_address, incarnation: incarnation(id), ..Member::default() }
 }
 
+/// Returns the node with this client address.
+pub fn node_at(address: &str) -> Option<NodeId> {
+    address.strip_prefix('n')?.split(':').next()?.parse().ok().map(NodeId)
+}
+
 pub fn formatted(chance: &mut Chance, plan: &Plan, id: NodeId, seed: u64) -> Machine {
     let (mut behaviour, mut options) = (plan.behaviour.clone(), plan.options);
     if id.0.is_multiple_of(2) {

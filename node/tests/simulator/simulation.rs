@@ -19,8 +19,10 @@ use super::chance::Chance;
 use super::checker::Checker;
 use super::clients::Clients;
 use super::coverage::{Coverage, Rare};
+use super::feed::Feed;
+use super::gateways::{Gateways, Way};
 use super::machine::{Connection, Machine, Process};
-use super::plan::{Plan, favours_snapshots, has_actors, types_of};
+use super::plan::Plan;
 use super::seeds::{Less, Life, Strike, panic_of};
 use super::setup::{configuration, formatted};
 use super::turns::describe;
@@ -112,6 +114,16 @@ pub enum Event {
     ActorLeaves {
         connection: Connection,
     },
+    /// Lets the clients of `feed.rs` send.
+    Feed,
+    GatewayTick {
+        gateway: usize,
+    },
+    /// Bytes arrive on a connection of a gateway.
+    Flow {
+        connection: Connection,
+        way: Way,
+    },
     /// A signal tells the process to stop.
     Stop {
         node: NodeId,
@@ -167,6 +179,8 @@ pub struct Simulation {
     pub(super) machines: BTreeMap<NodeId, Machine>,
     pub(super) clients: Clients,
     pub(super) actors: Actors,
+    pub(super) gateways: Gateways,
+    pub(super) feed: Feed,
     pub(super) checker: Checker,
     pub(super) coverage: Coverage,
     pub(super) time_us: u64,
@@ -257,30 +271,7 @@ pub fn missing_commands(seed: u64) -> BTreeSet<String> {
 impl Simulation {
     fn new(run: Run) -> Simulation {
         let mut chance = Chance::new(run.seed);
-        let mut plan = Plan::draw(&mut chance);
-        // These values do not come from `chance`, because an additional draw would change the runs
-        // of all seeds.
-        plan.gather_us = [0, 0, 0, 50, 0, 0, 1_000, 0][run.seed as usize % 8];
-        plan.larger_segments = [1, 1, 4, 1, 1, 16, 1, 1][run.seed as usize % 8];
-        if matches!(run.seed % 8, 1 | 6) {
-            plan.chunk_bytes = 1_000;
-        }
-        plan.types = types_of(run.seed);
-        plan.has_actors = has_actors(run.seed) && run.broken.is_none();
-        if plan.has_actors && favours_snapshots(run.seed) {
-            plan.favour_snapshots();
-        }
-        plan.leave_out(&run.less);
-        // The simulation of these three defects can handle only one open request of each client. So
-        // clients must wait for each reply, and must not send pipelines.
-        if matches!(
-            run.broken,
-            Some(Broken::RepliesBeforeApply | Broken::ReadsWithoutRound | Broken::StaleTakenForNew)
-        ) {
-            plan.pipeline = 1;
-            plan.transactions = false;
-            plan.types = None;
-        }
+        let plan = Plan::of(run.seed, run.broken, &run.less, &mut chance);
         let configuration = configuration(plan.nodes);
         let mut machines = BTreeMap::new();
         for id in &(1..=plan.nodes + plan.spares).map(NodeId).collect::<Vec<_>>() {
@@ -290,6 +281,8 @@ impl Simulation {
             seed: run.seed,
             clients: Clients::new(&plan, run.broken),
             actors: Actors::default(),
+            gateways: Gateways::default(),
+            feed: Feed::default(),
             checker: Checker::new(configuration.clone()),
             plan,
             broken: run.broken,
@@ -333,18 +326,21 @@ impl Simulation {
         for id in self.ids() {
             self.start(id);
         }
+        self.start_gateways();
         for client in 0..self.clients.all.len() {
+            self.clients.all[client].server = self.draw_server();
             self.after(0, Event::Act { client });
         }
         if self.plan.has_actors {
             self.after(0, Event::Round);
         }
-        self.after(self.plan.fault_every_us, Event::Fault);
-        if self.plan.change_every_us > 0 {
-            self.after(self.plan.change_every_us, Event::Change);
+        if self.plan.has_actors && self.plan.gateways > 0 {
+            self.after(0, Event::Feed);
         }
-        let end_us = self.plan.faults_us;
-        self.run_while(|simulation| simulation.time_us < end_us);
+        match self.plan.has_single_faults {
+            true => self.suffer_single_faults(),
+            false => self.suffer_faults(),
+        }
         if !self.is_broken() {
             self.come_to_rest();
         }
@@ -501,6 +497,9 @@ impl Simulation {
             Event::Round => self.begin_round(),
             Event::ActorSends { connection } => self.actor_sends(connection),
             Event::ActorLeaves { connection } => self.actor_leaves(connection),
+            Event::Feed => self.turn_feed(),
+            Event::GatewayTick { gateway } => self.tick_gateway(gateway),
+            Event::Flow { connection, way } => self.flow(connection, way),
             Event::Stop { node, .. } => self.at(node, |process, now| process.leave(now)),
             Event::Fault => self.fault(),
             Event::Constrain { hub } => self.constrained(hub),

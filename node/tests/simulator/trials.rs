@@ -334,7 +334,11 @@ impl Simulation {
         self.coverage.count(Rare::TrialLostDisk);
     }
 
-    fn expect_change(&mut self, change: &Change, is_done: impl Fn(&Configuration) -> bool) {
+    pub(super) fn expect_change(
+        &mut self,
+        change: &Change,
+        is_done: impl Fn(&Configuration) -> bool,
+    ) {
         let end_us = self.time_us + CHANGED_WITHIN_US;
         while !self.is_broken() && !is_done(self.checker.configuration()) {
             if self.time_us > end_us {

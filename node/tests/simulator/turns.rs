@@ -7,6 +7,7 @@ use node::wire::{FRAME_BYTES_MAX, FrameDecoder};
 use paxos::{NodeId, Now};
 
 use super::coverage::Rare;
+use super::gateways::Way;
 use super::machine::{Connection, Machine, Process, Sent, Turned};
 use super::simulation::{Event, Simulation};
 use super::{MS, SECOND};
@@ -130,11 +131,17 @@ impl Simulation {
         self.coverage.add(Rare::FollowerRead, turned.counts.reads_followed);
         self.watch_actors(node, turned.has_installed);
         for (connection, bytes) in turned.replies {
-            if !self.muted.remove(&connection) {
+            if self.is_wire(connection) {
+                self.write_wire(connection, Way::ToGateway, &bytes);
+            } else if !self.muted.remove(&connection) {
                 self.reach_client(connection, Event::Reply { connection, bytes });
             }
         }
         for connection in turned.closed {
+            if self.is_wire(connection) {
+                self.desert_wire(connection);
+                continue;
+            }
             self.check_closing(connection, turned.has_installed);
             self.reach_client(connection, Event::Closed { connection });
         }

@@ -11,6 +11,7 @@ use paxos::{Envelope, Message, NodeId, Now, Position};
 use store::commands::ConnectionState;
 use store::resp::{RequestLimits, RequestParser};
 
+use crate::answering;
 use crate::broken::Broken;
 
 use super::{Client, Connection, DataTurned, Process, Turned};
@@ -72,8 +73,7 @@ impl Process {
             let ballot = node.replica.reads_under().filter(|_| is_read);
             self.reads_without_lease +=
                 u64::from(ballot.is_some_and(|ballot| !node.replica.holds_lease(now, ballot)));
-            let unanswered = node.data.command(now, client.session, request.command);
-            assert!(unanswered.is_none(), "our clients send only commands on data");
+            answering::send(&mut node.data, now, client.session, request.command);
         }
         client.unread.extend_from_slice(&unread[consumed..]);
     }
@@ -153,6 +153,7 @@ impl Process {
         turned.has_installed =
             news.events.iter().any(|event| matches!(event, Event::Install { .. }));
         data.turn(now, news, &mut effects);
+        effects.more |= answering::resume_deferred(data, now);
         self.served = effects.long_read.map(data::LongRead::run);
         self.data_is_woken = effects.more || self.served.is_some();
         turned.is_urgent = data.to_consensus.is_urgent();

@@ -1,0 +1,243 @@
+//! A client of a real gateway moves from node to node, and notices nothing.
+
+mod rig;
+
+use rig::{Rig, Way};
+
+/// The length of a frame with a reply such as `:1`.
+const NUMBER_FRAME_BYTES: usize = 9;
+
+#[derive(Clone, Copy, Debug)]
+enum Line {
+    /// A pipeline of the client.
+    Own(&'static str),
+    /// A pipeline of another client.
+    Other(&'static str),
+}
+
+use Line::{Other, Own};
+
+/// Each conversation leaves its connection as it was at the start.
+const WRITES: &[Line] = &[
+    Own("SELECT 2; CLIENT SETNAME app; GET n; INCR n"),
+    Own("INCR n; GET n; LPOP n; APPEND n 0; GET n"),
+    Own("INCR n; PING; NOTHING; INCR n"),
+    Own("EVAL return(redis.call('INCR','n')) 0; GET n"),
+    Own("MULTI; INCR n"),
+    Own("ECHO a; SELECT 0; INCR n; EXEC; GET n"),
+    Own("MULTI; INCR n; NOTHING"),
+    Own("EXEC; WATCH n"),
+    Other("INCR n"),
+    Own("MULTI; INCR n; EXEC; CLIENT GETNAME"),
+    Own("MULTI; INCR n; EXEC; RESET"),
+];
+
+const WAITS: &[Line] = &[
+    Own("INCR n; BLPOP jobs 0; INCR n"),
+    Other("RPUSH jobs a b c"),
+    Own("BLMOVE jobs taken LEFT LEFT 0; LLEN jobs"),
+    Own("BLPOP nothing 0.01; XADD s 1-0 f a"),
+    Own("XREAD COUNT 1 BLOCK 0 STREAMS s $"),
+    Other("XADD s 2-0 f b; XADD s 3-0 f c"),
+];
+
+const MESSAGES: &[Line] = &[
+    Own("SUBSCRIBE a b; PSUBSCRIBE a* *"),
+    Other("PUBLISH a 1; PUBLISH b 2"),
+    Own("PUNSUBSCRIBE *; UNSUBSCRIBE b; SSUBSCRIBE b"),
+    Other("PUBLISH b 3; SPUBLISH b 4; PUBLISH a 5"),
+    Own("PING; INCR n; RESET"),
+    Other("PUBLISH a 6"),
+    Own("INCR n"),
+];
+
+/// Returns what a client without a gateway gets after each line.
+fn direct_replies(rig: &mut Rig, conversation: &[Line]) -> Vec<Vec<u8>> {
+    let (leader, client) = rig.cluster.client_of_leader();
+    let (mut replies, mut unsent) = (Vec::new(), Vec::new());
+    for line in conversation {
+        match line {
+            Own(lines) => unsent.extend(lines.split("; ")),
+            Other(lines) => _ = rig.tell(lines),
+        }
+        while !unsent.is_empty() && rig.cluster.nodes[leader].data.clients.has_room(client) {
+            rig.cluster.send(leader, client, unsent.remove(0));
+            rig.cluster.wait(50);
+        }
+        replies
+            .push(rig.cluster.nodes[leader].data.clients.get_mut(client).unwrap().take_replies());
+    }
+    replies
+}
+
+/// Repeats a conversation. In round N, the link breaks after N bytes of each line. The next link breaks
+/// after N bytes too, so that each step of a move is interrupted.
+fn break_after_every_byte(conversation: &[Line]) {
+    let mut rig = Rig::new();
+    let expected = direct_replies(&mut rig, conversation);
+    // A node ignores an incomplete command, so one break inside each command is enough.
+    for (way, stride) in [(Way::FromNode, 1), (Way::ToNode, "*1\r\n$4\r\nEXEC\r\n".len())] {
+        for after_bytes in (0..).step_by(stride) {
+            rig.tell("FLUSHALL");
+            let mut has_broken = false;
+            for (line, expected) in conversation.iter().zip(&expected) {
+                rig.break_after(way, after_bytes);
+                rig.break_after(way, after_bytes);
+                match line {
+                    Own(lines) => rig.send(lines),
+                    Other(lines) => _ = rig.tell(lines),
+                }
+                rig.await_bytes(expected.len());
+                assert_eq!(
+                    String::from_utf8_lossy(&std::mem::take(&mut rig.received)),
+                    String::from_utf8_lossy(expected),
+                    "{line:?}, with breaks after {after_bytes} bytes {way:?}"
+                );
+                has_broken |= std::mem::take(&mut rig.breaks).len() < 2;
+            }
+            if !has_broken {
+                assert!(after_bytes > 50, "the links carry only {after_bytes} bytes {way:?}");
+                break;
+            }
+        }
+    }
+    rig.cluster.assert_equal();
+}
+
+#[test]
+fn writer_gets_the_same_bytes_wherever_its_link_breaks() {
+    break_after_every_byte(WRITES);
+}
+
+#[test]
+fn waiter_gets_the_same_bytes_wherever_its_link_breaks() {
+    break_after_every_byte(WAITS);
+}
+
+#[test]
+fn subscriber_gets_the_same_bytes_wherever_its_link_breaks() {
+    break_after_every_byte(MESSAGES);
+}
+
+#[test]
+pub(crate) fn write_whose_reply_is_lost_is_executed_once() {
+    let mut rig = Rig::new();
+    rig.break_after(Way::FromNode, 0);
+    assert_eq!(rig.ask("INCR n"), ":1");
+}
+
+#[test]
+pub(crate) fn late_copy_of_a_moved_write_is_not_executed() {
+    let mut rig = Rig::new();
+    rig.stalled = Some(rig.leader);
+    assert_eq!(rig.ask("INCR n"), ":1");
+    rig.stalled = None;
+    rig.step();
+    assert_eq!(rig.ask("GET n"), "$1");
+}
+
+#[test]
+pub(crate) fn repeated_read_does_not_see_the_write_behind_it() {
+    let mut rig = Rig::new();
+    rig.break_after(Way::FromNode, 0);
+    assert_eq!(rig.ask("GET n; INCR n"), "$-1 :1");
+}
+
+#[test]
+pub(crate) fn partly_answered_pipeline_gets_each_reply_once() {
+    let mut rig = Rig::new();
+    rig.break_after(Way::FromNode, NUMBER_FRAME_BYTES);
+    assert_eq!(rig.ask("INCR n; INCR n; INCR n"), ":1 :2 :3");
+}
+
+#[test]
+pub(crate) fn client_is_closed_if_no_node_has_the_reply_to_its_write() {
+    let mut rig = Rig::new();
+    rig.break_after(Way::FromNode, 0);
+    rig.send("INCR n");
+    rig.step();
+    rig.restart_all_from_snapshots();
+    assert_eq!(rig.replies(), "");
+    assert!(rig.is_closed);
+    assert_eq!(rig.tell("GET n"), "$1");
+}
+
+#[test]
+fn subscriber_is_closed_if_no_node_has_its_missed_message() {
+    let mut rig = Rig::new();
+    rig.ask("SUBSCRIBE a");
+    rig.tell("PUBLISH a 1");
+    rig.restart_all_from_snapshots();
+    assert_eq!(rig.replies(), "");
+    assert!(rig.is_closed);
+}
+
+#[test]
+pub(crate) fn transaction_aborts_if_its_watched_key_has_changed_before_a_move() {
+    let mut rig = Rig::new();
+    rig.ask("WATCH n");
+    rig.tell("INCR n");
+    rig.break_after(Way::ToNode, 0);
+    assert_eq!(rig.ask("MULTI; INCR n; EXEC"), "+OK +QUEUED *-1");
+}
+
+#[test]
+pub(crate) fn open_transaction_moves_with_its_commands() {
+    let mut rig = Rig::new();
+    rig.ask("MULTI; INCR n");
+    rig.break_after(Way::ToNode, 0);
+    assert_eq!(rig.ask("INCR n; EXEC"), "+QUEUED *2 :1 :2");
+}
+
+#[test]
+pub(crate) fn cache_keeps_no_old_value_if_its_invalidation_is_lost() {
+    let mut rig = Rig::new();
+    rig.ask("HELLO 3; CLIENT TRACKING ON; GET n");
+    rig.break_after(Way::FromNode, 0);
+    rig.tell("INCR n");
+    assert!(rig.replies().ends_with(">2 $invalidate _"), "the cache keeps the old value");
+    assert_eq!(rig.ask("GET n"), "$1");
+    rig.tell("INCR n");
+    assert_eq!(rig.replies(), ">2 $invalidate *1 $n");
+}
+
+#[test]
+pub(crate) fn reader_gets_the_entry_that_was_added_during_its_move() {
+    let mut rig = Rig::new();
+    rig.ask("XREAD BLOCK 0 STREAMS s $");
+    rig.stalled = Some(rig.leader);
+    rig.tell("XADD s 1-0 f a");
+    assert_eq!(rig.replies(), "*1 *2 $s *1 *2 $1-0 *2 $f $a");
+}
+
+#[test]
+pub(crate) fn moved_subscriber_gets_each_message_once() {
+    let mut rig = Rig::new();
+    rig.ask("SUBSCRIBE a");
+    rig.tell("PUBLISH a 1");
+    rig.step();
+    rig.stalled = Some(rig.leader);
+    rig.tell("PUBLISH a 2");
+    assert_eq!(rig.replies(), "*3 $message $a $1 *3 $message $a $2");
+}
+
+#[test]
+fn unreachable_node_pops_no_job_for_a_worker_that_has_left() {
+    let mut rig = Rig::new();
+    rig.ask("BLPOP jobs 0");
+    rig.stalled = Some(rig.leader);
+    rig.hang_up();
+    assert_eq!(rig.replies(), "");
+    rig.tell("RPUSH jobs a");
+    rig.cluster.wait(100);
+    assert_eq!(rig.tell("LLEN jobs"), ":1");
+}
+
+#[test]
+fn move_does_not_prolong_the_timeout_of_a_pop() {
+    let mut rig = Rig::new();
+    assert_eq!(rig.ask("BLPOP jobs 2.5"), "");
+    rig.stalled = Some(rig.leader);
+    assert_eq!(rig.replies(), "");
+    assert_eq!(rig.replies(), "*-1");
+}

@@ -1,0 +1,258 @@
+//! A real gateway with one client, in front of three nodes. A test decides which bytes arrive.
+
+use std::collections::BTreeMap;
+
+use gateway_core::{Gateway, Output, Settings, Socket, TICK_US};
+use node::data::clients::ClientId;
+use store::resp::gateway::{Request, put_command};
+use store::resp::{RequestLimits, RequestParser};
+
+use crate::exactly_once::answering;
+use crate::exactly_once::cluster::{Cluster, as_text, configuration, id_of};
+
+const STEPS_MAX: usize = 1_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Way {
+    ToNode,
+    FromNode,
+}
+
+/// The link breaks when this many more bytes have gone this way.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Break {
+    pub(super) way: Way,
+    pub(super) after_bytes: usize,
+}
+
+pub(super) struct Rig {
+    pub(super) cluster: Cluster,
+    pub(super) leader: usize,
+    /// The coming breaks. The last one comes first.
+    pub(super) breaks: Vec<Break>,
+    /// The bytes between the gateway and the node at this place wait.
+    pub(super) stalled: Option<usize>,
+    /// What the client has got.
+    pub(super) received: Vec<u8>,
+    pub(super) is_closed: bool,
+    gateway: Gateway,
+    client: Socket,
+    wires: BTreeMap<Socket, Wire>,
+    next_tick_us: u64,
+}
+
+/// A connection from the gateway to a node.
+struct Wire {
+    place: usize,
+    id: ClientId,
+    unread: Vec<u8>,
+    is_heartbeat: bool,
+    /// Whether the gateway has closed it. The node still reads what was sent.
+    is_left: bool,
+}
+
+impl Rig {
+    pub(super) fn new() -> Rig {
+        let (cluster, leader, _) = Cluster::with_follower();
+        let seeds = configuration(3).members.into_values().map(|it| it.client_address).collect();
+        let settings =
+            Settings { seeds, hold_us: 15_000_000, memory_bytes_max: 1 << 30, secret: 7 };
+        let mut gateway = Gateway::new(settings);
+        let mut rig = Rig {
+            cluster,
+            leader,
+            breaks: Vec::new(),
+            stalled: None,
+            received: Vec::new(),
+            is_closed: false,
+            client: gateway.accept(),
+            gateway,
+            wires: BTreeMap::new(),
+            next_tick_us: 0,
+        };
+        // This opens a session, so that the next write is sent at once.
+        rig.step();
+        assert_eq!(rig.ask("DEL nothing"), ":0");
+        rig
+    }
+
+    /// Sends commands as one pipeline. A semicolon and a space separate them.
+    pub(super) fn send(&mut self, lines: &str) {
+        let mut bytes = Vec::new();
+        for line in lines.split("; ") {
+            put_command(&mut bytes, Vec::from_iter(line.split(' ').map(str::as_bytes)).into_iter());
+        }
+        self.gateway.received(self.now_us(), self.client, &bytes);
+    }
+
+    pub(super) fn ask(&mut self, lines: &str) -> String {
+        self.send(lines);
+        self.replies()
+    }
+
+    /// Waits for a second, which is enough for a move. Returns what the client has got.
+    pub(super) fn replies(&mut self) -> String {
+        let end_us = self.now_us() + 10 * TICK_US;
+        while self.now_us() < end_us {
+            self.step();
+        }
+        as_text(std::mem::take(&mut self.received))
+    }
+
+    /// Runs until the client has this many bytes and nothing else happens, but not for ever.
+    pub(super) fn await_bytes(&mut self, count: usize) {
+        for _ in 0..STEPS_MAX {
+            let is_busy = self.step() || self.gateway.figures().moving_count > 0;
+            if !is_busy && self.received.len() >= count {
+                return;
+            }
+        }
+    }
+
+    /// Sends commands of another client directly to the leader. The gateway does not run meanwhile.
+    pub(super) fn tell(&mut self, lines: &str) -> String {
+        let other = self.cluster.client(self.leader);
+        let replies = self.cluster.ask(self.leader, other, lines);
+        self.cluster.nodes[self.leader].data.close(other);
+        replies
+    }
+
+    pub(super) fn break_after(&mut self, way: Way, after_bytes: usize) {
+        self.breaks.push(Break { way, after_bytes });
+    }
+
+    pub(super) fn hang_up(&mut self) {
+        self.gateway.ended(self.now_us(), self.client);
+    }
+
+    /// Afterwards, no node has a reply or a message from before. The gateway does not run meanwhile.
+    pub(super) fn restart_all_from_snapshots(&mut self) {
+        self.cluster.wait(200);
+        for place in 0..3 {
+            let snapshot = self.cluster.snapshot(place);
+            self.cluster.restart_from(place, snapshot);
+        }
+        self.leader = self.cluster.leader();
+        for socket in std::mem::take(&mut self.wires).into_keys() {
+            self.gateway.ended(self.now_us(), socket);
+        }
+    }
+
+    fn now_us(&self) -> u64 {
+        self.cluster.now(0).mono_us
+    }
+
+    /// Makes one round trip. Returns whether a node has sent something.
+    pub(super) fn step(&mut self) -> bool {
+        if self.now_us() >= self.next_tick_us {
+            self.gateway.tick(self.now_us());
+            self.next_tick_us = self.now_us() + TICK_US;
+        }
+        self.carry_out();
+        for wire in self.wires.values_mut() {
+            if self.stalled != Some(wire.place) {
+                wire.deliver(&mut self.cluster);
+            }
+        }
+        self.cluster.step();
+        let mut is_busy = false;
+        for socket in Vec::from_iter(self.wires.keys().copied()) {
+            is_busy |= self.read(socket);
+        }
+        self.carry_out();
+        is_busy
+    }
+
+    fn carry_out(&mut self) {
+        while let Some(output) = self.gateway.next_output() {
+            match output {
+                Output::Connect { socket, address } => self.connect(socket, &address),
+                Output::Write(socket) => self.write(socket),
+                Output::Close(socket) if socket == self.client => self.is_closed = true,
+                Output::Close(socket) => {
+                    if let Some(wire) = self.wires.get_mut(&socket) {
+                        wire.is_left = true;
+                    }
+                }
+                Output::Read(_) | Output::Event(_) => {}
+            }
+        }
+    }
+
+    fn connect(&mut self, socket: Socket, address: &str) {
+        let members = configuration(3).members;
+        let place = members.values().position(|it| it.client_address == address).unwrap();
+        let mut parser = RequestParser::default();
+        let first = parser.parse(self.gateway.unsent(socket), &limits()).unwrap();
+        let first = first.and_then(|parsed| Request::read(parsed.command));
+        let is_heartbeat = matches!(first, Some(Request::Status { .. }));
+        let profile = &mut self.cluster.nodes[place].data.profile;
+        profile.node = id_of(place).0;
+        profile.is_open = true;
+        let id = self.cluster.client(place);
+        self.wires
+            .insert(socket, Wire { place, id, unread: Vec::new(), is_heartbeat, is_left: false });
+    }
+
+    fn write(&mut self, socket: Socket) {
+        let mut bytes = self.gateway.unsent(socket).to_vec();
+        self.gateway.sent(socket, bytes.len());
+        if socket == self.client {
+            return self.received.extend(bytes);
+        }
+        if self.cut_at_break(socket, Way::ToNode, &mut bytes) {
+            self.gateway.failed(self.now_us(), socket, "reset");
+        }
+        self.wires.get_mut(&socket).unwrap().unread.extend(bytes);
+    }
+
+    fn read(&mut self, socket: Socket) -> bool {
+        let Wire { place, id, is_left, .. } = self.wires[&socket];
+        let data = &mut self.cluster.nodes[place].data;
+        if self.stalled == Some(place) {
+            return false;
+        }
+        if is_left {
+            data.close(id);
+            self.wires.remove(&socket);
+            return false;
+        }
+        let client = data.clients.get_mut(id).expect("it is open");
+        let (is_closing, mut bytes) = (client.is_closing(), client.take_replies());
+        let breaks = self.cut_at_break(socket, Way::FromNode, &mut bytes);
+        self.gateway.received(self.now_us(), socket, &bytes);
+        if breaks || is_closing {
+            self.gateway.ended(self.now_us(), socket);
+        }
+        !bytes.is_empty()
+    }
+
+    /// Removes the bytes behind the next break. Returns whether the link breaks now.
+    fn cut_at_break(&mut self, socket: Socket, way: Way, bytes: &mut Vec<u8>) -> bool {
+        let counts = !self.wires[&socket].is_heartbeat && !bytes.is_empty();
+        let Some(next) = self.breaks.last_mut().filter(|it| counts && it.way == way) else {
+            return false;
+        };
+        bytes.truncate(next.after_bytes);
+        next.after_bytes -= bytes.len();
+        self.breaks.pop_if(|next| next.after_bytes == 0).is_some()
+    }
+}
+
+impl Wire {
+    fn deliver(&mut self, cluster: &mut Cluster) {
+        let now = cluster.now(self.place);
+        let (data, mut parser) = (&mut cluster.nodes[self.place].data, RequestParser::default());
+        while data.clients.has_room(self.id)
+            && let Some(parsed) = parser.parse(&self.unread, &limits()).unwrap()
+        {
+            let consumed = parsed.consumed;
+            answering::send(data, now, self.id, parsed.command);
+            self.unread.drain(..consumed);
+        }
+    }
+}
+
+fn limits() -> RequestLimits {
+    RequestLimits::authenticated(1 << 20)
+}

@@ -1,0 +1,197 @@
+//! Real gateways between some of the clients and the nodes, and their faults.
+
+mod tap;
+mod wires;
+
+use std::collections::BTreeMap;
+
+use gateway_core::{Event as Report, Gateway, Output, Reason, Settings, Socket, TICK_US};
+use paxos::NodeId;
+
+use super::coverage::Rare;
+use super::machine::Connection;
+use super::setup::{member, node_at};
+use super::simulation::{Event, Simulation};
+use super::{MS, SECOND};
+pub use wires::Way;
+use wires::Wire;
+
+#[derive(Default)]
+pub struct Gateways {
+    hosts: Vec<Host>,
+    wires: BTreeMap<Connection, Wire>,
+    /// Until this time, any write can break a connection between a gateway and a node.
+    fragile_until_us: u64,
+}
+
+/// A gateway and its machine.
+struct Host {
+    gateway: Gateway,
+    connections: BTreeMap<Socket, Connection>,
+    /// Until these times, no bytes pass between this machine and a node.
+    cut_until_us: BTreeMap<NodeId, u64>,
+}
+
+impl Simulation {
+    pub(super) fn start_gateways(&mut self) {
+        for gateway in 0..self.plan.gateways {
+            let host = self.new_host();
+            self.gateways.hosts.push(host);
+            let phase_us = self.chance.below(TICK_US);
+            self.after(phase_us, Event::GatewayTick { gateway });
+        }
+    }
+
+    /// The gateway gets the addresses of some voters, and has to learn the others.
+    fn new_host(&mut self) -> Host {
+        let voters = self.checker.configuration().voters().take(*self.chance.pick(&[1, 5, 5]));
+        let is_impatient = !self.plan.has_single_faults && self.chance.one_in(3);
+        let gateway = Gateway::new(Settings {
+            seeds: voters.map(|id| member(id).client_address).collect(),
+            hold_us: if is_impatient { SECOND } else { 8 * SECOND },
+            memory_bytes_max: 64 << 20,
+            secret: u128::from(self.chance.next()) << 64,
+        });
+        Host { gateway, connections: BTreeMap::new(), cut_until_us: BTreeMap::new() }
+    }
+
+    pub(super) fn tick_gateway(&mut self, gateway: usize) {
+        self.at_gateway(gateway, Gateway::tick);
+        self.after(TICK_US, Event::GatewayTick { gateway });
+    }
+
+    /// Connects a client to a gateway.
+    pub(super) fn dial_gateway(&mut self, gateway: usize) -> Connection {
+        let socket = self.gateways.hosts[gateway].gateway.accept();
+        self.add_wire(gateway, socket, None)
+    }
+
+    fn add_wire(&mut self, gateway: usize, socket: Socket, node: Option<NodeId>) -> Connection {
+        let connection = self.new_connection();
+        self.gateways.hosts[gateway].connections.insert(socket, connection);
+        self.gateways.wires.insert(connection, Wire::new(gateway, socket, node));
+        connection
+    }
+
+    fn gateway_receives(&mut self, connection: Connection, bytes: &[u8]) {
+        let wire = self.gateways.wires.get_mut(&connection).expect("the bytes come from it");
+        let Wire { gateway, socket: Some(socket), node, .. } = *wire else { return };
+        if node.is_some()
+            && let Some(command) = wire.tap.gateway_reads(bytes, &mut self.coverage)
+        {
+            self.feed.note_blocked(command.as_command());
+        }
+        self.at_gateway(gateway, |gateway, now_us| gateway.received(now_us, socket, bytes));
+    }
+
+    /// Gives input to a gateway, and carries out its output.
+    fn at_gateway(&mut self, gateway: usize, what: impl FnOnce(&mut Gateway, u64)) {
+        what(&mut self.gateways.hosts[gateway].gateway, self.time_us);
+        while let Some(output) = self.gateways.hosts[gateway].gateway.next_output() {
+            match output {
+                Output::Connect { socket, address } => {
+                    let node = node_at(&address).expect("it is the address of a member");
+                    let connection = self.add_wire(gateway, socket, Some(node));
+                    if self.process(node).is_none() {
+                        self.desert_wire(connection);
+                    }
+                }
+                Output::Write(socket) => self.gateway_writes(gateway, socket),
+                Output::Read(_) => {}
+                Output::Close(socket) => self.gateway_closes(gateway, socket),
+                Output::Event(report) => self.note_report(gateway, &report),
+            }
+        }
+    }
+
+    fn gateway_writes(&mut self, gateway: usize, socket: Socket) {
+        let host = &mut self.gateways.hosts[gateway];
+        let (connection, bytes) = (host.connections[&socket], host.gateway.unsent(socket).to_vec());
+        host.gateway.sent(socket, bytes.len());
+        let wire = self.gateways.wires.get_mut(&connection).expect("an open socket has a wire");
+        if wire.node.is_some() {
+            wire.tap.gateway_writes(&bytes);
+        }
+        if !bytes.is_empty() {
+            self.write_wire(connection, Way::FromGateway, &bytes);
+        }
+    }
+
+    fn gateway_closes(&mut self, gateway: usize, socket: Socket) {
+        let connections = &mut self.gateways.hosts[gateway].connections;
+        let connection = connections.remove(&socket).expect("a socket is closed once");
+        if self.plan.has_single_faults && self.gateways.wires[&connection].has_client() {
+            self.checker.fail(format!("a gateway has closed a client: wire {}", connection.0));
+        }
+        self.close_wire(connection);
+    }
+
+    fn note_report(&mut self, gateway: usize, report: &Report) {
+        self.trace(|| format!("gateway {gateway} {report:?}"));
+        let rare = match report {
+            Report::NodeChanged { .. } | Report::LinkLost => return,
+            Report::Settled { was_executed: true } => Some(Rare::SettledExecuted),
+            Report::Settled { was_executed: false } => Some(Rare::SettledVoid),
+            _ if self.plan.has_single_faults => None,
+            Report::ClientClosed(Reason::UnknownOutcome) => Some(Rare::ClosedInDoubt),
+            Report::ClientClosed(Reason::MissedMessages) => Some(Rare::ClosedBeforeGap),
+            Report::ClientClosed(Reason::NoService) => Some(Rare::ClosedWithoutService),
+            Report::ClientClosed(_) | Report::ClusterReplaced => None,
+        };
+        match rare {
+            Some(rare) => self.coverage.count(rare),
+            None => self.checker.fail(format!("a gateway has closed a client: {report:?}")),
+        }
+    }
+
+    /// Whether each gateway knows that all members serve, and has a node for each client.
+    pub(super) fn are_gateways_level(&self) -> bool {
+        self.gateways.hosts.iter().all(|Host { gateway, .. }| {
+            let serving = gateway.conditions().filter(|(_, condition)| condition.serves());
+            serving.count() == self.checker.configuration().members.len()
+                && gateway.figures().moving_count == 0
+        })
+    }
+
+    /// Whether the gateways keep nothing for clients that have left.
+    pub(super) fn are_gateways_tidy(&self) -> bool {
+        let kept = self.gateways.hosts.iter().map(|host| host.gateway.figures().client_count);
+        kept.sum::<usize>() == self.gateways.wires.values().filter(|wire| wire.has_client()).count()
+    }
+
+    // ---- faults -------------------------------------------------------------------------------
+
+    /// Replaces a gateway by a new one.
+    pub(super) fn crash_gateway(&mut self) {
+        let gateway = self.chance.below(self.plan.gateways as u64) as usize;
+        let host = self.new_host();
+        let crashed = std::mem::replace(&mut self.gateways.hosts[gateway], host);
+        for connection in crashed.connections.into_values() {
+            self.break_wire(connection);
+            self.close_wire(connection);
+        }
+        self.coverage.count(Rare::GatewayCrashed);
+    }
+
+    /// Cuts all gateways off a node. Returns for how long.
+    pub(super) fn cut_gateways(&mut self, node: NodeId) -> u64 {
+        let cut_us = self.chance.between(100 * MS, 1_500 * MS);
+        for host in &mut self.gateways.hosts {
+            host.cut_until_us.insert(node, self.time_us + cut_us);
+        }
+        cut_us
+    }
+
+    /// Lets many connections to nodes break. Returns for how long.
+    pub(super) fn make_wires_fragile(&mut self) -> u64 {
+        let fragile_us = self.chance.between(20 * MS, 500 * MS);
+        self.gateways.fragile_until_us = self.time_us + fragile_us;
+        fragile_us
+    }
+
+    pub(super) fn heal_gateways(&mut self) {
+        for host in &mut self.gateways.hosts {
+            host.cut_until_us.clear();
+        }
+    }
+}

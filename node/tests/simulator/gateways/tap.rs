@@ -1,0 +1,82 @@
+//! Reads along on a connection between a gateway and a node, to count the rare cases.
+
+use bytes::{Buf, BytesMut};
+use store::resp::gateway::{Frame, Request};
+use store::resp::{Command, CommandBuf, RequestLimits, RequestParser};
+
+use crate::coverage::{Coverage, Rare};
+
+#[derive(Default)]
+pub struct Tap {
+    /// The last request of the gateway, until its answer is complete.
+    request: Option<Request>,
+    /// The number of replies that the gateway has got for `request`.
+    executed_count: usize,
+    is_blocked: bool,
+    unread: BytesMut,
+}
+
+impl Tap {
+    /// `bytes` must be whole commands.
+    pub fn gateway_writes(&mut self, mut bytes: &[u8]) {
+        let (mut parser, limits) =
+            (RequestParser::default(), RequestLimits::authenticated(1 << 20));
+        while let Some(parsed) = parser.parse(bytes, &limits).expect("a gateway speaks RESP") {
+            if let Some(request) = Request::read(parsed.command) {
+                self.request = Some(request);
+                self.executed_count = 0;
+                self.is_blocked = false;
+            }
+            bytes = &bytes[parsed.consumed..];
+        }
+    }
+
+    /// Returns the command that has begun to wait, if there is one.
+    pub fn gateway_reads(&mut self, bytes: &[u8], coverage: &mut Coverage) -> Option<CommandBuf> {
+        self.unread.extend_from_slice(bytes);
+        let (mut rest, mut blocked) = (&self.unread[..], None);
+        while let Some(frame) = Frame::take(&mut rest).expect("a node sends frames") {
+            match (frame, &self.request) {
+                (Frame::Executed(_), _) => self.executed_count += 1,
+                (Frame::Blocked(command), _) => blocked = Some(command.to_buf()),
+                (Frame::End, Some(Request::Chunk(chunk))) => {
+                    let further_count = Command::decode(&chunk.further).len();
+                    let is_cut = (1..=further_count).contains(&self.executed_count);
+                    coverage.add(Rare::ChunkCut, is_cut.into());
+                    coverage.add(Rare::ChunkOfSeveral, (self.executed_count > 1).into());
+                    self.request = None;
+                }
+                (Frame::End, _) | (Frame::Reply(_), Some(Request::Chunk(_))) => self.request = None,
+                (Frame::Unknown, Some(Request::Settle(_))) => coverage.count(Rare::SettledUnknown),
+                (Frame::Message(..), Some(Request::Resume(resumption))) => {
+                    coverage.count(Rare::MissedMessageResumed);
+                    let is_inside = resumption.seen_count == 2;
+                    coverage.add(Rare::ResumedInsideMessage, is_inside.into());
+                }
+                (Frame::Close, _) => panic!("a node has forbidden a client to move"),
+                _ => {}
+            }
+        }
+        self.unread.advance(self.unread.len() - rest.len());
+        self.is_blocked |= blocked.is_some();
+        blocked
+    }
+
+    /// Call this with the bytes that the node writes after the gateway has left.
+    pub fn node_writes_late(&self, mut bytes: &[u8], coverage: &mut Coverage) {
+        if let Some(Request::Chunk(_)) = self.request {
+            coverage
+                .add(Rare::LateCopyVoid, (Frame::take(&mut bytes) == Ok(Some(Frame::End))).into());
+        }
+    }
+
+    pub fn gateway_leaves(&self, coverage: &mut Coverage) {
+        coverage.add(Rare::LeftInFrame, (!self.unread.is_empty()).into());
+        match self.request {
+            Some(Request::Chunk(_)) if self.executed_count > 0 => coverage.count(Rare::LeftInChunk),
+            Some(Request::Chunk(_)) if self.is_blocked => coverage.count(Rare::LeftBlocked),
+            Some(Request::Settle(_)) => coverage.count(Rare::LeftInSettle),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! The connections of gateways. Like TCP, they keep the order of the bytes, but delay them and split them
+//! anywhere. If a connection breaks, any number of its last bytes is lost in each direction.
+
+use bytes::BytesMut;
+use gateway_core::Socket;
+use paxos::NodeId;
+
+use super::tap::Tap;
+use crate::MS;
+use crate::chance::Chance;
+use crate::machine::Connection;
+use crate::simulation::{Event, Simulation};
+
+/// Bytes that cannot arrive yet are tried again within this time.
+const RETRY_US: u64 = 40 * MS;
+/// The last bytes of a broken connection reach the node within this time, and then its end.
+const LATE_US: u64 = 150 * MS;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Way {
+    ToGateway,
+    FromGateway,
+}
+
+pub struct Wire {
+    pub gateway: usize,
+    /// `None` after the gateway has closed the connection, or has crashed.
+    pub socket: Option<Socket>,
+    /// `None` for the connection of a client.
+    pub node: Option<NodeId>,
+    pub tap: Tap,
+    /// Whether the node or the client has closed the connection.
+    is_deserted: bool,
+    is_broken: bool,
+    /// Indexed by [`Way`].
+    pipes: [Pipe; 2],
+}
+
+#[derive(Default)]
+struct Pipe {
+    bytes: BytesMut,
+    /// Whether the end of the connection follows `bytes`.
+    ends: bool,
+    is_scheduled: bool,
+}
+
+impl Wire {
+    pub fn new(gateway: usize, socket: Socket, node: Option<NodeId>) -> Wire {
+        let (tap, pipes) = Default::default();
+        let socket = Some(socket);
+        Wire { gateway, socket, node, tap, is_deserted: false, is_broken: false, pipes }
+    }
+
+    pub fn has_client(&self) -> bool {
+        self.node.is_none() && !self.is_deserted
+    }
+}
+
+impl Pipe {
+    fn lose_tail(&mut self, chance: &mut Chance) {
+        if !chance.one_in(3) {
+            self.bytes.truncate(chance.below(self.bytes.len() as u64) as usize);
+        }
+    }
+
+    /// Returns the bytes that arrive together.
+    fn take(&mut self, chance: &mut Chance) -> BytesMut {
+        match chance.one_in(4) {
+            true => self.bytes.split_to(chance.between(1, self.bytes.len() as u64) as usize),
+            false => self.bytes.split(),
+        }
+    }
+}
+
+impl Simulation {
+    pub(crate) fn is_wire(&self, connection: Connection) -> bool {
+        self.gateways.wires.contains_key(&connection)
+    }
+
+    pub(crate) fn write_wire(&mut self, connection: Connection, way: Way, bytes: &[u8]) {
+        let Some(wire) = self.gateways.wires.get_mut(&connection) else { return };
+        let pipe = &mut wire.pipes[way as usize];
+        if wire.socket.is_none() {
+            wire.tap.node_writes_late(bytes, &mut self.coverage);
+        } else if !pipe.ends {
+            pipe.bytes.extend_from_slice(bytes);
+            let is_fragile = wire.node.is_some() && !self.calm;
+            if is_fragile && self.time_us < self.gateways.fragile_until_us && self.chance.one_in(4)
+            {
+                self.break_wire(connection);
+            }
+            self.schedule_flow(connection, way);
+        }
+    }
+
+    /// The node or the client closes its connection to a gateway.
+    pub(crate) fn desert_wire(&mut self, connection: Connection) {
+        let Some(wire) = self.gateways.wires.get_mut(&connection) else { return };
+        wire.is_deserted = true;
+        self.end_pipe(connection, Way::ToGateway);
+    }
+
+    /// The gateway closes a connection.
+    pub(super) fn close_wire(&mut self, connection: Connection) {
+        let wire = self.gateways.wires.get_mut(&connection).expect("an open socket has a wire");
+        wire.socket = None;
+        wire.tap.gateway_leaves(&mut self.coverage);
+        self.end_pipe(connection, Way::FromGateway);
+    }
+
+    pub(super) fn break_wire(&mut self, connection: Connection) {
+        let wire = self.gateways.wires.get_mut(&connection).expect("the caller has found it");
+        wire.is_broken = true;
+        for pipe in &mut wire.pipes {
+            pipe.lose_tail(&mut self.chance);
+        }
+        self.trace(|| format!("wire {} breaks", connection.0));
+        self.end_pipe(connection, Way::ToGateway);
+        self.end_pipe(connection, Way::FromGateway);
+    }
+
+    /// Call this when the process of a node has ended.
+    pub(crate) fn break_wires_of(&mut self, node: NodeId) {
+        let wires = self.gateways.wires.iter().filter(|(_, wire)| wire.node == Some(node));
+        for connection in Vec::from_iter(wires.map(|(connection, _)| *connection)) {
+            self.break_wire(connection);
+            self.desert_wire(connection);
+        }
+    }
+
+    fn end_pipe(&mut self, connection: Connection, way: Way) {
+        let wire = self.gateways.wires.get_mut(&connection).expect("the caller has found it");
+        if !std::mem::replace(&mut wire.pipes[way as usize].ends, true) {
+            self.schedule_flow(connection, way);
+        }
+    }
+
+    fn schedule_flow(&mut self, connection: Connection, way: Way) {
+        let wire = self.gateways.wires.get_mut(&connection).expect("the caller has found it");
+        if std::mem::replace(&mut wire.pipes[way as usize].is_scheduled, true) {
+            return;
+        }
+        let longest_us = match way {
+            _ if wire.node.is_none() || self.calm => 200,
+            Way::FromGateway if wire.is_broken => *self.chance.pick(&[MS, LATE_US]),
+            _ => self.plan.delay_us.1,
+        };
+        let delay_us = self.chance.between(20, longest_us);
+        self.after(delay_us, Event::Flow { connection, way });
+    }
+
+    fn is_held_up(&self, wire: &Wire, way: Way) -> bool {
+        let host = &self.gateways.hosts[wire.gateway];
+        let is_cut = |node| {
+            // Without `hints`, the machine of a dead process answers nothing.
+            let is_dead = !self.plan.hints && self.process(node).is_none() && wire.socket.is_some();
+            is_dead || host.cut_until_us.get(&node).is_some_and(|until_us| self.time_us < *until_us)
+        };
+        wire.node.is_some_and(is_cut)
+            || match way {
+                Way::ToGateway => wire.socket.is_some_and(|socket| !host.gateway.may_read(socket)),
+                Way::FromGateway => {
+                    wire.node.is_some_and(|it| self.paused_until_us.contains_key(&it))
+                }
+            }
+    }
+
+    /// Delivers some bytes, or the end of the connection.
+    pub(crate) fn flow(&mut self, connection: Connection, way: Way) {
+        let Some(wire) = self.gateways.wires.get(&connection) else { return };
+        if self.is_held_up(wire, way) {
+            let delay_us = self.chance.between(MS, RETRY_US);
+            return self.after(delay_us, Event::Flow { connection, way });
+        }
+        let wire = self.gateways.wires.get_mut(&connection).expect("it was just found");
+        let pipe = &mut wire.pipes[way as usize];
+        pipe.is_scheduled = false;
+        if pipe.bytes.is_empty() {
+            return self.deliver_end(connection, way);
+        }
+        let bytes = pipe.take(&mut self.chance);
+        let Wire { node, is_deserted, .. } = *wire;
+        let pipe = &wire.pipes[way as usize];
+        if pipe.ends || !pipe.bytes.is_empty() {
+            self.schedule_flow(connection, way);
+        }
+        let start = bytes[..bytes.len().min(160)].escape_ascii();
+        self.trace(|| format!("wire {} of {node:?} {way:?} {start}", connection.0));
+        match (way, node) {
+            (Way::ToGateway, _) => self.gateway_receives(connection, &bytes),
+            _ if is_deserted => {}
+            (_, Some(node)) => {
+                self.at(node, |process, now| process.request(now, connection, &bytes))
+            }
+            (_, None) => self.reply(connection, &bytes),
+        }
+    }
+
+    fn deliver_end(&mut self, connection: Connection, way: Way) {
+        let Wire { gateway, socket, node, is_deserted, .. } = self.gateways.wires[&connection];
+        match (way, socket) {
+            (Way::ToGateway, None) => {}
+            (Way::ToGateway, Some(socket)) => {
+                self.trace(|| format!("wire {} ends at the gateway", connection.0));
+                self.at_gateway(gateway, |gateway, now_us| gateway.ended(now_us, socket));
+            }
+            // The gateway notices a break before the node does.
+            (Way::FromGateway, Some(_)) => self.schedule_flow(connection, way),
+            (Way::FromGateway, None) => {
+                self.gateways.wires.remove(&connection);
+                match node {
+                    _ if is_deserted => {}
+                    Some(node) => self.at(node, |process, _| process.hang_up(connection)),
+                    None => self.closed(connection),
+                }
+            }
+        }
+    }
+}
