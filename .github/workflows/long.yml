@@ -27,6 +27,7 @@ jobs:
           - nemesis SECONDS=600
           - nemesis SECONDS=600 BROKEN=ReportedValuesAreAdopted
           - compat
+          - compat GATEWAY=1
           - failover CHECK=1
           - soak
           - measures

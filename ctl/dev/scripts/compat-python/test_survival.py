@@ -1,4 +1,4 @@
-"""Four processes use a library at a follower, and one of them kills the leader with SIGKILL."""
+"""Four processes use a library at a follower or a gateway, and one of them kills the leader with SIGKILL."""
 
 import multiprocessing
 import os
@@ -15,19 +15,22 @@ PROCESSES = 4
 @dataclass
 class Cluster:
     leader_pid: int
-    follower_url: str
+    # The address of a follower, or of a gateway, which prefers the leader.
+    url: str
 
 
 @pytest.fixture
-def cluster(client):
+def cluster(url):
     """Finds the current roles. The test must kill the leader, and then this fixture starts it again."""
     if "PAXOSCTL" not in os.environ:
         pytest.skip("redis-server has no leader")
-    nodes = client.execute_command("CLUSTER", "SLOTS")[0][2:]
+    # A gateway refuses CLUSTER.
+    node = redis.Redis("127.0.0.1", int(os.environ["COMPAT_NODE_PORT"]))
+    nodes = node.execute_command("CLUSTER", "SLOTS")[0][2:]
     leader_url, follower_url, *_ = [f"redis://{host.decode()}:{port}" for host, port, *_ in nodes]
     leader = redis.Redis.from_url(leader_url)
     pid = leader.info("server")["process_id"]
-    yield Cluster(pid, follower_url)
+    yield Cluster(pid, url if os.environ.get("COMPAT_GATEWAY") else follower_url)
     subprocess.run([os.environ["PAXOSCTL"], "start"], check=True)
     assert leader.info("server")["process_id"] != pid, "the test has not killed the leader"
 
@@ -53,7 +56,7 @@ def run_in_processes(work):
 def test_incr_through_failover(cluster):
     from django_redis.cache import RedisCache
 
-    cache = RedisCache(cluster.follower_url, {})
+    cache = RedisCache(cluster.url, {})
     cache.set("counter", 0, None)
 
     def work():
@@ -66,7 +69,7 @@ def test_incr_through_failover(cluster):
 
 
 def test_lock_through_failover(cluster, tmp_path):
-    client = redis.Redis.from_url(cluster.follower_url)
+    client = redis.Redis.from_url(cluster.url)
     # The file system is the witness: `mkdir` fails while another holder has the folder.
     held = tmp_path / "held"
 
