@@ -180,11 +180,11 @@ nemesis: compile-dev ## inject all faults into real nodes for SECONDS (needs roo
 fuzz: ## fuzz TARGET=resp, wire, journal, restore, inventory, … for SECONDS (needs cargo-fuzz)
 	@$(SCRIPTS)/fuzz '$(if $(filter command line,$(origin TARGET)),$(TARGET))' '$(or $(SECONDS),60)'
 
-compat: compile ## run the tests of Redis 7.0, redis-py and Python libraries against a follower; ONLY='geo libraries heavy' selects groups, SERVER=redis compares
-	@$(SCRIPTS)/compat '$(or $(SERVER),$(BIN))' '$(or $(BASE_PORT),23379)' $(ONLY)
+compat: compile ## run the tests of Redis 7.0, redis-py and Python libraries against a follower, or with GATEWAY=1 through a gateway; ONLY='geo libraries heavy' selects groups, SERVER=redis compares
+	@COMPAT_GATEWAY='$(GATEWAY)' $(SCRIPTS)/compat '$(or $(SERVER),$(BIN))' '$(or $(BASE_PORT),23379)' $(ONLY)
 
-failover: compile ## run job queues through faults, here and at Redis with Sentinel (needs root); ONLY='redis kill celery' selects, CHECK=1 tests our promises with FAULTS=20 faults
-	@$(SCRIPTS)/failover '$(BIN)' $(if $(CHECK),--check) $(if $(FAULTS),--faults '$(FAULTS)') $(ONLY)
+failover: compile ## run job queues through faults, here and at Redis with Sentinel (needs root); ONLY='redis kill celery' selects, CHECK=1 tests our promises with FAULTS=30 faults, STRICT=1 also the gateway's pauses
+	@$(SCRIPTS)/failover '$(BIN)' $(if $(CHECK),--check) $(if $(STRICT),--strict) $(if $(FAULTS),--faults '$(FAULTS)') $(ONLY)
 
 style: ## check the format of the code
 	cargo fmt --all --check
@@ -220,6 +220,7 @@ test-long: ## run all tests, also those that take hours: the optimised build, 10
 	$(MAKE) nemesis SECONDS=600
 	$(MAKE) nemesis SECONDS=600 BROKEN=ReportedValuesAreAdopted
 	$(MAKE) compat
+	$(MAKE) compat GATEWAY=1
 	$(MAKE) failover CHECK=1
 	$(MAKE) soak
 	$(MAKE) measures

@@ -7,9 +7,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from network import VOTERS
 from processes import Failure, Process, happens_within
-from store import PASSWORD
 
 PROGRAMS = Path(__file__).parent / "programs"
 # A client is stuck if it has no success for this time, although the store is healthy.
@@ -26,9 +24,8 @@ def _python(*arguments):
     return [sys.executable, *arguments]
 
 
-CELERY_WORKER = ["worker", "--concurrency", "1", "--without-mingle"]
 QUEUES = {
-    "celery": Library(_python("celery_jobs.py"), _python("-m", "celery", "-A", "celery_jobs", *CELERY_WORKER)),
+    "celery": Library(_python("celery_jobs.py", "producer"), _python("celery_jobs.py", "worker")),
     "rq": Library(_python("rq_jobs.py", "producer"), _python("rq_jobs.py", "worker")),
     "bullmq": Library(_python("bullmq_jobs.py", "producer"), _python("bullmq_jobs.py", "worker")),
     "sidekiq": Library(["ruby", "sidekiq_jobs.rb"], ["sidekiq", "-r", "./sidekiq_jobs.rb", "-c", "1"]),
@@ -83,11 +80,7 @@ class Clients:
 
     def __init__(self, libraries, store, witness):
         self.witness = witness
-        environment = {"WITNESS": str(witness.path), "PASSWORD": PASSWORD}
-        if store.fixed_host:
-            environment["HOST"] = store.fixed_host.address
-        else:
-            environment["SENTINELS"] = " ".join(f"{host.address}:{store.sentinel_port}" for host in VOTERS)
+        environment = {"WITNESS": str(witness.path), "PASSWORD": store.password, **store.addresses_for_clients()}
         self.producers = []
         self.workers = []
         for name in libraries:

@@ -1,126 +1,157 @@
-"""This cluster, with its default settings."""
+"""This cluster, with its default settings. `paxosctl` installs it through ssh, as on real hosts."""
 
-import hashlib
 import json
-import secrets
-import subprocess
-from http.client import HTTPConnection, HTTPException
+import os
+import select
+import shutil
+import signal
+from contextlib import suppress
+from pathlib import Path
 
-from network import CLIENTS_ADDRESS, LEARNER, PORT, VOTERS, Host
-from processes import run, wait_until
-from store import PASSWORD, Store
+from network import CLIENTS_ADDRESS, PORT, SPARE, Host, page
+from processes import Failure, Process, run, wait_until
+from store import Store
 
-PEER_PORT = 7380
 HTTP_PORT = 7381
+# The user and the group of the nodes.
+ACCOUNT = 65534
 
-NODE_TOML = """\
-schema = 1
-cluster = "failover"
-cluster_uuid = "{uuid}"
-id = {host.id}
-name = "{host.name}"
-data_dir = "{folder}/data"
-
-[listen]
-{addresses}
-
-[security]
-scrape_from = ["{clients}/32"]
+PASSWD = f"""\
+root:*:0:0::/:/bin/false
+sshd:*:1:1::/:/bin/false
+paxos:*:{ACCOUNT}:{ACCOUNT}::/mnt:/bin/sh
 """
 
-MEMBER_TOML = """
-[[member]]
-id = {host.id}
+INVENTORY = """\
+schema = 1
+cluster = {{ name = "failover", binary = "{programs}/paxos-node" }}
+security = {{ scrape_from = ["{clients}/32"] }}
+
+[defaults]
+deploy_dir = "/mnt/deploy"
+data_dir = "/mnt/data"
+supervisor = "process"
+ssh = {{ user = "paxos", identity_file = "key", known_hosts = "known_hosts" }}
+"""
+
+HOST = """
+[[host]]
 name = "{host.name}"
-role = "{role}"
-incarnation = "{identity[incarnation]}"
-public_key = "{identity[public_key]}"
-{addresses}
+id = {host.id}
+address = "{host.address}"
 """
 
 
 class Cluster(Store):
     sentinel_port = PORT
 
-    def __init__(self, folder, program, fixed_host):
+    def __init__(self, folder, programs, fixed_host=None):
         super().__init__(folder)
-        self.program = program
+        self.programs = programs
         self.fixed_host = fixed_host
-        self.hosts = [*VOTERS, LEARNER] if fixed_host == LEARNER else VOTERS
+        self._inventory = folder / "inventory.toml"
+        self._sshds = {}
+        self._node_pids = {}
 
     def create(self):
-        uuid = secrets.token_hex(16)
-        members = f'cluster_uuid = "{uuid}"\n'
-        for host in self.hosts:
-            members += self._format(host, uuid)
-        for host in self.hosts:
-            (self.folder / host.name / "members.toml").write_text(members)
-            self.start(host)
-        wait_until("the cluster has a user", self._add_user)
+        # One key serves the login and all hosts.
+        run("ssh-keygen", "-t", "ed25519", "-N", "", "-f", self.folder / "key")
+        (self.folder / "known_hosts").write_text("* " + (self.folder / "key.pub").read_text())
+        self._inventory.write_text(INVENTORY.format(programs=self.programs, clients=CLIENTS_ADDRESS))
+        for host in self.voters:
+            self._add_host(host)
+        self._paxosctl("up")
+        self.password = json.loads(self._paxosctl("user", "add", "app", "--output", "json"))["password"]
 
-    def command(self, host):
-        return [self.program, "--config", self.folder / host.name / "node.toml"]
+    def start(self, host):
+        """Starts the watcher of the node, as the boot of its host would."""
+        enter = ["nsenter", f"--target={self._sshds[host].pid}", "--mount", "--net", f"-S{ACCOUNT}", f"-G{ACCOUNT}"]
+        Process([*enter, "/mnt/deploy/paxos-host", "watch", "/mnt/deploy"], self.folder / f"{host.name}.log")
+
+    def stop(self, host, how=signal.SIGKILL):
+        """Sends the signal to the watcher, whose node ends in the same way."""
+        node = self._node_pid(host)
+        watcher = int(Path(f"/proc/{node}/stat").read_text().split()[3])
+        ends = [os.pidfd_open(node), os.pidfd_open(watcher)]
+        os.kill(watcher, how)
+        for end in ends:
+            wait_until(f"the node of {host.name} ends", lambda: select.select([end], [], [], 1)[0])
+            os.close(end)
+        del self._node_pids[host]
+
+    def send_signal(self, host, number):
+        os.kill(self._node_pid(host), number)
+
+    def close(self):
+        for host in self._sshds:
+            for pid in host.pids():
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+            wait_until(f"all processes of {host.name} end", lambda: not host.pids())
+            with suppress(FileNotFoundError):
+                (self.folder / host.name / "data/trace").rename(self.folder / f"{host.name}-trace")
 
     def leader_according_to(self, host):
         leader = _status(host).get("leader")
         return leader and Host(leader)
 
     def is_healthy(self):
-        for host in self.hosts:
-            if _page(host, "/readyz") is None:
+        for host in self.voters:
+            if page(host.address, HTTP_PORT, "/readyz") is None:
                 return False
             connected = [peer for peer in _status(host).get("peers", []) if peer["connected"]]
-            if len(connected) < len(self.hosts) - 1:
+            if len(connected) < len(self.voters) - 1:
                 return False
-        return True
+        return all(self._node_pid(host) for host in self.voters)
 
     def ask_for_new_leader(self):
         leader = self.wait_for_leader()
-        successor = next(host for host in VOTERS if host not in [leader, self.fixed_host])
-        transfer = [*self.command(leader), "admin", "transfer", str(successor.id)]
+        successor = next(host for host in self.voters if host not in [leader, self.fixed_host])
+        self._paxosctl("member", "lead", successor.name)
 
-        def is_transferred():
-            return self.leader() == successor or subprocess.run(transfer, capture_output=True).returncode == 0
+    def restart(self):
+        former = {self._node_pid(host) for host in self.voters}
+        self._paxosctl("restart")
+        self._node_pids.clear()
+        if any(self._node_pid(host) in former for host in self.voters):
+            raise Failure("the fault had no effect: a node was not restarted")
 
-        # An attempt fails if a disk is slow at that moment.
-        wait_until(f"{leader.name} has transferred its leadership to {successor.name}", is_transferred)
+    def replace(self, host):
+        self._add_host(SPARE)
+        self._paxosctl("member", "replace", host.name, SPARE.name)
+        self.voters.remove(host)
+        self.voters.append(SPARE)
+        if _status(host):
+            raise Failure(f"the fault had no effect: {host.name} answers although it is replaced")
 
-    def _add_user(self):
-        """Returns whether the user exists now. A repeated request has no effect, because it names revision 0."""
-        user = [*self.command(self.hosts[0]), "admin", "user"]
-        digest = hashlib.sha256(PASSWORD.encode()).hexdigest()
-        subprocess.run([*user, "add", "0", "app", digest, "~* &* +@all"], capture_output=True)
-        listed = subprocess.run([*user, "list"], capture_output=True)
-        return listed.returncode == 0 and bool(json.loads(listed.stdout)["users"])
+    def _paxosctl(self, *arguments):
+        return run(self.programs / "paxosctl", "--inventory", self._inventory, "--yes", *arguments)
 
-    def _format(self, host, uuid):
-        """Creates the settings and the data folder of a node. Returns its part of `members.toml`."""
+    def _add_host(self, host):
+        """Starts the sshd of a host, and adds the host to the inventory."""
         folder = self.folder / host.name
         folder.mkdir()
-        ports = {"client": PORT, "peer": PEER_PORT, "http": HTTP_PORT}
-        addresses = "\n".join(f'{name} = "{host.address}:{port}"' for name, port in ports.items())
-        settings = NODE_TOML.format(
-            uuid=uuid, host=host, folder=folder, addresses=addresses, clients=CLIENTS_ADDRESS
-        )
-        (folder / "node.toml").write_text(settings)
-        run(*self.command(host), "format")
-        identity = json.loads(run(*self.command(host), "identity"))
-        role = "learner" if host == LEARNER else "voter"
-        return MEMBER_TOML.format(host=host, role=role, identity=identity, addresses=addresses)
+        (folder / "passwd").write_text(PASSWD)
+        for name in ["key", "key.pub"]:
+            shutil.copy(self.folder / name, folder)
+        for path in [folder, folder / "passwd", folder / "key.pub"]:
+            os.chown(path, ACCOUNT, ACCOUNT)
+        sshd = host.inside(Path(__file__).parent / "host.sh", folder)
+        self._sshds[host] = Process(sshd, self.folder / f"{host.name}-sshd.log")
+        listeners = host.inside("ss", "--tcp", "--listening", "--no-header", "sport", ":22")
+        wait_until(f"the sshd of {host.name} listens", lambda: run(*listeners))
+        with self._inventory.open("a") as inventory:
+            inventory.write(HOST.format(host=host))
+
+    def _node_pid(self, host):
+        """Fails after a crash of the node, also if its watcher has started it again."""
+        for pid in host.pids():
+            with suppress(FileNotFoundError, ProcessLookupError):
+                is_node = Path(f"/proc/{pid}/comm").read_text() == "paxos-node\n"
+                if is_node and self._node_pids.setdefault(host, pid) == pid:
+                    return pid
+        raise Failure(f"the node of {host.name} has ended by itself")
 
 
 def _status(host):
-    return json.loads(_page(host, "/status") or "{}")
-
-
-def _page(host, path):
-    """Returns None if the node does not answer with the code 200."""
-    connection = HTTPConnection(host.address, HTTP_PORT, timeout=0.5)
-    try:
-        connection.request("GET", path)
-        response = connection.getresponse()
-        return response.read() if response.status == 200 else None
-    except (OSError, HTTPException):
-        return None
-    finally:
-        connection.close()
+    return json.loads(page(host.address, HTTP_PORT, "/status") or "{}")

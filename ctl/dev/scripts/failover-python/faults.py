@@ -11,12 +11,13 @@ from contextlib import contextmanager
 from functools import partial
 
 import network
-from network import VOTERS
 from processes import Failure, wait_until
 
 # A failed server stays away this long after its replacement. This is longer than the promised pause,
 # so its return cannot be the reason why work continues in time.
 AWAY_SECONDS = 3
+# The name of the fault after which a gateway promises a shorter pause.
+KILLED = "node in use killed"
 
 
 def kill_leader(store):
@@ -41,7 +42,7 @@ def planned_failover(store):
 def rolling_restart(store):
     """Restarts the followers. Then it moves the leadership, and restarts the former leader."""
     leader = store.wait_for_leader()
-    for host in sorted(store.servers, key=lambda host: host == leader):
+    for host in sorted(store.voters, key=lambda host: host == leader):
         if host == store.wait_for_leader():
             store.hand_over()
         store.stop(host, signal.SIGTERM)
@@ -69,9 +70,36 @@ def of_other_nodes(count):
     return [(f"{victim} {kind}", partial(_fail_other_node, kinds[kind], victim == "leader")) for kind, victim in pairs]
 
 
+def of_node_in_use(count):
+    """Returns faults, with their names, of the node that a gateway uses: kills, freezes and cuts in turn.
+    Two commands of an operator come in the middle, so that later faults can hit the new member."""
+    cuts = {
+        "its replies dropped": lambda _store, host: network.replies_dropped(host),
+        "cut off from nodes": _cut_off,
+        "cut off from all": lambda _store, host: network.unplugged(host),
+    }
+    kinds = []
+    for cut in cuts.items():
+        kinds += [(KILLED, _killed), ("node in use frozen", _frozen), cut]
+    chosen = itertools.islice(itertools.cycle(kinds), count)
+    faults = [(name, partial(_fail_node_in_use, failed)) for name, failed in chosen]
+    commands = [
+        ("paxosctl restart", lambda store: store.restart()),
+        ("member replace", lambda store: store.replace(store.host_of_clients())),
+    ]
+    return faults[: count // 2] + commands + faults[count // 2 :]
+
+
+def _fail_node_in_use(failed, store):
+    host = store.host_of_clients()
+    with failed(store, host):
+        time.sleep(AWAY_SECONDS)
+        store.wait_for_move(host)
+
+
 def _fail_other_node(failed, hits_leader, store):
     leader = store.wait_for_leader()
-    follower = next(host for host in VOTERS if host not in [leader, store.fixed_host])
+    follower = next(host for host in store.voters if host not in [leader, store.fixed_host])
     _fail(store, failed, leader if hits_leader else follower)
 
 
@@ -96,11 +124,11 @@ def _killed(store, host):
 
 @contextmanager
 def _frozen(store, host):
-    store.servers[host].send_signal(signal.SIGSTOP)
+    store.send_signal(host, signal.SIGSTOP)
     yield
     if store.leader_according_to(host):
         raise Failure(f"the fault had no effect: {host.name} answers although it is frozen")
-    store.servers[host].send_signal(signal.SIGCONT)
+    store.send_signal(host, signal.SIGCONT)
 
 
 def _cut_off(_store, host):

@@ -21,13 +21,14 @@ import sentinel
 import trial
 from clients import LIBRARIES
 from cluster import Cluster
-from network import LEARNER, VOTERS
+from gateway import ClusterWithGateway
+from network import VOTERS
 from processes import Failure
 from sentinel import RedisWithSentinel
 
 STORES = {
+    "gateway": "this cluster, with a gateway",
     "follower": "this cluster, at a follower",
-    "learner": "this cluster, at a learner",
     "sentinel": "this cluster, with Sentinel",
     "redis": "Redis with Sentinel",
     "valkey": "Valkey with Sentinel",
@@ -46,14 +47,14 @@ OPTIONAL = {"valkey": "valkey-server", "sidekiq": "sidekiq"}
 class Run:
     def __init__(self, arguments):
         self.folder = arguments.folder
-        self.node_program = arguments.programs.resolve() / "paxos-node"
+        self.programs = arguments.programs.resolve()
         self.names = arguments.names
         self.libraries = self.selected(LIBRARIES)
 
-    def selected(self, known, default=None):
+    def selected(self, known):
         named = [name for name in known if name in self.names]
         available = []
-        for name in named or default or known:
+        for name in named or known:
             if name not in OPTIONAL or shutil.which(OPTIONAL[name]):
                 available.append(name)
             elif named:
@@ -68,8 +69,9 @@ class Run:
             return RedisWithSentinel(folder, "redis-server")
         if name == "valkey":
             return RedisWithSentinel(folder, "valkey-server", ["COORDINATED"])
-        fixed_host = {"follower": VOTERS[1], "learner": LEARNER, "sentinel": None}[name]
-        return Cluster(folder, self.node_program, fixed_host)
+        if name == "gateway":
+            return ClusterWithGateway(folder, self.programs)
+        return Cluster(folder, self.programs, VOTERS[1] if name == "follower" else None)
 
     def trial(self, name, faults):
         store = self.store(name)
@@ -82,41 +84,50 @@ class Run:
 
     def compare(self):
         chosen = [FAULTS[name] for name in self.selected(FAULTS)]
-        stores = self.selected(STORES, default=["follower", "sentinel", "redis", "valkey"])
+        stores = self.selected(STORES)
         results = {name: self.trial(name, chosen) for name in stores}
         rows = []
         for number, (fault, _function) in enumerate(chosen):
             rows += [(fault, STORES[name], [rounds[number]]) for name, rounds in results.items()]
         report.print_table(rows)
 
-    def check(self, count):
+    def check(self, count, is_strict):
         if any(name in [*FAULTS, "redis", "valkey"] for name in self.names):
-            raise Failure("the check has its own faults and stores; select libraries, follower, learner or sentinel")
+            raise Failure("the check has its own faults and stores; select libraries, gateway, follower or sentinel")
         rows = []
         broken = []
-        for name in self.selected(["follower", "learner", "sentinel"]):
-            if name == "sentinel":
+        for name in self.selected(["gateway", "follower", "sentinel"]):
+            if name == "gateway":
+                rounds = self.trial(name, faults.of_node_in_use(count))
+                for fault in dict.fromkeys(round.fault for round in rounds):
+                    alike = [round for round in rounds if round.fault == fault]
+                    rows.append((f"{fault}: {len(alike)}", STORES[name], alike))
+                long_pauses = list(promises.short_pauses(rounds))
+                report.print_pauses(rounds, long_pauses)
+                texts = [*promises.no_damage(rounds), *(long_pauses if is_strict else [])]
+            elif name == "sentinel":
                 rounds = self.trial(name, [FAULTS["kill"]] * math.ceil(count / 4))
                 rows.append((f"leaders killed: {len(rounds)}", STORES[name], rounds))
                 texts = promises.with_sentinel(rounds)
             else:
                 rounds = self.trial(name, faults.of_other_nodes(count))
                 rows.append((f"other nodes failed: {count}", STORES[name], rounds))
-                texts = promises.at_fixed_address(rounds)
+                texts = promises.no_damage(rounds)
             broken += [f"{STORES[name]}: {text}" for text in texts]
         report.print_table(rows)
         if broken:
             raise Failure("\n  ".join(["promises are broken:", *broken]))
-        print("all promises are kept")
+        print("the check has passed")
 
 
 def main():
     known = [*STORES, *FAULTS, *LIBRARIES]
     parser = argparse.ArgumentParser(prog="failover", description=__doc__)
     parser.add_argument("folder", type=Path, help="for data and logs; its former content is removed")
-    parser.add_argument("programs", type=Path, help="the folder with paxos-node")
+    parser.add_argument("programs", type=Path, help="the folder with paxosctl, paxos-host and paxos-node")
     parser.add_argument("--check", action="store_true")
-    parser.add_argument("--faults", type=int, default=20, help="for each store of the check; Sentinel gets a quarter")
+    parser.add_argument("--strict", action="store_true", help="also fail after a long pause with a gateway")
+    parser.add_argument("--faults", type=int, default=30, help="for each store of the check; Sentinel gets a quarter")
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
     arguments = parser.parse_intermixed_args()
     if arguments.faults < 1:
@@ -136,7 +147,7 @@ def main():
         run = Run(arguments)
         network.create()
         if arguments.check:
-            run.check(arguments.faults)
+            run.check(arguments.faults, arguments.strict)
         else:
             run.compare()
     except Failure as failure:

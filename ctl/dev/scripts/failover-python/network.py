@@ -7,6 +7,7 @@ from the other hosts.
 import json
 from contextlib import contextmanager
 from dataclasses import dataclass
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
 from processes import Failure, run
@@ -31,19 +32,23 @@ class Host:
         """Returns the command line that runs `command` on this host."""
         return ["ip", "netns", "exec", self.name, *command]
 
+    def pids(self):
+        return [int(pid) for pid in run("ip", "netns", "pids", self.name).split()]
+
 
 VOTERS = [Host(1), Host(2), Host(3)]
-# Stands for the machine of the application. No fault hits it, except the death of the clients' node.
-LEARNER = Host(4)
+# The host for `member replace`.
+SPARE = Host(4)
 
 
 def create():
     # A private folder for the names of the namespaces, so that they vanish with this process.
     Path("/run/netns").mkdir(exist_ok=True)
     run("mount", "-t", "tmpfs", "none", "/run/netns")
+    run("ip", "link", "set", "dev", "lo", "up")
     run("ip", "link", "add", "name", "switch", "up", "type", "bridge")
     run("ip", "address", "add", f"{CLIENTS_ADDRESS}/24", "dev", "switch")
-    for host in [*VOTERS, LEARNER]:
+    for host in [*VOTERS, SPARE]:
         run("ip", "netns", "add", host.name)
         run("ip", "link", "add", "name", host.name, "type", "veth", "peer", "name", "eth0", "netns", host.name)
         run("ip", "link", "set", "dev", host.name, "master", "switch", "up")
@@ -52,14 +57,38 @@ def create():
             run(*host.inside("ip", "link", "set", "dev", device, "up"))
 
 
+def page(address, port, path):
+    """Returns None if the server does not answer with the code 200."""
+    connection = HTTPConnection(address, port, timeout=0.5)
+    try:
+        connection.request("GET", path)
+        response = connection.getresponse()
+        return response.read().decode() if response.status == 200 else None
+    except (OSError, HTTPException):
+        return None
+    finally:
+        connection.close()
+
+
+def connections_to(host):
+    """Counts the connections from the machine of the clients to the client port of `host`."""
+    listed = run("ss", "--tcp", "--numeric", "--no-header", "state", "established", "dst", f"{host.address}:{PORT}")
+    return len(listed.splitlines())
+
+
 def cut_off(host):
     """Drops all packets between `host` and the other hosts, during a `with` block."""
-    return _drop("forward", [f"ip saddr {host.address}", f"ip daddr {host.address}"])
+    return _drop(["forward"], [f"ip saddr {host.address}", f"ip daddr {host.address}"])
+
+
+def unplugged(host):
+    """Like `cut_off`, but the clients do not reach `host` either."""
+    return _drop(["forward", "input", "output"], [f"ip saddr {host.address}", f"ip daddr {host.address}"])
 
 
 def replies_dropped(host):
     """Drops all replies of `host` to the clients, during a `with` block. Requests still arrive."""
-    return _drop("input", [f"ip saddr {host.address} tcp sport {PORT} tcp flags psh"])
+    return _drop(["input"], [f"ip saddr {host.address} tcp sport {PORT} tcp flags psh"])
 
 
 def discard_unsent(host):
@@ -72,10 +101,10 @@ def discard_unsent(host):
 
 
 @contextmanager
-def _drop(hook, matches):
+def _drop(hooks, matches):
     rules = "".join(f"{match} counter name dropped drop; " for match in matches)
-    chain = f"chain rules {{ type filter hook {hook} priority 0; {rules}}}"
-    run("nft", f"table bridge fault {{ counter dropped {{ }}; {chain}; }}")
+    chains = "".join(f"chain at_{hook} {{ type filter hook {hook} priority 0; {rules}}}; " for hook in hooks)
+    run("nft", f"table bridge fault {{ counter dropped {{ }}; {chains}}}")
     yield
     counter = json.loads(run("nft", "--json", "list counter bridge fault dropped"))["nftables"][-1]["counter"]
     run("nft", "delete table bridge fault")

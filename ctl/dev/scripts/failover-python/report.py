@@ -1,8 +1,9 @@
 """Prints the results: first the damage of each library, then the table."""
 
 from clients import LIBRARIES, QUEUES
+from promises import KILL_PAUSE_SECONDS, OTHER_PAUSE_SECONDS
 
-COLUMNS = "{:<22}{:<28}{:>7}{:>6}{:>7}{:>7}{:>9}{:>9}{:>8}{:>9}"
+COLUMNS = "{:<25}{:<29}{:>7}{:>7}{:>6}{:>7}{:>7}{:>9}{:>9}{:>8}{:>9}"
 ERRORS_SHOWN = 2
 
 
@@ -10,6 +11,8 @@ def print_details(rounds):
     for round in rounds:
         pauses = ", ".join(f"{library} {damage.pause:.2f} s" for library, damage in round.damage.items())
         print(f"  {round.fault}: {pauses}")
+        if round.recovered or round.closed:
+            print(f"    gateway: lost replies recovered {round.recovered}, clients closed {round.closed}")
         for library, damage in round.damage.items():
             if damage.counts():
                 print(f"    {library}: {damage.counts()}")
@@ -17,22 +20,30 @@ def print_details(rounds):
                 print(f"      {count:>4} × {error.splitlines()[0][:100]}")
 
 
+def print_pauses(rounds, long_pauses):
+    limits = f"below {KILL_PAUSE_SECONDS} s after a kill, and below {OTHER_PAUSE_SECONDS} s otherwise"
+    print(f"  {len(rounds) - len(long_pauses)} of {len(rounds)} pauses are as promised: {limits}")
+    for text in long_pauses:
+        print(f"    {text}")
+
+
 def print_table(rows):
     """Each row is the name of a fault, the name of a store, and the rounds to add up."""
     print()
-    print(COLUMNS.format("", "", "writes", "jobs", "jobs", "lock", "workers", "workers", "client", "longest"))
-    print(COLUMNS.format("fault", "store", "lost", "lost", "twice", "twice", "stuck", "crashed", "errors", "pause"))
+    print(COLUMNS.format("", "", "writes", "writes", "jobs", "jobs", "lock", "workers", "workers", "client", "longest"))
+    print(COLUMNS.format("fault", "store", "lost", "twice", "lost", "twice", "twice", "stuck", "crashed", "errors", "pause"))
     for fault, store, rounds in rows:
         everything = _damages(rounds, LIBRARIES)
         cells = [
             sum(damage.lost for damage in _damages(rounds, ["writes"])),
+            sum(damage.twice for damage in _damages(rounds, ["writes"])),
             sum(damage.lost for damage in _damages(rounds, QUEUES)),
             sum(damage.twice for damage in _damages(rounds, QUEUES)),
             sum(damage.twice for damage in _damages(rounds, ["lock"])),
             sum(damage.stuck for damage in everything),
             sum(damage.crashed for damage in everything),
-            sum(damage.errors.total() for damage in everything),
-            f"{max(damage.pause for damage in everything):.1f} s",
+            sum(damage.errors.total() for damage in everything) + sum(round.closed for round in rounds),
+            f"{max(round.pause() for round in rounds):.2f} s",
         ]
         print(COLUMNS.format(fault, store, *cells))
 

@@ -1,12 +1,14 @@
 """Redis or Valkey: a master and two replicas, and a Sentinel on each of the three hosts."""
 
+import secrets
+import signal
 import time
 
 import redis
 
 from network import PORT, VOTERS
-from processes import Process, run, wait_until
-from store import PASSWORD, Store
+from processes import Failure, Process, run, wait_until
+from store import Store
 
 # The safest settings. A master without a replica refuses writes. A new replica gets its data at once.
 SERVER_SETTINGS = {
@@ -37,6 +39,8 @@ class RedisWithSentinel(Store):
         super().__init__(folder)
         self.program = program
         self.failover_options = failover_options
+        self.password = secrets.token_hex(32)
+        self.servers = {}
         self.sentinels = []
         self.rests_until = 0
 
@@ -49,15 +53,24 @@ class RedisWithSentinel(Store):
         for host in VOTERS:
             self._start_sentinel(host)
 
-    def command(self, host):
+    def start(self, host):
         folder = self.folder / host.name
-        settings = {"dir": folder, "requirepass": PASSWORD, "masterauth": PASSWORD, **SERVER_SETTINGS}
+        settings = {"dir": folder, "requirepass": self.password, "masterauth": self.password, **SERVER_SETTINGS}
         # A former master returns as a replica at once. Sentinel would tell it only after 8 s.
         master = self.wait_for_leader() if self.sentinels else VOTERS[0]
         if master != host:
             settings["replicaof"] = f"{master.address} {PORT}"
         (folder / "server.conf").write_text("".join(f"{name} {value}\n" for name, value in settings.items()))
-        return [self.program, folder / "server.conf"]
+        command = host.inside(self.program, folder / "server.conf")
+        self.servers[host] = Process(command, self.folder / f"{host.name}.log")
+
+    def stop(self, host, how=signal.SIGKILL):
+        if self.servers[host].has_ended():
+            raise Failure(f"the server of {host.name} has ended by itself")
+        self.servers[host].end(how)
+
+    def send_signal(self, host, number):
+        self.servers[host].send_signal(number)
 
     def leader_according_to(self, host):
         try:
@@ -85,12 +98,11 @@ class RedisWithSentinel(Store):
         wait_until("the fail-over has ended", lambda: self.leader_according_to(asked) not in [former, None])
 
     def close(self):
-        super().close()
-        for sentinel in self.sentinels:
-            sentinel.end()
+        for process in [*self.servers.values(), *self.sentinels]:
+            process.end()
 
     def _start_sentinel(self, host):
-        settings = {"monitor": f"{VOTERS[0].address} {PORT} 2", "auth-pass": PASSWORD, **SENTINEL_SETTINGS}
+        settings = {"monitor": f"{VOTERS[0].address} {PORT} 2", "auth-pass": self.password, **SENTINEL_SETTINGS}
         path = self.folder / host.name / "sentinel.conf"
         lines = [f"sentinel {name} {MASTER} {value}\n" for name, value in settings.items()]
         path.write_text("protected-mode no\n" + "".join(lines))

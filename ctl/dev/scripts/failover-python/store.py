@@ -1,6 +1,5 @@
 """What the faults need from a store: this cluster, or Redis with Sentinel."""
 
-import secrets
 import signal
 from abc import ABC, abstractmethod
 from collections import Counter
@@ -8,9 +7,7 @@ from collections import Counter
 import redis
 
 from network import PORT, VOTERS
-from processes import Failure, Process, wait_until
-
-PASSWORD = secrets.token_hex(32)
+from processes import wait_until
 
 
 class Store(ABC):
@@ -18,20 +15,36 @@ class Store(ABC):
 
     # The port at which each voter answers the Sentinel protocol.
     sentinel_port: int
-    # The host whose address the clients have. None if they have the Sentinel addresses.
+    # The host whose address the clients have. None if they have the Sentinel addresses, or a gateway.
     fixed_host = None
+    # The password of the clients. It is known after `create`.
+    password: str
+    # After the last fault, Celery and BullMQ get this time to repeat unfinished jobs. See programs/common.py.
+    recovery_seconds = 15
 
     def __init__(self, folder):
         self.folder = folder
-        self.servers = {}
+        self.voters = list(VOTERS)
 
     @abstractmethod
     def create(self):
         """Writes the settings, and starts all servers without data."""
 
     @abstractmethod
-    def command(self, host):
-        """Returns the command line of the server of this host."""
+    def start(self, host):
+        """Starts the server of this host."""
+
+    @abstractmethod
+    def stop(self, host, how=signal.SIGKILL):
+        """Ends the server of this host, and waits for its end. Fails if it does not run."""
+
+    @abstractmethod
+    def send_signal(self, host, number):
+        """Sends a signal to the server of this host."""
+
+    @abstractmethod
+    def close(self):
+        """Kills all servers."""
 
     @abstractmethod
     def leader_according_to(self, host):
@@ -45,22 +58,20 @@ class Store(ABC):
     def ask_for_new_leader(self):
         """Runs the command for a planned fail-over."""
 
-    def start(self, host):
-        self.servers[host] = Process(host.inside(*self.command(host)), self.folder / f"{host.name}.log")
+    def addresses_for_clients(self):
+        """Returns a variable for programs/common.py."""
+        if self.fixed_host:
+            return {"HOST": self.fixed_host.address}
+        return {"SENTINELS": " ".join(f"{host.address}:{self.sentinel_port}" for host in self.voters)}
 
-    def stop(self, host, how=signal.SIGKILL):
-        if self.servers[host].has_ended():
-            raise Failure(f"the server of {host.name} has ended by itself")
-        self.servers[host].end(how)
-
-    def close(self):
-        for server in self.servers.values():
-            server.end()
+    def counters(self):
+        """Returns what a gateway has counted since its start. The names are fields of `trial.Round`."""
+        return {}
 
     def leader(self):
         """Returns the leader that a majority names, or None."""
-        leader, votes = Counter(map(self.leader_according_to, VOTERS)).most_common(1)[0]
-        return leader if votes > len(VOTERS) / 2 else None
+        leader, votes = Counter(map(self.leader_according_to, self.voters)).most_common(1)[0]
+        return leader if votes > len(self.voters) / 2 else None
 
     def wait_for_leader(self, other_than=None):
         def wanted_leader():
@@ -85,4 +96,4 @@ class Store(ABC):
         return self.fixed_host or self.wait_for_leader()
 
     def connect(self, host):
-        return redis.Redis(host.address, PORT, password=PASSWORD, decode_responses=True, retry=None)
+        return redis.Redis(host.address, PORT, password=self.password, decode_responses=True, retry=None)

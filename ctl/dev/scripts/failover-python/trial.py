@@ -3,15 +3,12 @@
 import time
 from collections import Counter
 from contextlib import closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
 from clients import QUEUES, Clients
 from processes import Failure, happens_within, wait_until
 from witness import Witness
-
-# After the last fault, Celery and BullMQ get this time to repeat unfinished jobs. See programs/common.py.
-RECOVERY_SECONDS = 15
 
 
 @dataclass
@@ -21,6 +18,7 @@ class Damage:
     # Jobs that were acknowledged to the producer, but never executed. For `writes`: missing elements.
     lost: int = 0
     # Jobs that were executed more than once. For `lock`: turns that two holders have had.
+    # For `writes`: repeated elements.
     twice: int = 0
     # Clients that still ran, but did no more work.
     stuck: int = 0
@@ -29,6 +27,7 @@ class Damage:
     # How often each error has reached a program or its log.
     errors: Counter = field(default_factory=Counter)
     # Failed requests that redis-py has repeated without an error. Celery and Sidekiq do not tell.
+    # With a gateway, `Round.closed` tells it for all libraries.
     retries: int = 0
     # The longest time between two executed jobs, in seconds.
     pause: float = 0
@@ -49,6 +48,13 @@ class Round:
     ended: float
     # The damage of each library.
     damage: dict
+    # Connections of clients that a gateway has closed. Libraries can hide this by a new connection.
+    closed: int = 0
+    # Executed writes whose replies a gateway has got from another node. A plain proxy would repeat them.
+    recovered: int = 0
+
+    def pause(self):
+        return max(damage.pause for damage in self.damage.values())
 
 
 def run(store, faults, libraries):
@@ -60,11 +66,17 @@ def run(store, faults, libraries):
         store.settle()
         with closing(Clients(libraries, store, witness)) as clients:
             clients.wait_for_success(clients.all)
-            rounds = [_run_round(store, clients, libraries, name, fault) for name, fault in faults]
+            rounds = []
+            counted = Counter()
+            for name, fault in faults:
+                round = _run_round(store, clients, libraries, name, fault)
+                added = Counter(store.counters()) - counted
+                counted += added
+                rounds.append(replace(round, **added))
             clients.stop_producers()
-            time.sleep(RECOVERY_SECONDS)
+            time.sleep(store.recovery_seconds)
             wait_until("the workers have emptied the queues", lambda: _are_queues_idle(witness))
-        written = {int(number) for number in store.connect(store.wait_for_leader()).smembers("writes")}
+        written = Counter(map(int, store.connect(store.wait_for_leader()).lrange("writes", 0, -1)))
     for library in libraries:
         events = [event for event in witness.events() if event.library == library]
         _count(rounds, library, events, written)
@@ -130,6 +142,8 @@ def _count(rounds, library, events, written):
     for event in acknowledgements:
         if event.detail not in found:
             damage_at(event.time).lost += 1
+        elif library == "writes" and written[event.detail] > 1:
+            damage_at(event.time).twice += 1
 
     progress = "acknowledged" if library == "writes" else "executed"
     times = sorted(event.time for event in events if event.kind == progress)

@@ -1,24 +1,29 @@
-"""The producer of Celery, and the module for `celery worker`."""
+"""The producer or a worker of Celery: celery_jobs.py producer|worker."""
+
+import sys
 
 from celery import Celery
 from celery.signals import after_setup_logger
 
-from common import HOST, PASSWORD, REPEAT_AFTER_SECONDS, SENTINELS, WitnessedErrors, produce, witness
+from common import GATEWAY, HOST, PASSWORD, REPEAT_AFTER_SECONDS, SENTINELS, WitnessedErrors, produce, witness
 
-if HOST:
-    broker = f"redis://:{PASSWORD}@{HOST}"
+if GATEWAY or HOST:
+    broker = f"redis://:{PASSWORD}@{GATEWAY or HOST}"
 else:
     broker = ";".join(f"sentinel://:{PASSWORD}@{host}:{port}" for host, port in SENTINELS)
 app = Celery(broker=broker)
-app.conf.task_acks_late = True
-app.conf.broker_transport_options = {
-    "master_name": "mymaster",
-    "visibility_timeout": REPEAT_AFTER_SECONDS,
-    # Look for unfinished jobs every second, and not every 100 s.
-    "unacked_restore_interval": 1,
-    "unacked_restore_throttle": 1,
-    "unacked_mutex_expire": 1,
-}
+worker_options = ["--concurrency", "1"]
+if not GATEWAY:
+    worker_options.append("--without-mingle")
+    app.conf.task_acks_late = True
+    app.conf.broker_transport_options = {
+        "master_name": "mymaster",
+        "visibility_timeout": REPEAT_AFTER_SECONDS,
+        # Look for unfinished jobs every second, and not every 100 s.
+        "unacked_restore_interval": 1,
+        "unacked_restore_throttle": 1,
+        "unacked_mutex_expire": 1,
+    }
 
 
 @app.task(name="job")
@@ -31,5 +36,7 @@ def witness_errors(logger, **_others):
     logger.addHandler(WitnessedErrors())
 
 
-if __name__ == "__main__":
+if sys.argv[1] == "producer":
     produce(job.delay)
+else:
+    app.worker_main(["worker", *worker_options])

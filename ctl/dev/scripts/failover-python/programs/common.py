@@ -1,7 +1,8 @@
 """What the Python programs share: the addresses, the witness, and the loop of a producer.
 
-The programs do not know which store they use. They get either HOST or SENTINELS. Their settings are
-those of the client guide, but they repeat unfinished jobs sooner.
+The programs do not know which store they use. They get GATEWAY, HOST or SENTINELS. With GATEWAY, they set
+only the address and the password. Otherwise their settings help them to survive errors, and they repeat
+unfinished jobs sooner.
 """
 
 import json
@@ -13,6 +14,7 @@ import redis
 from redis.backoff import ConstantBackoff
 from redis.retry import Retry
 
+GATEWAY = os.environ.get("GATEWAY")
 HOST = os.environ.get("HOST")
 SENTINELS = [(host, int(port)) for host, port in (a.split(":") for a in os.environ.get("SENTINELS", "").split())]
 PASSWORD = os.environ["PASSWORD"]
@@ -52,6 +54,8 @@ class WitnessedBackoff(ConstantBackoff):
 
 def connect(package=redis, retry_class=Retry, **options):
     """Returns a client of redis-py, from the package `redis` or `redis.asyncio`."""
+    if GATEWAY:
+        return package.Redis(host=GATEWAY, password=PASSWORD, **options)
     options |= {"password": PASSWORD, "socket_timeout": 30}
     if HOST:
         return package.Redis(host=HOST, retry=retry_class(WitnessedBackoff(0.1), 100), **options)

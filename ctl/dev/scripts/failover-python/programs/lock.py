@@ -8,12 +8,15 @@ import time
 
 import redis
 
-from common import INTERVAL_SECONDS, connect, witness, witness_error
+from common import GATEWAY, INTERVAL_SECONDS, connect, witness, witness_error
+
+# With a gateway, no lock may be left without a holder. The long time makes such a lock show as stuck workers.
+EXPIRY_SECONDS = 40 if GATEWAY else 2
 
 client = connect()
 while True:
     try:
-        with client.lock("lock", timeout=2, sleep=0.01):
+        with client.lock("lock", timeout=EXPIRY_SECONDS, sleep=0.01):
             turn = int(client.get("turn") or 0) + 1
             client.set("turn", turn)
             witness("executed", turn)

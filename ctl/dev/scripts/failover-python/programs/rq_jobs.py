@@ -5,11 +5,12 @@ import sys
 
 from rq import Queue, Retry, SimpleWorker
 
-from common import WitnessedErrors, connect, produce, witness
+from common import GATEWAY, WitnessedErrors, connect, produce, witness
 
 queue = Queue(connection=connect())
 if sys.argv[1] == "producer":
-    produce(lambda number: queue.enqueue(witness, "executed", number, retry=Retry(max=3)))
+    retry = None if GATEWAY else Retry(max=3)
+    produce(lambda number: queue.enqueue(witness, "executed", number, retry=retry))
 else:
     logging.basicConfig(handlers=[logging.StreamHandler(), WitnessedErrors()])
     # The default worker forks for each job. On a small machine, this would delay all other programs.

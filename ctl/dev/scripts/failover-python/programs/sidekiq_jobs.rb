@@ -19,8 +19,9 @@ class Job
   end
 end
 
-if ENV["HOST"]
-  Sidekiq.redis = { url: "redis://:#{ENV["PASSWORD"]}@#{ENV["HOST"]}" }
+host = ENV["GATEWAY"] || ENV["HOST"]
+if host
+  Sidekiq.redis = { url: "redis://:#{ENV["PASSWORD"]}@#{host}" }
 else
   sentinels = ENV["SENTINELS"].split.map { |address| %i[host port].zip(address.split(":")).to_h }
   Sidekiq.redis = { url: "redis://:#{ENV["PASSWORD"]}@mymaster", sentinels: sentinels }

@@ -1,6 +1,6 @@
-"""Adds numbers to a set. A number that is missing at the end was lost by the store, and by no library."""
+"""Adds numbers to a list. A number that is missing at the end was lost by the store, and by no library."""
 
 from common import connect, produce
 
 client = connect()
-produce(lambda number: client.sadd("writes", number))
+produce(lambda number: client.rpush("writes", number))

@@ -1,0 +1,12 @@
+#!/bin/sh
+# Runs the sshd of a host of this cluster: host.sh FOLDER. cluster.py has filled the folder.
+#
+# `ip netns exec` gives this script its own mounts, so no other process sees these changes.
+set -eu
+mount --bind "$1" /mnt
+mount --bind /mnt/passwd /etc/passwd
+# A new /run also hides the systemd of the real machine.
+mount -t tmpfs -o mode=755 run /run
+mkdir /run/sshd
+exec "$(command -v sshd)" -D -e -f /dev/null -h /mnt/key -o AuthorizedKeysFile=/mnt/key.pub \
+  -o StrictModes=no -o KexAlgorithms=curve25519-sha256
