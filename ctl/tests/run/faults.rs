@@ -10,6 +10,9 @@ use crate::node_program::node_that_can_break_rules;
 use proof::client::{Client, Target};
 use rustix::process::{Pid, Signal, kill_process};
 
+/// Its first faults kill, freeze and cut off the leader, which the gateway uses. Then all nodes are killed.
+const SEED_FOR_GATEWAY: &str = "28336";
+
 /// Returns the report that the last line of the output names. Checks that it needs no other file.
 fn report(out: &str) -> String {
     let last = out.lines().last().expect("some output");
@@ -31,15 +34,19 @@ fn compared(out: &str, title: &str) -> [u64; 2] {
 #[test]
 fn chaos_run_passes_and_its_report_lists_the_faults() {
     let dir = tempfile::tempdir().unwrap();
-    let more = ["--chaos", "--seed", "7", "--duration", "10s"];
+    let more = ["--chaos", "--seed", SEED_FOR_GATEWAY, "--duration", "10s"];
     let said = paxosctl(&args(dir.path(), free_base_port(), &more), 0);
     let (out, html) = (&said.stdout, report(&said.stdout));
     assert!(out.lines().last().unwrap().starts_with("No confirmed write was lost."), "{out}");
     assert!(html.contains("No confirmed write was lost."), "{html}");
-    assert!(html.contains("--seed 7 --duration 10s"), "{html}");
+    assert!(html.contains(&format!("--seed {SEED_FOR_GATEWAY} --duration 10s")), "{html}");
     assert!(html.contains(" random commands") && !html.contains("sent 0 random"), "{html}");
     assert!(html.contains(" elements of queues") && !html.contains(" got 0 "), "{html}");
-    assert!(out.contains("the gateway moved "), "no fault has hit the node of the gateway: {out}");
+    let (single_faults, _) = out.split_once("killing all nodes").expect(out);
+    assert!(
+        single_faults.contains("the gateway moved "),
+        "no fault has hit the node of the gateway: {out}"
+    );
     let [direct, behind_gateway] = compared(out, "errors");
     assert!(direct > 0 && behind_gateway == 0, "{out}");
     assert!(html.contains("<th>behind the gateway</th>"), "{html}");
@@ -85,9 +92,11 @@ async fn chaos_run_explains_a_lost_write() {
 #[tokio::test]
 async fn chaos_run_fails_if_clients_behind_the_gateway_are_closed() {
     let (dir, port) = (tempfile::tempdir().unwrap(), free_base_port());
-    let mut child = start(&args(dir.path(), port, &["--chaos", "--seed", "7"]));
+    let mut child = start(&args(dir.path(), port, &["--chaos", "--seed", SEED_FOR_GATEWAY]));
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
-    let mut out = lines_until(&mut stdout, "the gateway moved ");
+    let mut out = lines_until(&mut stdout, "killing n");
+    // The next line comes when the node has recovered.
+    out += &lines_until(&mut stdout, "write");
     for port in [port, port + 10, port + 20] {
         let mut client = Client::new(Target::open(vec![format!("127.0.0.1:{port}")]), 0);
         call(&mut client, &[b"CLIENT", b"KILL", b"USER", b"default"]).await;

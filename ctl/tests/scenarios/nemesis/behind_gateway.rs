@@ -74,7 +74,7 @@ pub(crate) fn show_counts(gateway: &LocalGateway, routes: &Routes) {
 /// The same faults must have troubled the direct clients. Otherwise the zeros of the others prove nothing.
 pub(crate) fn had_an_effect(gateway: &LocalGateway, routes: &Routes) {
     let direct = routes.tally(Route::Direct);
-    for trouble in [Trouble::UnknownOutcome, Trouble::Error, Trouble::WaiterClosed] {
+    for trouble in [Trouble::UnknownOutcome, Trouble::Error] {
         assert!(direct.count(trouble) > 0, "unknown: direct clients had no {}", trouble.title());
     }
     assert!(!gateway.settled_counts().contains(&0), "unknown: too few writes were in doubt");
