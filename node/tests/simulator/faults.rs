@@ -91,6 +91,7 @@ impl Simulation {
             }
             Fault::BreakWires => _ = self.make_wires_fragile(),
             Fault::CutOffGateways => _ = self.cut_gateways(leader),
+            Fault::ForgetReplies => self.forget_replies(),
             Fault::CrashGateway => self.crash_gateway(),
             Fault::Transfer => {
                 let to = self.chance.one_in(2).then_some(victim);

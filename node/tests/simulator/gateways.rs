@@ -29,7 +29,7 @@ struct Host {
     gateway: Gateway,
     connections: BTreeMap<Socket, Connection>,
     /// Until these times, no bytes pass between this machine and a node.
-    cut_until_us: BTreeMap<NodeId, u64>,
+    cut_until_us: BTreeMap<(NodeId, Way), u64>,
 }
 
 impl Simulation {
@@ -173,13 +173,31 @@ impl Simulation {
         self.coverage.count(Rare::GatewayCrashed);
     }
 
-    /// Cuts all gateways off a node. Returns for how long.
+    /// Cuts all gateways off a node. Sometimes the node still hears them. Returns for how long.
     pub(super) fn cut_gateways(&mut self, node: NodeId) -> u64 {
         let cut_us = self.chance.between(100 * MS, 1_500 * MS);
-        for host in &mut self.gateways.hosts {
-            host.cut_until_us.insert(node, self.time_us + cut_us);
+        self.cut_way(node, Way::ToGateway, cut_us);
+        if self.chance.one_in(2) {
+            self.cut_way(node, Way::FromGateway, cut_us);
         }
         cut_us
+    }
+
+    pub(super) fn forget_replies(&mut self) {
+        let cut_us = self.chance.between(200 * MS, SECOND);
+        for node in self.ids() {
+            let Some(nonce) = self.machines[&node].nonce() else { continue };
+            if self.time_us + cut_us < self.plan.faults_us {
+                self.cut_way(node, Way::ToGateway, cut_us);
+                self.after(cut_us, Event::PowerCut { node, nonce });
+            }
+        }
+    }
+
+    fn cut_way(&mut self, node: NodeId, way: Way, cut_us: u64) {
+        for host in &mut self.gateways.hosts {
+            host.cut_until_us.insert((node, way), self.time_us + cut_us);
+        }
     }
 
     /// Lets many connections to nodes break. Returns for how long.

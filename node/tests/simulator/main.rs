@@ -159,6 +159,7 @@ fn log_time_mutant_is_detected() {
 #[test]
 fn every_mutant_of_forwarding_is_detected() {
     use node::Rule::*;
+    let less = Less::parse("without=trial,gateways").expect("it is valid");
     for (rule, known) in [
         (BatchIsExecutedOnce, 9),
         (NoBatchIsSkipped, 7),
@@ -167,9 +168,9 @@ fn every_mutant_of_forwarding_is_detected() {
         (BatchesAreSentAgain, 0),
     ] {
         node::break_rules(&[rule]);
-        let found = std::iter::once(known)
-            .chain(0..SEEDS_MAX)
-            .find_map(|seed| Some((seed, run(Run { seed, ..Run::default() }).violation?)));
+        let found = std::iter::once(known).chain(0..SEEDS_MAX).find_map(|seed| {
+            Some((seed, run(Run { seed, less: less.clone(), ..Run::default() }).violation?))
+        });
         node::break_rules(&[]);
         let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} is not found"));
         let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));
@@ -209,7 +210,7 @@ fn mutants_of_waiters_and_subscribers_are_detected() {
 fn every_mutant_of_moves_is_detected() {
     use gateway_core::Rule::*;
     for (rule, harm) in [
-        (ChunkIsSettledBeforeItIsRepeated, ""),
+        (ChunkIsSettledBeforeItIsRepeated, "doubled"),
         (MoveBreaksWatch, "not linearizable"),
         (MoveInvalidatesCache, "a client stays behind"),
         (BlockedCommandKeepsItsIds, "a reader has not got the next entry"),

@@ -120,6 +120,9 @@ pub enum Fault {
     BreakWires,
     /// For a while, no bytes pass between the gateways and the leader.
     CutOffGateways,
+    /// For a while, the gateways hear no node. Then all nodes restart, and lack the replies and the
+    /// messages that their snapshots cover.
+    ForgetReplies,
     CrashGateway,
 }
 
@@ -200,7 +203,7 @@ impl Plan {
         if plan.has_actors && favours_snapshots(seed) {
             plan.favour_snapshots();
         }
-        if broken.is_none() {
+        if broken.is_none() && !less.leaves_out("gateways") {
             plan.gateways = gateways_of(seed);
             if has_single_faults(seed) {
                 plan.keep_faults_single();
@@ -240,7 +243,6 @@ impl Plan {
                 "roaming" => self.roaming = false,
                 "types" => self.types = None,
                 "actors" => self.has_actors = false,
-                "gateways" if !self.has_single_faults => self.gateways = 0,
                 _kind_of_fault => {}
             }
         }
@@ -285,8 +287,13 @@ impl Plan {
 
     /// Lets about a quarter of the faults hit the gateways.
     fn add_faults_of_gateways(&mut self) {
-        let kinds =
-            [Fault::BreakWires, Fault::CutOffGateways, Fault::BreakWires, Fault::CrashGateway];
+        let kinds = [
+            Fault::ForgetReplies,
+            Fault::BreakWires,
+            Fault::CutOffGateways,
+            Fault::BreakWires,
+            Fault::CrashGateway,
+        ];
         self.faults.extend(kinds.into_iter().cycle().take(self.faults.len() / 3));
     }
 

@@ -408,12 +408,19 @@ impl Simulation {
             self.time_us = self.time_us.max(at_us);
             self.steps += 1;
             let node = event.needs_awake();
+            let changes_data = matches!(
+                event,
+                Event::DataTurn { .. } | Event::Request { .. } | Event::HangUp { .. }
+            );
             self.handle(event);
             // A defect that is built in on purpose must be detected by its harm.
             if self.broken.is_none()
                 && let Some(process) = node.and_then(|node| self.process(node))
             {
-                process.node.check_invariants();
+                match changes_data {
+                    true => process.node.check_invariants(),
+                    false => process.node.replica.check_invariants(),
+                }
             }
             if let Some(text) = self.clients.violation.take() {
                 self.checker.fail(text);

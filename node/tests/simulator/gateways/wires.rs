@@ -13,10 +13,10 @@ use crate::simulation::{Event, Simulation};
 
 /// Bytes that cannot arrive yet are tried again within this time.
 const RETRY_US: u64 = 40 * MS;
-/// The last bytes of a broken connection reach the node within this time, and then its end.
+/// The last bytes of a connection reach the node within this time, and then its end.
 const LATE_US: u64 = 150 * MS;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Way {
     ToGateway,
     FromGateway,
@@ -31,7 +31,6 @@ pub struct Wire {
     pub tap: Tap,
     /// Whether the node or the client has closed the connection.
     is_deserted: bool,
-    is_broken: bool,
     /// Indexed by [`Way`].
     pipes: [Pipe; 2],
 }
@@ -48,7 +47,7 @@ impl Wire {
     pub fn new(gateway: usize, socket: Socket, node: Option<NodeId>) -> Wire {
         let (tap, pipes) = Default::default();
         let socket = Some(socket);
-        Wire { gateway, socket, node, tap, is_deserted: false, is_broken: false, pipes }
+        Wire { gateway, socket, node, tap, is_deserted: false, pipes }
     }
 
     pub fn has_client(&self) -> bool {
@@ -58,7 +57,7 @@ impl Wire {
 
 impl Pipe {
     fn lose_tail(&mut self, chance: &mut Chance) {
-        if !chance.one_in(3) {
+        if chance.one_in(2) {
             self.bytes.truncate(chance.below(self.bytes.len() as u64) as usize);
         }
     }
@@ -110,7 +109,6 @@ impl Simulation {
 
     pub(super) fn break_wire(&mut self, connection: Connection) {
         let wire = self.gateways.wires.get_mut(&connection).expect("the caller has found it");
-        wire.is_broken = true;
         for pipe in &mut wire.pipes {
             pipe.lose_tail(&mut self.chance);
         }
@@ -142,7 +140,9 @@ impl Simulation {
         }
         let longest_us = match way {
             _ if wire.node.is_none() || self.calm => 200,
-            Way::FromGateway if wire.is_broken => *self.chance.pick(&[MS, LATE_US]),
+            Way::FromGateway if wire.pipes[way as usize].ends => {
+                *self.chance.pick(&[MS, LATE_US, LATE_US])
+            }
             _ => self.plan.delay_us.1,
         };
         let delay_us = self.chance.between(20, longest_us);
@@ -154,7 +154,7 @@ impl Simulation {
         let is_cut = |node| {
             // Without `hints`, the machine of a dead process answers nothing.
             let is_dead = !self.plan.hints && self.process(node).is_none() && wire.socket.is_some();
-            is_dead || host.cut_until_us.get(&node).is_some_and(|until_us| self.time_us < *until_us)
+            is_dead || host.cut_until_us.get(&(node, way)) > Some(&self.time_us)
         };
         wire.node.is_some_and(is_cut)
             || match way {
