@@ -224,7 +224,7 @@ impl Report {
 
     fn trace_summary(&mut self) {
         let Some(summary) = self.summary.take() else { return };
-        if summary.move_count + summary.settled_count > 0 {
+        if summary.move_count > 0 {
             info!(
                 moves = summary.move_count,
                 settled_writes = summary.settled_count,
