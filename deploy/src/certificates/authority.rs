@@ -34,7 +34,7 @@ impl Authority {
                 .because(format!("{} exists", path.display()))
                 .hint("name two new files with `tls.ca` and `tls.ca_key` in the inventory"));
         }
-        let key = KeyPair::generate().map_err(cannot_make)?;
+        let key = new_key()?;
         let mut params = authority_params(&key);
         params.not_before = (now - BACKDATED).into();
         params.not_after = (now + DAY * AUTHORITY_DAYS).into();
@@ -61,7 +61,7 @@ impl Authority {
 
     /// Makes a new key, and a certificate that is valid only for `names`.
     pub fn issue(&self, names: &[&str], now: SystemTime) -> Result<Pair> {
-        let key = KeyPair::generate().map_err(cannot_make)?;
+        let key = new_key()?;
         let owned = Vec::from_iter(names.iter().map(|name| (*name).to_owned()));
         let mut params = CertificateParams::new(owned).map_err(cannot_make)?;
         params.distinguished_name.push(DnType::CommonName, "paxos node");
@@ -83,6 +83,11 @@ impl Authority {
         let key = Key::parse(&pem("PRIVATE KEY", key.serialized_der())).map_err(cannot_make)?;
         Ok(Pair { chain, key })
     }
+}
+
+/// The default curve, P-384, makes a handshake several times slower. After a failure, all clients need one.
+fn new_key() -> Result<KeyPair> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(cannot_make)
 }
 
 /// The name of a CA follows from its key. So clients can tell two CAs apart, and the key is enough to sign.
