@@ -180,15 +180,23 @@ mod long_runs {
     use std::time::Instant;
 
     use super::*;
-    use crate::local_cluster::PASSWORD;
+    use crate::local_cluster::{APP, PASSWORD, start_with_users};
 
     #[tokio::test]
-    async fn five_thousand_blocked_clients_with_logins_and_tls_ride_through_a_kill() {
+    async fn five_thousand_blocked_clients_with_logins_ride_through_a_kill() {
+        kill_under_blocked_clients(start_with_users(3, &[APP]).await, "").await;
+    }
+
+    #[tokio::test]
+    async fn five_thousand_blocked_clients_with_tls_ride_through_a_kill() {
+        let Encrypted { cluster, ca, .. } = Encrypted::start(3).await;
+        kill_under_blocked_clients(cluster, &format!("--ca {}", ca.display())).await;
+    }
+
+    async fn kill_under_blocked_clients(mut cluster: TestCluster, options: &str) {
         const COUNT: usize = 5_000;
         proof::speed::allow_many_connections();
-        let Encrypted { mut cluster, ca, .. } = Encrypted::start(3).await;
-        let (leader, gateway) =
-            gateway_at_leader(&mut cluster, &format!("--ca {}", ca.display())).await;
+        let (leader, gateway) = gateway_at_leader(&mut cluster, options).await;
         let mut workers = Vec::from_iter((0..COUNT).map(|_| gateway.connect()));
         for worker in &mut workers {
             worker.send(&format!("AUTH app {PASSWORD}|BLPOP jobs 0"));
