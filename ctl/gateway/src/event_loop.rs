@@ -229,7 +229,7 @@ impl EventLoop {
             Peer::Closed { at_tick }
                 if self.tick < at_tick + CLOSED_TICKS_MAX && os::has_undelivered(stream) => {}
             Peer::Closed { .. } => self.remove(socket),
-            Peer::Node { .. } if stream.peer_addr().is_err() || os::loses_all_packets(stream) => {
+            Peer::Node { .. } if os::is_connecting(stream) || os::loses_all_packets(stream) => {
                 self.fail(socket, &io::Error::other("its machine does not answer"));
             }
             // The link of a client that does not read may never be read.

@@ -53,6 +53,12 @@ pub(crate) fn loses_all_packets(stream: &TcpStream) -> bool {
     retransmissions.max(probes) >= UNANSWERED_PACKETS_MAX
 }
 
+pub(crate) fn is_connecting(stream: &TcpStream) -> bool {
+    const SYN_SENT: u8 = 2;
+    let [state, ..] = tcp_info(stream);
+    state == SYN_SENT
+}
+
 /// Whether the other machine still lacks some bytes, after the sending side was shut down.
 pub(crate) fn has_undelivered(stream: &TcpStream) -> bool {
     const FIN_WAIT_1: u8 = 4;
