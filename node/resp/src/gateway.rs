@@ -189,6 +189,11 @@ pub fn header(kind: u8, body_bytes: usize) -> [u8; HEADER_BYTES] {
     header
 }
 
+/// Returns the length of the frame that begins with `start`, or `None` if its header is incomplete.
+pub fn frame_bytes(start: &[u8]) -> Option<usize> {
+    Some(HEADER_BYTES + start.get(1..)?.try_get_u32_le().ok()? as usize)
+}
+
 /// Writes a command as RESP.
 pub fn put_command<'a>(out: &mut impl BufMut, words: impl ExactSizeIterator<Item = &'a [u8]>) {
     put_length(out, b'*', words.len());

@@ -9,8 +9,8 @@ use store::resp::gateway::{Frame, Status};
 use super::{Client, ClientId, Clients, RequestId};
 use crate::status::metrics::{Code, Op};
 
-/// A dismissed link with more unsent bytes gets no [`Frame::Close`]. The node could not drop these bytes
-/// before that frame, because a part of their first frame may be sent already.
+/// A dismissed link keeps at most this many unsent bytes. If a partly sent frame needs more, the link gets
+/// no [`Frame::Close`].
 const DISMISSED_BYTES_MAX: usize = 64 << 10;
 
 fn bytes_of(frame: &Frame<'_>) -> Vec<u8> {
@@ -22,8 +22,12 @@ fn bytes_of(frame: &Frame<'_>) -> Vec<u8> {
 impl Client {
     /// Like [`Client::close_now`], but the client must not move to another node.
     pub(super) fn dismiss_now(&mut self) {
-        let takes_frame = !self.drops_replies && self.unread_bytes() <= DISMISSED_BYTES_MAX;
+        let rest_bytes = self.replies.frame_rest_bytes;
+        let takes_frame = !self.drops_replies && rest_bytes <= DISMISSED_BYTES_MAX;
         if rule!(DismissedClientDoesNotMove, self.connection.is_link) && takes_frame {
+            if self.unread_bytes() > DISMISSED_BYTES_MAX {
+                self.replies.ready.truncate(rest_bytes);
+            }
             self.close_behind(&bytes_of(&Frame::Close));
         } else {
             self.close_now();
@@ -93,5 +97,27 @@ impl Clients {
     pub fn dismiss_after_replies(&mut self, id: ClientId) {
         self.send_frame(id, &Frame::Close);
         self.close_after_replies(id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dismissed_link_with_a_long_backlog_ends_with_whole_frames() {
+        for sent_bytes in [0, 1, 1_004, 1_005, 1_007, 100_000] {
+            let mut client = Client::default();
+            client.connection.is_link = true;
+            for _ in 0..1_000 {
+                client.push_unasked(&[b'x'; 1_000]);
+            }
+            let mut bytes = client.next_write()[..sent_bytes].to_vec();
+            client.has_sent(sent_bytes);
+            client.dismiss_now();
+            bytes.extend(client.take_replies());
+            let pushes = bytes_of(&Frame::Push(&[b'x'; 1_000])).repeat(sent_bytes.div_ceil(1_005));
+            assert!(bytes == [pushes, bytes_of(&Frame::Close)].concat(), "{sent_bytes}");
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use rules::rule;
-use store::resp::gateway::{Position, header, kind};
+use store::resp::gateway::{Position, frame_bytes, header, kind};
 
 use super::reply_buffer::{ReplyBuffer, SharedBytes};
 use super::{Client, Sequence};
@@ -69,6 +69,8 @@ pub(super) struct ReplyQueue {
     /// Size of the replies that have to wait for replies to earlier requests.
     parked_bytes: usize,
     pub(super) ready: ReplyBuffer,
+    /// On a link, the number of bytes in `ready` that finish a partly sent frame.
+    pub(super) frame_rest_bytes: usize,
 }
 
 impl ReplyQueue {
@@ -353,15 +355,24 @@ impl Client {
 
     /// Removes the first `bytes` bytes of the replies, because they were sent.
     pub fn has_sent(&mut self, bytes: usize) {
-        self.replies.ready.advance(bytes);
+        let ReplyQueue { ready, frame_rest_bytes, .. } = &mut self.replies;
+        if self.connection.is_link {
+            while *frame_rest_bytes < bytes {
+                let next_bytes = frame_bytes(&ready.next_bytes()[*frame_rest_bytes..]);
+                debug_assert!(next_bytes.is_some(), "a header lies in two pieces");
+                *frame_rest_bytes += next_bytes.unwrap_or(bytes);
+            }
+            *frame_rest_bytes -= bytes;
+        }
+        ready.advance(bytes);
     }
 
     /// Removes and returns all unsent replies, for tests without a socket.
     pub fn take_replies(&mut self) -> Vec<u8> {
-        let (ready, mut replies) = (&mut self.replies.ready, Vec::new());
-        while ready.len() > 0 {
-            replies.extend_from_slice(ready.next_bytes());
-            ready.advance(ready.next_bytes().len());
+        let mut replies = Vec::new();
+        while self.has_unsent() {
+            replies.extend_from_slice(self.next_write());
+            self.has_sent(self.next_write().len());
         }
         replies
     }

@@ -136,6 +136,16 @@ impl ReplyBuffer {
         &first[self.sent_bytes..]
     }
 
+    /// Keeps only the first `count` unsent bytes.
+    pub(super) fn truncate(&mut self, count: usize) {
+        let mut former = std::mem::take(self);
+        while self.len() < count && former.len() > 0 {
+            let taken = former.next_bytes().len().min(count - self.len());
+            self.copy(&former.next_bytes()[..taken]);
+            former.advance(taken);
+        }
+    }
+
     /// Removes the first `count` of [`ReplyBuffer::next_bytes`].
     pub(super) fn advance(&mut self, count: usize) {
         self.sent_bytes += count;
