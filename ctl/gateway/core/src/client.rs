@@ -3,13 +3,11 @@
 
 use std::collections::VecDeque;
 
-use resp::Command;
-use resp::gateway::{
-    Chunk, ChunkId, FURTHER_BYTES_MAX, FURTHER_COUNT_MAX, Frame, Request, SessionId, put_command,
-};
+use resp::gateway::{Chunk, ChunkId, FURTHER_BYTES_MAX, FURTHER_COUNT_MAX, Frame, Request};
 use rules::{required, rule};
 
 use crate::events::{Event, Reason};
+use crate::link::{Awaited, Link};
 use crate::nodes::{NodeKey, Nodes};
 use crate::requests::Requests;
 use crate::sessions::Sessions;
@@ -23,6 +21,8 @@ const PAUSE_BYTES: usize = 1 << 20;
 const PLAIN_MAX: usize = 1_024;
 /// The limit for a command until a node has named its own.
 const FIRST_COMMAND_BYTES_MAX: u64 = 512 << 20;
+/// A client that closes this long after its last command has probably reached its own timeout.
+const TIMED_OUT_US: u64 = 1_000_000;
 const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 const NO_SERVICE: &[u8] =
     b"-CLUSTERDOWN The gateway finds no node that can serve, the command was not executed\r\n";
@@ -51,6 +51,7 @@ pub(crate) struct Client {
     /// The limit for the next chunk. It shrinks if nodes end chunks early, because the rest is sent again.
     further_count_max: usize,
     search: Option<Search>,
+    last_input_us: u64,
     /// The reply to invalid bytes. It follows the replies to all commands before them.
     protocol_error: Vec<u8>,
 }
@@ -64,32 +65,6 @@ enum Phase {
     Leaving,
     /// The client only gets its unsent replies.
     Closing,
-}
-
-#[derive(Debug)]
-struct Link {
-    socket: Socket,
-    node: NodeKey,
-    /// The leader when this node was chosen. The client tries each new leader once.
-    leader: Option<NodeKey>,
-    /// What the node has to answer, in order.
-    awaited: VecDeque<Awaited>,
-    has_state: bool,
-    /// Whether the node will queue the next command, if all sent commands succeed.
-    queues: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Awaited {
-    Plain,
-    Chunk,
-    Settle,
-    Open(SessionId),
-    /// A command of [`State`]. The client has its reply already.
-    Repeated {
-        has_failed: bool,
-    },
-    Resume,
 }
 
 #[derive(Debug)]
@@ -111,32 +86,8 @@ struct Search {
     broken: Vec<NodeKey>,
     /// The nodes that lack the replies or the messages, or have refused the link.
     useless: Vec<NodeKey>,
-}
-
-impl Link {
-    fn send(&mut self, command: Command<'_>, awaited: Awaited, sockets: &mut Sockets) {
-        sockets.write(self.socket, |out| put_command(out, command.words()));
-        self.awaited.push_back(awaited);
-    }
-
-    fn ask(&mut self, request: &Request, awaited: Option<Awaited>, sockets: &mut Sockets) {
-        sockets.write(self.socket, |out| request.put(out));
-        self.awaited.extend(awaited);
-    }
-
-    /// Brings the node to the state of the client's connection.
-    fn restore(&mut self, state: &State, sockets: &mut Sockets) {
-        self.has_state = true;
-        if rule!(MoveBreaksWatch, state.is_watching()) {
-            self.ask(&Request::BreakWatch, None, sockets);
-        }
-        for (command, has_failed) in state.repeated() {
-            self.send(command, Awaited::Repeated { has_failed }, sockets);
-        }
-        if let Some(resumption) = state.resumption() {
-            self.ask(&Request::Resume(resumption), Some(Awaited::Resume), sockets);
-        }
-    }
+    /// How often the client has left a node that seemed lost.
+    suspicion_count: u32,
 }
 
 impl Client {
@@ -151,6 +102,7 @@ impl Client {
             first_sent_us: None,
             further_count_max: FURTHER_COUNT_MAX,
             search: None,
+            last_input_us: 0,
             protocol_error: Vec::new(),
         }
     }
@@ -160,6 +112,7 @@ impl Client {
         if self.phase != Phase::Open {
             return input.len();
         }
+        self.last_input_us = shared.now_us;
         let cluster = shared.nodes.cluster();
         let bytes_max = cluster.map_or(FIRST_COMMAND_BYTES_MAX, |it| it.command_bytes_max);
         self.requests.parse(input, bytes_max as usize).unwrap_or_else(|error| {
@@ -173,21 +126,45 @@ impl Client {
         self.phase = self.phase.max(Phase::Draining);
     }
 
+    /// Call this if the client has closed its side. After a timeout, it may send its commands again on
+    /// another connection. So they must not be executed when the fault is over.
+    pub(crate) fn hang_up(&mut self, shared: &mut Shared) {
+        let has_timed_out = shared.now_us >= self.last_input_us + TIMED_OUT_US;
+        if self.phase == Phase::Open && self.is_searching() && has_timed_out {
+            self.leave(shared);
+        }
+        self.end_input();
+    }
+
+    pub(crate) fn note_link_input(&mut self) {
+        if let Some(link) = &mut self.link {
+            link.is_active = true;
+        }
+    }
+
     pub(crate) fn tick(&mut self, shared: &mut Shared) {
         if let Some(search) = &mut self.search {
             search.broken.clear();
+            // The time in which a client does not read is not the fault of a node.
+            if shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES {
+                search.since_tick = shared.nodes.current_tick();
+            }
         }
-        if self.link.as_ref().is_some_and(|link| shared.nodes.is_lost(link.node)) {
+        let Some(link) = &mut self.link else { return };
+        // A stopping node may still send replies that are too long for the others to keep.
+        let gets_replies = std::mem::take(&mut link.is_active) && self.chunk.is_some();
+        let suspicion_count = self.search.as_ref().map_or(0, |search| search.suspicion_count);
+        if shared.nodes.is_lost(link.node, suspicion_count) && !gets_replies {
             self.lose_link(shared);
+            self.begin_search(shared).suspicion_count += 1;
         }
     }
 
     /// Does all that is possible now. Call this after each other call. Returns false if the client is gone.
     pub(crate) fn advance(&mut self, shared: &mut Shared) -> bool {
-        // A client that has given up during a fault does not want its commands to be executed later.
-        let waits = self.search.is_some() || self.chunk.as_ref().is_some_and(|it| it.is_blocked);
+        let is_blocked = self.chunk.as_ref().is_some_and(|chunk| chunk.is_blocked);
         let is_idle = self.requests.is_empty() && self.chunk.is_none();
-        if self.phase == Phase::Draining && (waits || is_idle) {
+        if self.phase == Phase::Draining && (is_blocked || is_idle) {
             if is_idle {
                 shared.sockets.send(self.socket, &self.protocol_error);
             }
@@ -246,7 +223,15 @@ impl Client {
             return;
         };
         let awaited = VecDeque::new();
-        let mut link = Link { socket, node, leader, awaited, has_state: false, queues: false };
+        let mut link = Link {
+            socket,
+            node,
+            leader,
+            awaited,
+            has_state: false,
+            is_active: false,
+            queues: false,
+        };
         if let Some(login) = self.state.login() {
             link.send(login, Awaited::Repeated { has_failed: false }, &mut shared.sockets);
         }
@@ -263,14 +248,14 @@ impl Client {
         if !link.has_state {
             link.restore(&self.state, &mut shared.sockets);
         }
+        if shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES {
+            return;
+        }
         match link.awaited.back() {
             None if self.requests.is_empty() => self.search = None,
             None => link.queues = self.state.is_in_transaction(),
             Some(Awaited::Plain) => {}
             Some(_) => return,
-        }
-        if shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES {
-            return;
         }
         while link.awaited.len() < PLAIN_MAX
             && let Some(command) = self.requests.get(link.awaited.len())
@@ -469,7 +454,12 @@ impl Client {
 
     fn begin_search(&mut self, shared: &Shared) -> &mut Search {
         let since_tick = shared.nodes.current_tick();
-        self.search.get_or_insert(Search { since_tick, broken: Vec::new(), useless: Vec::new() })
+        self.search.get_or_insert(Search {
+            since_tick,
+            broken: Vec::new(),
+            useless: Vec::new(),
+            suspicion_count: 0,
+        })
     }
 
     fn drop_link(&mut self, shared: &mut Shared) -> Option<NodeKey> {
@@ -508,7 +498,7 @@ impl Client {
 
     /// Whether [`Client::tick`] has something to do.
     pub(crate) fn needs_tick(&self, nodes: &Nodes) -> bool {
-        self.is_searching() || self.link.as_ref().is_some_and(|link| nodes.is_lost(link.node))
+        self.is_searching() || self.link.as_ref().is_some_and(|link| !nodes.serves(link.node))
     }
 
     pub(crate) fn memory_bytes(&self, sockets: &Sockets) -> usize {

@@ -109,6 +109,7 @@ impl Gateway {
                 read(shared, socket, bytes, |shared, input| client.on_input(input, shared));
             }),
             Some(Role::Link { client }) => self.change(client, |client, shared| {
+                client.note_link_input();
                 if read_frames(shared, socket, bytes, |it, frame| client.on_frame(frame, it))
                     .is_err()
                 {
@@ -141,7 +142,7 @@ impl Gateway {
     pub fn ended(&mut self, now_us: u64, socket: Socket) {
         self.shared.now_us = now_us;
         match self.shared.sockets.role(socket) {
-            Some(Role::Client) => self.change(socket, |client, _| client.end_input()),
+            Some(Role::Client) => self.change(socket, Client::hang_up),
             _ => self.failed(now_us, socket, "it has closed the connection"),
         }
     }
@@ -153,7 +154,7 @@ impl Gateway {
         match sockets.role(socket) {
             Some(Role::Client) => {
                 sockets.close(socket);
-                self.change(socket, |client, _| client.end_input());
+                self.change(socket, Client::hang_up);
             }
             Some(Role::Link { client }) => self.change(client, Client::lose_link),
             Some(Role::Heartbeat) => {

@@ -18,6 +18,7 @@
 mod client;
 mod events;
 mod gateway;
+mod link;
 mod nodes;
 mod requests;
 #[cfg(feature = "mutants")]

@@ -245,9 +245,15 @@ impl Nodes {
         self.tick > since_tick + self.hold_ticks
     }
 
-    /// Whether clients must leave this node.
-    pub(crate) fn is_lost(&self, key: NodeKey) -> bool {
-        self.is_down() || self.by_key.get(&key).is_none_or(|node| node.lost_ticks >= LOST_TICKS)
+    pub(crate) fn serves(&self, key: NodeKey) -> bool {
+        self.by_key.get(&key).is_some_and(|node| node.condition.serves())
+    }
+
+    /// Whether a client must leave this node. Each earlier suspicion makes it four times as patient, because
+    /// its own command may be what keeps the nodes from answering.
+    pub(crate) fn is_lost(&self, key: NodeKey, suspicion_count: u32) -> bool {
+        let ticks = LOST_TICKS.saturating_mul(4_u64.saturating_pow(suspicion_count));
+        self.is_down() || self.by_key.get(&key).is_none_or(|node| node.lost_ticks >= ticks)
     }
 
     pub(crate) fn cluster(&self) -> Option<&Status> {

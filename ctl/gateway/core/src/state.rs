@@ -13,6 +13,7 @@ use crate::requests::command_bytes;
 const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
 /// The memory of a subscription, without its name.
 const NAME_BYTES: usize = 64;
+const DATABASES: i64 = 16;
 
 /// What a command can do to its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +116,12 @@ pub(crate) fn is_error(reply: &[u8]) -> bool {
     reply.starts_with(b"-")
 }
 
+/// Whether a queued command is a valid `SELECT`. Its own reply is hidden in that of `EXEC`.
+fn selects_database(command: Command<'_>) -> bool {
+    Effect::of(command) == Effect::Select
+        && command.words_after(1).integer().is_ok_and(|index| (0..DATABASES).contains(&index))
+}
+
 impl State {
     /// Call this for each command, when its reply goes to the client.
     pub(crate) fn note(&mut self, command: CommandBuf, reply: &[u8]) -> Effect {
@@ -153,7 +160,7 @@ impl State {
     fn end_transaction(&mut self, reply: &[u8]) {
         let was_executed = reply.starts_with(b"*") && !reply.starts_with(b"*-");
         for Repeated { command, .. } in std::mem::take(&mut self.transaction).list {
-            if was_executed && Effect::of(command.as_command()) == Effect::Select {
+            if was_executed && selects_database(command.as_command()) {
                 self.set(Setting::Database, command);
             }
         }

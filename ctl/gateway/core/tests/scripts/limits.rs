@@ -3,7 +3,7 @@
 use gateway_core::Reason;
 use resp::gateway::Frame::{End, Reply};
 
-use crate::stage::{MEMORY_BYTES_MAX, OK, Stage};
+use crate::stage::{HOLD_TICKS, MEMORY_BYTES_MAX, OK, Stage};
 
 #[test]
 fn client_that_never_reads_is_closed_alone() {
@@ -59,4 +59,18 @@ fn chunk_stays_below_a_low_limit_for_commands() {
     stage.send(client, &["INCR n"; 100].join("; "));
     stage.expect("link; open 1", &[End]);
     stage.expect("chunk 1.1+29; INCR n", &[]);
+}
+
+#[test]
+fn client_that_reads_late_survives_two_moves() {
+    let mut stage = Stage::new(&["n1"]);
+    let client = stage.gateway.accept();
+    stage.send(client, "GET large; GET k");
+    stage.expect("link; GET large; GET k", &[Reply(&vec![b'x'; 2 << 20])]);
+    for _ in 0..2 {
+        stage.break_link();
+        stage.pass(2 * HOLD_TICKS);
+    }
+    assert_eq!(stage.replies(client).len(), 2 << 20);
+    stage.expect("link; GET k", &[]);
 }

@@ -75,3 +75,15 @@ fn outage_does_not_lead_to_another_cluster() {
         assert!(!stage.gateway.is_ready(), "{name} at {address}");
     }
 }
+
+#[test]
+fn command_that_silences_each_node_for_a_second_moves_only_once() {
+    let mut stage = Stage::new(&["n1"]);
+    reader(&mut stage);
+    for must_move in [true, false] {
+        let (link, address) = stage.link();
+        stage.nodes.remove(&address);
+        stage.pass(10);
+        assert_eq!(stage.is_closed(link), must_move);
+    }
+}

@@ -116,3 +116,50 @@ fn client_cannot_speak_for_the_gateway() {
     stage.expect("", &[Executed(OK), End]);
     stage.expect("chunk 1.2+0; GATEWAY", &[]);
 }
+
+#[test]
+fn write_of_a_closed_client_is_repeated_unless_it_has_timed_out() {
+    for (ticks, is_repeated) in [(0, true), (20, false)] {
+        let (mut stage, client) = writing("INCR n");
+        stage.break_link();
+        stage.pass(ticks);
+        stage.end(client);
+        stage.expect("link; settle 1.1", &[End]);
+        assert_eq!(stage.is_closed(client), !is_repeated);
+    }
+}
+
+#[test]
+fn stopping_gateway_finishes_a_move() {
+    let (mut stage, _) = writing("INCR n");
+    stage.set_members(&[2, 3]);
+    stage.pass(20);
+    stage.gateway.stop();
+    stage.expect("link; settle 1.1", &[End]);
+    stage.expect("chunk 1.2+0; INCR n", &[]);
+}
+
+#[test]
+fn link_stays_at_a_stopping_node_while_its_reply_arrives() {
+    let (mut stage, client) = writing("LPOP jobs");
+    let ((link, _), mut bytes) = (stage.link(), Vec::new());
+    Executed(b"a long job").put(&mut bytes);
+    stage.nodes.get_mut("n1").unwrap().serves = false;
+    for byte in bytes {
+        stage.pass(1);
+        stage.receive(link, &[byte]);
+    }
+    assert_eq!(stage.replies(client), "a long job");
+}
+
+#[test]
+fn failed_select_in_a_transaction_is_not_repeated() {
+    let mut stage = Stage::new(&["n1"]);
+    let client = stage.gateway.accept();
+    stage.send(client, "MULTI; SELECT 2; SELECT 99; EXEC; GET k");
+    stage.expect("link; MULTI; SELECT 2; SELECT 99", &vec![Reply(OK); 3]);
+    stage.expect("open 1", &[End]);
+    stage.expect("chunk 1.1+0; EXEC", &[Executed(b"*2\r\n+OK\r\n-ERR\r\n"), End]);
+    stage.break_link();
+    stage.expect("link; SELECT 2", &[]);
+}

@@ -100,7 +100,11 @@ impl Stage {
         for frame in frames {
             frame.put(&mut bytes);
         }
-        self.gateway.received(self.now_us, socket, &bytes);
+        self.receive(socket, &bytes);
+    }
+
+    pub(crate) fn receive(&mut self, socket: Socket, bytes: &[u8]) {
+        self.gateway.received(self.now_us, socket, bytes);
     }
 
     /// Returns the newest open link and its address.

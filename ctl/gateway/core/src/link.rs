@@ -1,0 +1,70 @@
+//! The connection of one client to a node, and the answers that this node owes.
+
+use std::collections::VecDeque;
+
+use resp::Command;
+use resp::gateway::{Request, SessionId, put_command};
+use rules::rule;
+
+use crate::nodes::NodeKey;
+use crate::sockets::{Socket, Sockets};
+use crate::state::State;
+
+#[derive(Debug)]
+pub(crate) struct Link {
+    pub(crate) socket: Socket,
+    pub(crate) node: NodeKey,
+    /// The leader when this node was chosen. The client tries each new leader once.
+    pub(crate) leader: Option<NodeKey>,
+    /// What the node has to answer, in order.
+    pub(crate) awaited: VecDeque<Awaited>,
+    pub(crate) has_state: bool,
+    /// Whether bytes have arrived since the last tick.
+    pub(crate) is_active: bool,
+    /// Whether the node will queue the next command, if all sent commands succeed.
+    pub(crate) queues: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    Plain,
+    Chunk,
+    Settle,
+    Open(SessionId),
+    /// A command of [`State`]. The client has its reply already.
+    Repeated {
+        has_failed: bool,
+    },
+    Resume,
+}
+
+impl Link {
+    pub(crate) fn send(&mut self, command: Command<'_>, awaited: Awaited, sockets: &mut Sockets) {
+        sockets.write(self.socket, |out| put_command(out, command.words()));
+        self.awaited.push_back(awaited);
+    }
+
+    pub(crate) fn ask(
+        &mut self,
+        request: &Request,
+        awaited: Option<Awaited>,
+        sockets: &mut Sockets,
+    ) {
+        sockets.write(self.socket, |out| request.put(out));
+        self.awaited.extend(awaited);
+    }
+
+    /// Brings the node to the state of the client's connection.
+    pub(crate) fn restore(&mut self, state: &State, sockets: &mut Sockets) {
+        self.has_state = true;
+        if rule!(MoveBreaksWatch, state.is_watching()) {
+            self.ask(&Request::BreakWatch, None, sockets);
+        }
+        for (command, has_failed) in state.repeated() {
+            self.send(command, Awaited::Repeated { has_failed }, sockets);
+        }
+        if let Some(resumption) = state.resumption() {
+            self.ask(&Request::Resume(resumption), Some(Awaited::Resume), sockets);
+        }
+    }
+}
