@@ -298,7 +298,7 @@ impl Consensus {
             leader: self.replica.leader().or(self.to_data.standing.leader),
             members: self.client_addresses(),
             redirect_to: member.map(|member| member.client_address.clone()),
-            disks_are_full: self.is_full() || self.data_limit.leader_refuses,
+            disks_are_full: self.refuses_growth(),
             own_bytes_max: self.own_bytes_max(),
             others_bytes_max: self.data_limit.of_others,
             command_bytes_max: Some(self.command_bytes_max()),

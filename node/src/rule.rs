@@ -35,6 +35,8 @@ rules::names! {
     BatchesAreSentAgain,
     LeaderTakesOnlyNextBatch,
     FullLeaderRefusesCommands,
+    WritesWaitForSuccessorWithSpace,
+    FollowerIgnoresDiskOfLeavingLeader,
     GivenUpBatchIsEmptied,
     UnheardNodeDoesNotServe,
     RefusedBatchIsNotSent,

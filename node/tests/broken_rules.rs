@@ -65,6 +65,8 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     LeaderTakesOnlyNextBatch: forwarding::repeated_and_reordered_batches_get_into_the_log_once,
     FullLeaderRefusesCommands:
         full::full_leader_refuses_only_the_growing_commands_of_a_forwarded_batch,
+    WritesWaitForSuccessorWithSpace: full::no_write_is_refused_while_a_full_leader_hands_over,
+    FollowerIgnoresDiskOfLeavingLeader: full::no_write_is_refused_while_a_full_leader_hands_over,
     GivenUpBatchIsEmptied: forwarding::end_of_the_waiting_time_closes_clients_and_drops_writes,
     UnheardNodeDoesNotServe:
         forwarding::write_is_refused_if_it_arrives_when_the_leader_no_longer_hears_its_node,

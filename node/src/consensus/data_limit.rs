@@ -3,6 +3,7 @@
 //! (`store/limits.rs`).
 
 use paxos::Now;
+use rules::{required, rule};
 
 use super::Consensus;
 use store::Limits;
@@ -20,8 +21,10 @@ pub(super) struct DataLimit {
     pub(super) of_others: Option<u64>,
     /// Whether the disk of this node is full, or the nodes with free disk space form no quorum.
     disks_are_full: bool,
-    /// Whether the leader of this follower reports that disks are full.
-    pub(super) leader_refuses: bool,
+    /// Whether the leader of this follower reports that disks are full, and stays the leader.
+    leader_refuses: bool,
+    /// Whether the leader or its successor has a quorum with space, in spite of `disks_are_full`.
+    quorum_has_space: bool,
     /// Whether this node takes no more entries, because its disk is full and the others have space.
     pub(super) is_stuck_on_full_disk: bool,
     pub(super) own_disk_is_full: bool,
@@ -69,13 +72,28 @@ impl Consensus {
         self.data_limit.disks_are_full
     }
 
+    /// Whether this node refuses such writes of its own clients. If only the disk of the leader is full,
+    /// they wait for its successor. A leader that cannot accept entries always gives up its leadership.
+    pub(super) fn refuses_growth(&self) -> bool {
+        let waits = rule!(WritesWaitForSuccessorWithSpace, self.data_limit.quorum_has_space);
+        (self.is_full() && !waits) || self.data_limit.leader_refuses
+    }
+
+    fn leader_can_accept(&self, now: Now) -> bool {
+        let leader = self.replica.leader();
+        self.replica.peer_views(now).iter().any(|peer| Some(peer.node) == leader && peer.can_accept)
+    }
+
     /// Called at each tick. Checks which nodes are full.
     pub(super) fn update_data_limit(&mut self, now: Now) {
         self.replica.set_data_bytes_max(self.own_bytes_max().unwrap_or(0));
         self.data_limit.of_others = self.replica.data_bytes_max_of_others(now);
         self.data_limit.disks_are_full = self.replica.lacks_space(now);
-        self.data_limit.leader_refuses =
-            self.replica.leading().is_none() && self.replica.is_needed(now) == Some(true);
+        self.data_limit.quorum_has_space =
+            self.is_full() && self.replica.is_needed(now) == Some(false);
+        self.data_limit.leader_refuses = self.replica.leading().is_none()
+            && self.replica.is_needed(now) == Some(true)
+            && required!(FollowerIgnoresDiskOfLeavingLeader, self.leader_can_accept(now));
     }
 
     /// Returns the limits for the next entry.

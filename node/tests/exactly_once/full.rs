@@ -1,6 +1,8 @@
 //! Disks become full while writes are in flight. Writes that add data are refused. Commands that
 //! free space succeed.
 
+use paxos::Message;
+
 use super::cluster::Cluster;
 
 /// PITFALLS 59: the disks of all nodes become full at the same time, under load.
@@ -203,4 +205,29 @@ fn follower_that_is_stuck_on_a_full_disk_refuses_requests() {
     assert_eq!(replies.matches("-CLUSTERDOWN The disk of this node").count(), 2, "{replies}");
     cluster.set_full(follower, false);
     assert_eq!(cluster.ask(follower, client, "GET k; SET k v"), "$-1 +OK");
+}
+
+#[test]
+pub(crate) fn no_write_is_refused_while_a_full_leader_hands_over() {
+    let (mut cluster, old, client) = Cluster::with_client(3);
+    cluster.wait(200);
+    // The transfer has to wait for this write.
+    cluster.lose(|sent| matches!(sent.message, Message::Accepted { .. }));
+    cluster.send(old, client, "SET k v");
+    cluster.step();
+    cluster.set_full(old, true);
+    cluster.wait(150);
+    assert!(cluster.nodes[old].replica.is_handing_over());
+    let clients = [0, 1, 2].map(|place| (place, cluster.client(place)));
+    for (place, client) in clients {
+        cluster.send(place, client, "SET k v");
+    }
+    cluster.step();
+    cluster.lose(|_| false);
+    cluster.wait(1_000);
+    cluster.set_full(old, false);
+    cluster.wait(2_000);
+    for (place, client) in clients {
+        assert_eq!(cluster.replies(place, client), "+OK", "at {place}, after the leader {old}");
+    }
 }
