@@ -447,7 +447,13 @@ impl Client {
         self.lose_link(shared);
         let search = self.begin_search(shared);
         search.useless.extend(node);
-        if !shared.nodes.any_answers_except(&search.useless) {
+        if shared.nodes.any_answers_except(&search.useless) {
+            return;
+        }
+        if reason != Reason::Refused && shared.nodes.any_may_return_except(&search.useless) {
+            // The client asks this node again after the next tick, and then decides again.
+            search.useless.pop();
+        } else {
             self.give_up(error, reason, shared);
         }
     }

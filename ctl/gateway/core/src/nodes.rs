@@ -18,6 +18,8 @@ const SILENT_TICKS: u64 = 4;
 /// Clients leave a node that has not served for this long while another node has. After an election, the
 /// followers serve a little later than the leader.
 const LOST_TICKS: u64 = 3;
+/// If only an absent node can have the replies or the messages of a client, the client waits this long.
+const RETURN_TICKS: u64 = 20;
 /// A silent connection is replaced after this time, because TCP doubles its pauses.
 const REPLACE_TICKS: u64 = 30;
 /// Time between two failed attempts to connect.
@@ -226,6 +228,11 @@ impl Nodes {
 
     pub(crate) fn any_serves(&self) -> bool {
         self.by_key.values().any(|node| node.condition.serves())
+    }
+
+    /// See [`RETURN_TICKS`].
+    pub(crate) fn any_may_return_except(&self, keys: &[NodeKey]) -> bool {
+        self.by_key.iter().any(|(key, node)| node.lost_ticks < RETURN_TICKS && !keys.contains(key))
     }
 
     pub(crate) fn any_answers_except(&self, keys: &[NodeKey]) -> bool {

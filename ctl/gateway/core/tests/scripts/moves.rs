@@ -163,3 +163,28 @@ fn failed_select_in_a_transaction_is_not_repeated() {
     stage.break_link();
     stage.expect("link; SELECT 2", &[]);
 }
+
+#[test]
+fn client_waits_a_moment_for_the_only_node_that_can_have_its_reply() {
+    for returns in [true, false] {
+        let mut stage = Stage::new(&["n1"]);
+        let client = stage.gateway.accept();
+        stage.send(client, "set k v");
+        stage.expect("link; open 1", &[End]);
+        stage.nodes.retain(|address, _| address == "n2");
+        stage.pass(8);
+        stage.expect("link; settle 1.1", &[Unknown]);
+        assert!(!stage.is_closed(client));
+        if returns {
+            stage.set_members(&[1, 2, 3]);
+        }
+        stage.pass(20);
+        stage.expect("link; settle 1.1", &[Unknown]);
+        if returns {
+            stage.expect("link; settle 1.1", &[Executed(OK), End]);
+            assert_eq!(stage.replies(client), "+OK\r\n");
+        } else {
+            assert_eq!(stage.reasons(), [Reason::UnknownOutcome]);
+        }
+    }
+}
