@@ -92,7 +92,7 @@ pub struct Client {
     pub drops_replies: bool,
     /// Whether to close the connection after all requests that have arrived are answered.
     closes_when_idle: bool,
-    /// Whether a gateway has asked for the status of the node on this connection.
+    /// Whether this connection has only asked for the status of the node, as a gateway does.
     pub is_heartbeat: bool,
     dirty: bool,
 }
@@ -253,6 +253,12 @@ impl Clients {
 
     pub fn iter(&self) -> impl Iterator<Item = (ClientId, &Client)> {
         self.by_id.iter().map(|(id, client)| (*id, client))
+    }
+
+    /// The clients for `CLIENT LIST`, `CLIENT KILL` and `INFO`. A heartbeat is none of them, because its end
+    /// would make its gateway suspect this node.
+    pub fn listed(&self) -> impl Iterator<Item = &Client> {
+        self.by_id.values().filter(|client| !client.is_heartbeat)
     }
 
     /// Adds a new request to a connection. Returns `None` if the connection no longer exists.

@@ -50,7 +50,10 @@ impl Data {
         command: Command<'_>,
         may_defer: bool,
     ) -> Result<Option<&'static Spec>, Reply> {
-        let Some(Client { connection, .. }) = self.clients.get_mut(id) else { return Ok(None) };
+        let Some(Client { connection, is_heartbeat, .. }) = self.clients.get_mut(id) else {
+            return Ok(None);
+        };
+        *is_heartbeat = false;
         connection.last_command = "NULL";
         let spec = commands::check(command)?;
         connection.last_command = spec.name;

@@ -81,9 +81,8 @@ impl ServerView for NodeView<'_> {
     }
 
     fn connections(&self) -> Vec<ConnectionState> {
-        let clients = self.thread.data.clients.iter();
-        let mut connections: Vec<_> =
-            clients.map(|(_, client)| client.connection.clone()).collect();
+        let clients = self.thread.data.clients.listed();
+        let mut connections: Vec<_> = clients.map(|client| client.connection.clone()).collect();
         connections.sort_by_key(|connection| connection.id);
         connections
     }
@@ -108,7 +107,7 @@ impl ServerView for NodeView<'_> {
             user_seconds: usage.user_seconds.unwrap_or_default(),
             system_seconds: usage.system_seconds.unwrap_or_default(),
             system: format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
-            connection_count: data.clients.iter().count(),
+            connection_count: data.clients.listed().count(),
             blocked_count: data.blocked_count(),
             subscriber_count,
             subscribed_names,

@@ -72,7 +72,7 @@ impl Clients {
     pub(in crate::data) fn answer_heartbeat(&mut self, id: ClientId, status: Status) {
         let (now_us, frame) = (self.now_us, bytes_of(&Frame::Status(Box::new(status))));
         self.change(id, |client| {
-            client.is_heartbeat = true;
+            client.is_heartbeat |= client.is_new() && !client.connection.is_link;
             let sequence = client.add_own_request(Op::Local, now_us, 0);
             client.complete_verbatim(sequence, vec![frame]);
         });

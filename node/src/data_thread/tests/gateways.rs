@@ -47,6 +47,23 @@ fn kill_and_quit_close_the_client_but_a_stop_only_ends_the_link() {
 }
 
 #[test]
+fn kill_spares_a_heartbeat_but_no_client_that_imitates_one() {
+    live(&FaultyDisk::new(1), async |alone, _ended| {
+        let address = alone.listen().await;
+        let mut heartbeat = TcpStream::connect(address).await.expect("it listens");
+        let mut imitator = TcpStream::connect(address).await.expect("it listens");
+        beat(&mut heartbeat).await;
+        beat(&mut imitator).await;
+        assert_eq!(ask(&mut imitator, "PING\r\n").await, "+PONG\r\n");
+        beat(&mut imitator).await;
+        let mut killer = TcpStream::connect(address).await.expect("it listens");
+        assert_eq!(ask(&mut killer, "CLIENT KILL TYPE normal\r\n").await, ":1\r\n");
+        assert_eq!(rest(imitator).await, "");
+        beat(&mut heartbeat).await;
+    });
+}
+
+#[test]
 fn new_links_neither_displace_nor_delay_the_heartbeat_of_their_gateway() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = alone.listen().await;
