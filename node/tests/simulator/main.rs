@@ -68,7 +68,7 @@ const SEEDS_OF_FULL_COVERAGE: u64 = 20_000;
 /// With this seed, `log_time_mutant_is_detected` finds the broken rule immediately. Without it, the
 /// test would have to try many seeds.
 #[cfg(feature = "mutants")]
-const SEED_OF_LOG_TIME: u64 = 30;
+const SEED_OF_LOG_TIME: u64 = 69;
 /// Number of trace lines that a replay shows.
 const TRACE_LINES: usize = 300;
 
