@@ -19,6 +19,7 @@ use proof::encodings::{COUNTERS, REGISTERS};
 use proof::history::{Action, History, Operation, Outcome};
 use proof::load::{Load, Mix, Spec};
 use proof::resp::Reply;
+use proof::routes::Routes;
 use proof::stats::Stats;
 use proof::transactions;
 use proof::verify::{Proof, read_back};
@@ -182,7 +183,8 @@ async fn waiters_and_subscribers_pass_and_deleted_elements_are_missed() {
         let Some(redis) = redis_server().await else { return };
         // The same server stands for two nodes.
         let target = Target::open([&redis.target.nodes[..]; 2].concat());
-        let actors = Actors::start(&tokio::runtime::Handle::current(), &target, 1, Stats::new(0));
+        let routes = Routes::new(target.clone(), target.clone(), Stats::new(0));
+        let actors = Actors::start(&tokio::runtime::Handle::current(), &routes, 1);
         let missing = || -> Vec<Effect> {
             let effects = actors.record().effects().into_iter();
             effects.filter(|(_, count)| *count == 0).map(|(effect, _)| effect).collect()
