@@ -21,8 +21,9 @@ const PAUSE_BYTES: usize = 1 << 20;
 const PLAIN_MAX: usize = 1_024;
 /// The limit for a command until a node has named its own.
 const FIRST_COMMAND_BYTES_MAX: u64 = 512 << 20;
-/// A client that closes this long after its last command has probably reached its own timeout.
-const TIMED_OUT_US: u64 = 1_000_000;
+/// A client that closes this long after its last command has waited for a reply, and has given up. A client
+/// that wants no reply closes sooner.
+const TIMED_OUT_US: u64 = 100_000;
 const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 const NO_SERVICE: &[u8] =
     b"-CLUSTERDOWN The gateway finds no node that can serve, the command was not executed\r\n";
@@ -52,6 +53,8 @@ pub(crate) struct Client {
     further_count_max: usize,
     search: Option<Search>,
     last_input_us: u64,
+    /// Whether the client has closed its side after [`TIMED_OUT_US`].
+    has_timed_out: bool,
     /// The reply to invalid bytes. It follows the replies to all commands before them.
     protocol_error: Vec<u8>,
 }
@@ -103,6 +106,7 @@ impl Client {
             further_count_max: FURTHER_COUNT_MAX,
             search: None,
             last_input_us: 0,
+            has_timed_out: false,
             protocol_error: Vec::new(),
         }
     }
@@ -126,12 +130,10 @@ impl Client {
         self.phase = self.phase.max(Phase::Draining);
     }
 
-    /// Call this if the client has closed its side. After a timeout, it may send its commands again on
-    /// another connection. So they must not be executed when the fault is over.
+    /// Call this if the client has closed its side.
     pub(crate) fn hang_up(&mut self, shared: &mut Shared) {
-        let has_timed_out = shared.now_us >= self.last_input_us + TIMED_OUT_US;
-        if self.phase == Phase::Open && self.is_searching() && has_timed_out {
-            self.leave(shared);
+        if self.phase == Phase::Open {
+            self.has_timed_out = shared.now_us >= self.last_input_us + TIMED_OUT_US;
         }
         self.end_input();
     }
@@ -150,6 +152,9 @@ impl Client {
                 search.since_tick = shared.nodes.current_tick();
             }
         }
+        if self.is_left_behind(&shared.nodes) {
+            return self.lose_link(shared);
+        }
         let Some(link) = &mut self.link else { return };
         // A stopping node may still send replies that are too long for the others to keep.
         let gets_replies = std::mem::take(&mut link.is_active) && self.chunk.is_some();
@@ -164,7 +169,10 @@ impl Client {
     pub(crate) fn advance(&mut self, shared: &mut Shared) -> bool {
         let is_blocked = self.chunk.as_ref().is_some_and(|chunk| chunk.is_blocked);
         let is_idle = self.requests.is_empty() && self.chunk.is_none();
-        if self.phase == Phase::Draining && (is_blocked || is_idle) {
+        // After its timeout, a client may write on another connection. So its old commands must not be
+        // executed when the fault is over.
+        let is_too_late = self.has_timed_out && self.lacks_node(&shared.nodes);
+        if self.phase == Phase::Draining && (is_blocked || is_idle || is_too_late) {
             if is_idle {
                 shared.sockets.send(self.socket, &self.protocol_error);
             }
@@ -197,11 +205,9 @@ impl Client {
 
     /// Opens a link if the client needs one. Closes the client if it has waited too long.
     fn choose_link(&mut self, shared: &mut Shared) {
-        let leader = shared.nodes.leader();
         if let Some(link) = &self.link {
-            let has_new_leader = leader.is_some_and(|it| it != link.node) && leader != link.leader;
             let is_at_rest = link.awaited.is_empty() && self.search.is_none();
-            if !(has_new_leader && is_at_rest && self.state.moves_freely()) {
+            if !(link.has_new_leader(&shared.nodes) && is_at_rest && self.state.moves_freely()) {
                 return;
             }
             self.drop_link(shared);
@@ -226,7 +232,7 @@ impl Client {
         let mut link = Link {
             socket,
             node,
-            leader,
+            leader: shared.nodes.leader(),
             awaited,
             has_state: false,
             is_active: false,
@@ -504,7 +510,17 @@ impl Client {
 
     /// Whether [`Client::tick`] has something to do.
     pub(crate) fn needs_tick(&self, nodes: &Nodes) -> bool {
+        self.lacks_node(nodes) || self.is_left_behind(nodes)
+    }
+
+    fn lacks_node(&self, nodes: &Nodes) -> bool {
         self.is_searching() || self.link.as_ref().is_some_and(|link| !nodes.serves(link.node))
+    }
+
+    /// Both connections of a `REDIRECT` need the same node, but new connections go to the new leader.
+    fn is_left_behind(&self, nodes: &Nodes) -> bool {
+        let link = self.link.as_ref().filter(|link| link.awaited.is_empty());
+        link.is_some_and(|link| link.has_new_leader(nodes)) && self.state.takes_part_in_redirect()
     }
 
     pub(crate) fn memory_bytes(&self, sockets: &Sockets) -> usize {

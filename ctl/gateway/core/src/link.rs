@@ -6,7 +6,7 @@ use resp::Command;
 use resp::gateway::{Request, SessionId, put_command};
 use rules::rule;
 
-use crate::nodes::NodeKey;
+use crate::nodes::{NodeKey, Nodes};
 use crate::sockets::{Socket, Sockets};
 use crate::state::State;
 
@@ -39,6 +39,11 @@ pub(crate) enum Awaited {
 }
 
 impl Link {
+    /// Whether another node leads, which this client has not tried yet.
+    pub(crate) fn has_new_leader(&self, nodes: &Nodes) -> bool {
+        nodes.leader().is_some_and(|leader| leader != self.node) && nodes.leader() != self.leader
+    }
+
     pub(crate) fn send(&mut self, command: Command<'_>, awaited: Awaited, sockets: &mut Sockets) {
         sockets.write(self.socket, |out| put_command(out, command.words()));
         self.awaited.push_back(awaited);

@@ -63,13 +63,15 @@ impl Effect {
 }
 
 /// The last command for each setting counts. A new link gets them in this order.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Setting {
     Login,
+    Name,
     Resp3,
     Database,
-    /// A subcommand of `CLIENT`, such as `SETNAME`, or an attribute of `CLIENT SETINFO`.
-    Client(Vec<u8>),
+    NoEvict,
+    LibraryName,
+    LibraryVersion,
 }
 
 /// A command that a new link gets again.
@@ -179,20 +181,28 @@ impl State {
                 let password = args.next().unwrap_or_default();
                 self.set(Setting::Login, CommandBuf::of([option, name, password]));
             } else {
-                self.note_client(CommandBuf::of([b"CLIENT", option, name]));
+                self.set_name(name);
             }
         }
+    }
+
+    /// Uses `HELLO`, because the user may lack the right to `CLIENT SETNAME`.
+    fn set_name(&mut self, name: &[u8]) {
+        self.set(Setting::Name, CommandBuf::of([&b"HELLO"[..], b"2", b"SETNAME", name]));
     }
 
     fn note_client(&mut self, command: CommandBuf) {
         let mut args = command.as_command().words_after(1);
         let subcommand = args.keyword().unwrap_or_default();
-        let argument = args.keyword().unwrap_or_default();
+        let argument = args.next().unwrap_or_default();
+        let is = |word: &str| argument.eq_ignore_ascii_case(word.as_bytes());
         match &subcommand[..] {
-            b"setname" | b"no-evict" => self.set(Setting::Client(subcommand.to_vec()), command),
-            b"setinfo" => self.set(Setting::Client(argument.to_vec()), command),
+            b"setname" => self.set_name(argument),
+            b"no-evict" => self.set(Setting::NoEvict, command),
+            b"setinfo" if is("lib-name") => self.set(Setting::LibraryName, command),
+            b"setinfo" if is("lib-ver") => self.set(Setting::LibraryVersion, command),
             b"caching" => self.caching = Some(Repeated { command, has_failed: false }),
-            b"tracking" if &argument[..] == b"on" => {
+            b"tracking" if is("on") => {
                 self.has_redirect |= args.any(|word| word.eq_ignore_ascii_case(b"redirect"));
                 self.caching = None;
                 if self.tracking.list.last().is_none_or(|last| last.command != command) {
@@ -256,10 +266,14 @@ impl State {
         self.is_subscriber() || self.has_cache()
     }
 
+    /// Whether the client sends its invalidations to another connection, or can get those of another.
+    pub(crate) fn takes_part_in_redirect(&self) -> bool {
+        self.has_redirect || self.names[0].contains(INVALIDATIONS)
+    }
+
     pub(crate) fn can_move(&self) -> bool {
-        let lacks_position = self.is_subscriber()
-            && (self.position.is_none() || self.names[0].contains(INVALIDATIONS));
-        !(self.is_monitor || self.is_muted || self.has_redirect || lacks_position)
+        let lacks_position = self.is_subscriber() && self.position.is_none();
+        !(self.is_monitor || self.is_muted || self.takes_part_in_redirect() || lacks_position)
     }
 
     /// Whether a move would cost the client nothing but its `CLIENT ID`.
@@ -273,8 +287,7 @@ impl State {
 
     /// The commands that a new link gets behind the login. Each must fail exactly if it has failed before.
     pub(crate) fn repeated(&self) -> impl Iterator<Item = (Command<'_>, bool)> {
-        let settings =
-            self.settings.range(Setting::Resp3..).map(|(_, it)| (it.as_command(), false));
+        let settings = self.settings.range(Setting::Name..).map(|(_, it)| (it.as_command(), false));
         let queued_count = rule!(MoveRepeatsQueuedCommands, usize::MAX, instead_of = 1);
         let queued = self.transaction.list.iter().take(queued_count);
         let others = self.tracking.list.iter().chain(&self.caching).chain(queued);
@@ -292,6 +305,7 @@ impl State {
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.tracking.bytes + self.transaction.bytes + self.names_bytes
+        let settings_bytes: usize = self.settings.values().map(command_bytes).sum();
+        settings_bytes + self.tracking.bytes + self.transaction.bytes + self.names_bytes
     }
 }

@@ -39,7 +39,8 @@ fn new_link_gets_the_last_successful_settings() {
     stage.expect(&format!("link; {commands}"), &[Reply(OK), Reply(OK), Reply(OK), Reply(b"-NO")]);
     stage.break_link();
     stage.send(client, "GET k");
-    stage.expect("link; AUTH app right; HELLO 3; SELECT 2; CLIENT SETNAME me", &vec![Reply(OK); 4]);
+    stage
+        .expect("link; AUTH app right; HELLO 2 SETNAME me; HELLO 3; SELECT 2", &vec![Reply(OK); 4]);
     stage.expect("GET k", &[]);
 }
 
@@ -126,6 +127,36 @@ fn write_of_a_closed_client_is_repeated_unless_it_has_timed_out() {
         stage.end(client);
         stage.expect("link; settle 1.1", &[End]);
         assert_eq!(stage.is_closed(client), !is_repeated);
+    }
+}
+
+#[test]
+fn write_is_not_repeated_if_its_client_times_out_at_a_silent_node() {
+    // The client gives up before the gateway suspects the node, or while no node serves.
+    for ticks in [2, 30] {
+        let (mut stage, client) = writing("SET k old");
+        stage.nodes.clear();
+        stage.pass(ticks);
+        stage.end(client);
+        stage.set_members(&[2, 3]);
+        stage.pass(10);
+        stage.expect("link; settle 1.1", &[End]);
+        assert!(stage.is_closed(client), "after {ticks} ticks");
+    }
+}
+
+#[test]
+fn new_leader_closes_both_connections_of_a_redirect() {
+    for command in ["SUBSCRIBE __redis__:invalidate", "CLIENT TRACKING ON REDIRECT 7"] {
+        let mut stage = Stage::new(&["n1"]);
+        let client = stage.gateway.accept();
+        stage.send(client, command);
+        stage.expect(&format!("link; {command}"), &[Reply(OK)]);
+        stage.pass(3);
+        assert_eq!((&stage.replies(client)[..], stage.is_closed(client)), ("+OK\r\n", false));
+        stage.set_members(&[2, 1, 3]);
+        stage.pass(3);
+        assert!(stage.is_closed(client), "{command}");
     }
 }
 
