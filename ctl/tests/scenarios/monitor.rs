@@ -51,7 +51,6 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
         w.number("cluster:paxos_slots_chosen:rate1m").is_some_and(|rate| rate > 0.0)
     });
 
-    let leader = watched.leader().expect("the cluster has a leader");
     watched.wait_for("the table marks no node as down or restarted", |w| {
         let is_fine = |row: &Row| row["Up"] == "up" && row["Restarts, 15 min"] == "0";
         let is_full = |row: &Row| row.values().all(|cell| cell != "-");
@@ -60,8 +59,7 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
         followers == 2 && table.values().all(|row| is_fine(row) && is_full(row))
     });
     assert_eq!(watched.nodes_in("Nodes that are down"), ["none"]);
-    assert_eq!(site.kill_node(&leader), 1);
-    watched.wait_for("another node leads", |w| w.leader().is_some_and(|other| other != leader));
+    let leader = watched.kill_leader();
     watched.wait_for("the change is counted", |w| {
         w.number("cluster:paxos_failovers:increase15m").is_some_and(|changes| changes > 0.0)
     });
@@ -208,6 +206,24 @@ impl Watched<'_> {
         let said = watched.monitor("up").expect(0).says("prometheus   ready");
         assert!(!said.stderr.contains("cannot read the metrics"), "{}", said.stderr);
         watched
+    }
+
+    /// Returns the name of the killed node. A slow disk makes a leader hand over, even with long timeouts.
+    /// If this happens just before the kill, a follower dies, and this function starts it again.
+    fn kill_leader(&self) -> String {
+        eventually("a kill hits the leader", || {
+            let leader = self.leader()?;
+            let failovers = format!("sum(paxos_failovers_total{{node!='{leader}'}})");
+            let before = self.number(&failovers)?;
+            assert_eq!(self.site.kill_node(&leader), 1);
+            self.wait_for("another node leads", |w| w.leader().is_some_and(|it| it != leader));
+            if self.number(&failovers).is_some_and(|after| after > before) {
+                return Some(leader);
+            }
+            self.site.start_node(&leader);
+            self.site.ctl(&self.inventory, &HEALTHY).expect(0);
+            None
+        })
     }
 
     fn monitor(&self, what: &str) -> Said {
