@@ -37,8 +37,8 @@ const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 const CHECK_TICKS: u64 = 20;
 /// A [`Peer::Closed`] ends when it has its replies, and has sent nothing for this long.
 const QUIET_TICKS: u64 = 3;
-/// After this time, it ends in any case.
-const CLOSED_TICKS_MAX: u64 = 300;
+/// After this time, it ends in any case, so that a client that only sends gets an error.
+const CLOSED_TICKS_MAX: u64 = 100;
 const STOP_WITHIN: Duration = Duration::from_secs(5);
 
 pub(crate) struct EventLoop {
