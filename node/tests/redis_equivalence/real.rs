@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -18,13 +19,20 @@ pub(crate) struct Real {
 }
 
 impl Real {
-    /// Starts the server. If `redis-server` is not installed, prints a message to stderr and
-    /// returns `None`.
-    #[expect(clippy::print_stderr, reason = "the developer must see which tests were skipped")]
+    /// Starts Redis 8.0, which is the version that the nodes report.
     pub(crate) fn start() -> Option<Real> {
+        Real::start_named("redis-8.0")
+    }
+
+    /// Starts a server of `ctl/dev/scripts/servers`. If it is not installed, prints a message to stderr
+    /// and returns `None`.
+    #[expect(clippy::print_stderr, reason = "the developer must see which tests were skipped")]
+    pub(crate) fn start_named(name: &str) -> Option<Real> {
+        let mut folders = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+        let root = folders.find(|folder| folder.join("Cargo.lock").exists()).unwrap();
         let address = SocketAddr::from((own_address(), 7378));
         let dir = tempfile::tempdir().unwrap();
-        let child = Command::new("redis-server")
+        let child = Command::new(root.join(format!("target/servers/{name}/bin/redis-server")))
             .args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()])
             .args(["--save", "", "--appendonly", "no", "--databases", "16"])
             .args(["--enable-debug-command", "yes", "--dir"])
@@ -35,7 +43,7 @@ impl Real {
         let mut real = match child {
             Ok(child) => Real { child, address, _dir: dir },
             Err(error) => {
-                eprintln!("skipped: redis-server cannot be started: {error}");
+                eprintln!("skipped: no {name} ({error}); run `ctl/dev/scripts/servers {name}`");
                 return None;
             }
         };

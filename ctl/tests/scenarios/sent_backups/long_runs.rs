@@ -15,7 +15,7 @@ const ACCOUNTS: &str = r#"{"identities": [{"name": "hosts", "actions": ["Admin",
 
 #[test]
 fn hosts_with_systemd_send_backups_to_s3() {
-    let weed = checkout().join("target/seaweedfs/bin/weed");
+    let weed = checkout().join("target/servers/seaweedfs/bin/weed");
     if !weed.exists() {
         return skipped("SeaweedFS is not installed (`.ci/setup long`)");
     }
