@@ -111,14 +111,12 @@ proc test {name args} {
     if {[compat::reason skip $name] eq {}} {tailcall unfiltered_test $name {*}$args}
     send_data_packet {} skip $name
 }
-# This group asks for its own servers only because its last block needs two of them. So run the first
-# block, and leave the other one to the suite, which skips it.
-if {$group eq {pubsubshard}} {
-    rename start_server unfiltered_start_server
-    proc start_server {options code} {
-        rename start_server {}
-        rename unfiltered_start_server start_server
-        tailcall start_server [string map {external:skip {}} $options] $code
-    }
+# These groups ask for servers of their own, but their first blocks work with any server. So run this
+# number of blocks, and leave the others to the suite, which skips them.
+set shared_blocks [switch $group {pubsubshard {expr 1} type/hash-field-expire {expr 2} default {expr 0}}]
+rename start_server unfiltered_start_server
+proc start_server {options args} {
+    if {[incr ::shared_blocks -1] >= 0} {set options [string map {external:skip {} needs:debug {}} $options]}
+    tailcall unfiltered_start_server $options {*}$args
 }
 execute_test_file unit/$group
