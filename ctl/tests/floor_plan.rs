@@ -27,7 +27,7 @@ const CRATES: [(&str, &str, &[&str]); 22] = [
     ),
     ("node/store", "store", &["lua", "resp", "rules", "config"]),
     ("node/resp", "resp", &[]),
-    ("node/lua", "lua", &[]),
+    ("node/lua", "lua", &["resp"]),
     ("node/paxos", "paxos", &["rules"]),
     ("node/journal", "journal", &["rules"]),
     ("node/journal/tests/faulty_disk", "faulty_disk", &["journal"]),

@@ -2,10 +2,12 @@
 
 mod base;
 mod bit;
+mod json_array;
 mod json_decode;
 mod json_encode;
 mod math;
 mod msgpack;
+mod os;
 mod redis;
 mod register;
 mod strings;
@@ -32,6 +34,7 @@ pub(crate) fn install(lua: Lua) {
     define(lua, globals, base::FUNCTIONS);
     library(lua, "string", strings::FUNCTIONS);
     library(lua, "math", math::FUNCTIONS);
+    library(lua, "os", os::FUNCTIONS);
     library(lua, "bit", bit::FUNCTIONS);
     library(lua, "struct", structs::FUNCTIONS);
     library(lua, "cmsgpack", msgpack::FUNCTIONS);
@@ -39,12 +42,15 @@ pub(crate) fn install(lua: Lua) {
     library(lua, "cjson", json_decode::FUNCTIONS);
     let json = library(lua, "cjson", json_encode::FUNCTIONS);
     lua.set_field(json, "null", Value::Null);
+    json_array::install(lua);
 
     let redis = library(lua, "redis", redis::FUNCTIONS);
     for &(name, number) in redis::CONSTANTS {
         lua.set_field(redis, name, Value::Number(number.into()));
     }
-    lua.set_field(redis, "REDIS_VERSION", lua.string(b"7.0.15"));
+    lua.set_field(redis, "REDIS_VERSION", lua.string(b"8.0.2"));
+    // Scripts for Valkey use this name.
+    lua.set_field(globals, "server", Value::Table(redis));
 
     let guard = lua.table(0);
     define(lua, guard, &[("__index", base::unknown_global)]);

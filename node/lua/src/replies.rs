@@ -179,7 +179,7 @@ impl<'a> Encoder<'a> {
             self.line(b'+', before_zero(status.bytes()));
         } else if let Value::Number(number) = lua.field(table, "double") {
             let mut digits = lua.buffer();
-            digits.push_number(number, 17);
+            digits.push_double(number);
             self.line(b',', digits.as_slice());
         } else if let Value::Text(digits) = lua.field(table, "big_number") {
             self.line(b'(', digits.bytes());

@@ -1,28 +1,54 @@
 //! Formats floats as Redis does.
 
-/// Returns a float as C's `%.17g` does.
-pub fn format_double(value: f64) -> String {
-    const DIGITS: i32 = 17;
-    if !value.is_finite() {
-        return value.to_string().to_ascii_lowercase();
+mod digits;
+
+use std::fmt;
+
+use self::digits::Decimal;
+
+/// Shows a float with few digits, such as `0.1`. Parsing the text gives the same float again.
+#[derive(Clone, Copy)]
+pub struct DoubleText(pub f64);
+
+impl fmt::Display for DoubleText {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        /// Integers up to this size are shown with all their digits.
+        const INTEGER_MAX: f64 = (1u64 << 62) as f64;
+        if self.0.is_nan() {
+            return out.write_str("nan");
+        }
+        if self.0.is_sign_negative() {
+            out.write_str("-")?;
+        }
+        let size = self.0.abs();
+        if size.is_infinite() {
+            out.write_str("inf")
+        } else if size <= INTEGER_MAX && size.fract() == 0.0 {
+            out.write_str(itoa::Buffer::new().format(size as u64))
+        } else {
+            write_decimal(Decimal::of(size), out)
+        }
     }
-    // Most scores are integers, which have a faster way.
-    if value != 0.0 && value.abs() < 1e15 && value.fract() == 0.0 {
-        return (value as i64).to_string();
-    }
-    let scientific = format!("{value:.*e}", DIGITS as usize - 1);
-    let (mantissa, exponent) = scientific.split_once('e').expect("this format has an exponent");
-    let exponent: i32 = exponent.parse().expect("an exponent is a number");
-    if (-4..DIGITS).contains(&exponent) {
-        return without_last_zeros(&format!("{value:.*}", (DIGITS - 1 - exponent) as usize));
-    }
-    format!("{}e{exponent:+03}", without_last_zeros(mantissa))
 }
 
-fn without_last_zeros(number: &str) -> String {
-    match number.contains('.') {
-        true => number.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => number.to_owned(),
+fn write_decimal(decimal: Decimal, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let mut buffer = itoa::Buffer::new();
+    let digits = buffer.format(decimal.digits);
+    // The powers of ten for which the last digit and the first digit stand.
+    let last_power = decimal.exponent;
+    let first_power = last_power + digits.len() as i32 - 1;
+    let is_plain = (-6..=7).contains(&last_power) || (-3..=3).contains(&first_power);
+    if !is_plain {
+        let (first, rest) = digits.split_at(1);
+        let point = if rest.is_empty() { "" } else { "." };
+        write!(out, "{first}{point}{rest}e{first_power:+}")
+    } else if last_power >= 0 {
+        write!(out, "{digits:0<width$}", width = first_power as usize + 1)
+    } else if first_power >= 0 {
+        let (whole, fraction) = digits.split_at(first_power as usize + 1);
+        write!(out, "{whole}.{fraction}")
+    } else {
+        write!(out, "0.{digits:0>width$}", width = -last_power as usize)
     }
 }
 
@@ -31,9 +57,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn floats_have_17_digits() {
-        let values = [3.0, -0.0, 0.1, 1e16, 1e17, 1.5e-5, f64::NEG_INFINITY];
-        let texts = "3 -0 0.10000000000000001 10000000000000000 1e+17 1.5e-05 -inf";
-        assert_eq!(values.map(format_double).join(" "), texts);
+    fn floats_have_the_notation_of_redis() {
+        let texts = "3 -0 0.1 -2.5 0.000001 1e-7 0.001234567 1.234567e-4 1234.1234567 \
+                     1.23451234567e+4 12345.123456 4611686018427387904 4611686018427389000 5e+18 \
+                     12345678901230000000 1.234567890123e+20 5e-324 -inf nan";
+        for text in texts.split(' ') {
+            assert_eq!(DoubleText(text.parse().unwrap()).to_string(), text);
+        }
+    }
+
+    #[test]
+    fn floats_of_each_exponent_survive_a_round_trip() {
+        for exponent in 0..2047 {
+            for fraction in [0, 1, 0x9_e377_9b97_f4a7, (1 << 52) - 1] {
+                let value = f64::from_bits(exponent << 52 | fraction);
+                assert_eq!(DoubleText(value).to_string().parse(), Ok(value));
+            }
+        }
     }
 }

@@ -10,7 +10,7 @@ mod request;
 mod writer;
 
 pub use command::{Args, Command, CommandBuf, put_word};
-pub use double::format_double;
+pub use double::DoubleText;
 pub use reply::Reply;
 pub use request::{
     ParsedRequest, ProtocolError, RequestLimits, RequestParser, longer_than, whole_bytes_max,

@@ -4,7 +4,7 @@
 //! writer only counts the bytes. So the command has the same effect on every node, and the node learns
 //! how much memory the reply would need.
 
-use super::double::format_double;
+use super::double::DoubleText;
 
 /// A buffer takes no more bytes than this. A longer string gets a buffer of its own.
 const PIECE_BYTES: usize = 256 << 10;
@@ -151,11 +151,7 @@ impl ReplyWriter {
 
     /// RESP2 has no floats, so it gets a string.
     pub fn double(&mut self, value: f64) {
-        self.formatted_double(&format_double(value));
-    }
-
-    /// Like [`Self::double`], for a command that chooses the digits itself.
-    pub fn formatted_double(&mut self, text: &str) {
+        let text = &DoubleText(value).to_string();
         if self.is_resp3() { self.line(b",", text) } else { self.bulk(text) }
     }
 

@@ -1,5 +1,6 @@
 //! `cjson.decode`
 
+use super::json_array;
 use crate::vm::{Buffer, Lua, Native, Text, Value};
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[("decode", decode)];
@@ -91,6 +92,9 @@ impl<'a> Decoder<'a> {
 
     fn array(&mut self, depth: usize) -> Value<'a> {
         let table = self.lua.table(0);
+        if self.lua.session().json.get().marks_decoded_arrays {
+            json_array::mark(self.lua, table);
+        }
         let mut token = self.token();
         if matches!(token, Token::Punctuation(b']')) {
             return Value::Table(table);

@@ -1,5 +1,6 @@
 //! `cjson.encode`, and the settings of `cjson`. A setting lasts until the script ends.
 
+use super::json_array;
 use crate::vm::{Buffer, JsonSettings, Lua, Native, Table, Value};
 
 pub(super) const FUNCTIONS: &[(&str, Native)] = &[
@@ -10,6 +11,9 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
         set_flag(lua, |settings| &mut settings.encodes_invalid_numbers)
     }),
     ("encode_sparse_array", |lua| set_flag(lua, |settings| &mut settings.encodes_sparse_arrays)),
+    ("decode_array_with_array_mt", |lua| {
+        set_flag(lua, |settings| &mut settings.marks_decoded_arrays)
+    }),
     ("encode_number_precision", set_digits),
     // This setting never changes a result.
     ("encode_keep_buffer", |lua| lua.give(lua.argument(1))),
@@ -76,8 +80,8 @@ impl<'a> Encoder<'a> {
             Value::Number(number) => self.number(number),
             Value::Text(text) => self.string(text.bytes()),
             Value::Table(table) => match self.array_length(table, depth + 1) {
-                0 => self.object(table, depth + 1),
-                length => self.array(table, length, depth + 1),
+                None => self.object(table, depth + 1),
+                Some(length) => self.array(table, length, depth + 1),
             },
             Value::Other(_) => self.refuse(value, "type not supported"),
         }
@@ -120,10 +124,13 @@ impl<'a> Encoder<'a> {
         self.output.push(b'"');
     }
 
-    /// Returns the highest key, or 0 if the table becomes an object. Also checks the depth.
-    fn array_length(&self, table: Table<'a>, depth: usize) -> usize {
+    /// Returns `None` if the table becomes an object. Also checks the depth.
+    fn array_length(&self, table: Table<'a>, depth: usize) -> Option<usize> {
         if depth > self.settings.encode_depth_max {
             self.lua.fail(format_args!("Cannot serialise, excessive nesting ({depth})"));
+        }
+        if json_array::is_marked(self.lua, table) {
+            return Some(self.lua.length(table));
         }
         let mut highest = 0;
         let mut count = 0;
@@ -132,22 +139,25 @@ impl<'a> Encoder<'a> {
                 Value::Number(key) if key >= 1.0 && libm::floor(key) == key => {
                     highest = highest.max(key as usize)
                 }
-                _ => return 0,
+                _ => return None,
             }
             count += 1;
         }
         if highest <= 10 || highest <= 2 * count {
-            return highest;
+            return (highest > 0).then_some(highest);
         }
         if !self.settings.encodes_sparse_arrays {
             self.refuse(Value::Table(table), "excessively sparse array");
         }
-        0
+        None
     }
 
     fn array(&mut self, table: Table<'a>, length: usize, depth: usize) {
+        self.output.push(b'[');
         for position in 1..=length {
-            self.output.push(if position == 1 { b'[' } else { b',' });
+            if position > 1 {
+                self.output.push(b',');
+            }
             self.value(self.lua.element(table, position), depth);
         }
         self.output.push(b']');

@@ -31,7 +31,7 @@ pub(super) const CONSTANTS: &[(&str, u32)] = &[
     ("REPL_SLAVE", 2),
     ("REPL_REPLICA", 2),
     ("REPL_ALL", 3),
-    ("REDIS_VERSION_NUM", 0x07_00_0f),
+    ("REDIS_VERSION_NUM", 0x08_00_02),
 ];
 
 /// Returns the SHA-1 in small hexadecimal digits.
@@ -80,7 +80,8 @@ fn command<'a>(lua: Lua<'a>) -> Result<&'a [&'a [u8]], Value<'a>> {
             Value::Text(text) => text.bytes(),
             Value::Number(number) => {
                 let mut digits = lua.buffer();
-                digits.push_number(number, 17);
+                // The addition turns -0 into 0, which commands accept as an integer.
+                digits.push_double(number + 0.0);
                 digits.finish()
             }
             _ => {
@@ -149,7 +150,7 @@ fn log(lua: Lua) -> usize {
         raise(lua, "ERR First argument must be a number (log level).");
     }
     if !(0..=3).contains(&setting(lua)) {
-        raise(lua, "ERR Invalid debug level.");
+        raise(lua, "ERR Invalid log level.");
     }
     0
 }
@@ -170,7 +171,7 @@ fn setresp(lua: Lua) -> usize {
 /// `redis.set_repl(flags)`. Has no effect, because every node runs the whole script.
 fn set_repl(lua: Lua) -> usize {
     if lua.argument_count() != 1 {
-        raise(lua, "ERR redis.set_repl() requires two arguments.");
+        raise(lua, "ERR redis.set_repl() requires one argument.");
     }
     if !(0..=3).contains(&setting(lua)) {
         raise(

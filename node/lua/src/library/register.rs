@@ -83,6 +83,7 @@ pub(super) fn install<'a>(lua: Lua<'a>, redis: Table<'a>, guard: Table<'a>) {
 
     let environment = lua.table(0);
     lua.set_field(environment, "redis", Value::Table(small));
+    lua.set_field(environment, "server", Value::Table(small));
     lua.set_metatable(environment, guard);
 
     let registry = lua.registry();
@@ -95,25 +96,19 @@ pub(super) fn install<'a>(lua: Lua<'a>, redis: Table<'a>, guard: Table<'a>) {
 pub(crate) fn begin_registration<'a>(lua: Lua<'a>, body: Value<'a>) -> Registered<'a> {
     let registered = lua.table(0);
     lua.set_field(lua.registry(), REGISTERED, Value::Table(registered));
-    lua.set_environment(body, installed(lua, ENVIRONMENT));
+    lua.set_environment(body, lua.installed(ENVIRONMENT));
     Registered(registered)
 }
 
 /// Gives the global variables of a script to the registered functions, except `KEYS` and `ARGV`.
 pub(crate) fn end_registration(lua: Lua) {
     lua.set_field(lua.registry(), REGISTERED, Value::Boolean(false));
-    let environment = installed(lua, ENVIRONMENT);
+    let environment = lua.installed(ENVIRONMENT);
     lua.set_field(environment, "redis", Value::Nil);
-    lua.set_metatable(environment, installed(lua, FORWARDER));
+    lua.set_field(environment, "server", Value::Nil);
+    lua.set_metatable(environment, lua.installed(FORWARDER));
     for name in ["KEYS", "ARGV"] {
         lua.set_field(lua.globals(), name, Value::Nil);
-    }
-}
-
-fn installed<'a>(lua: Lua<'a>, name: &str) -> Table<'a> {
-    match lua.field(lua.registry(), name) {
-        Value::Table(table) => table,
-        _ => unreachable!("`install` has created the table {name}"),
     }
 }
 

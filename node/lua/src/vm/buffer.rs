@@ -82,6 +82,13 @@ impl Buffer<'_> {
         let _ = fmt::write(self, text);
     }
 
+    /// Appends a number in the notation of scores.
+    pub(crate) fn push_double(&mut self, number: f64) {
+        // SAFETY: The script is running.
+        unsafe { ffi::spend(40) };
+        write!(self, "{}", resp::DoubleText(number));
+    }
+
     /// Appends a number as `%.*g` of C does. All C libraries round this correctly.
     pub(crate) fn push_number(&mut self, number: f64, digits: u8) {
         let mut text = [0u8; 32];

@@ -104,6 +104,7 @@ unsafe extern "C" {
     pub(super) fn luaA_pushobject(state: *mut State, value: *const Slot);
     pub(super) fn luaH_new(state: *mut State, elements: c_int, fields: c_int) -> *mut c_void;
     pub(super) fn luaH_get(table: *mut c_void, key: *const Slot) -> *const Slot;
+    pub(super) fn luaH_getn(table: *mut c_void) -> c_int;
     pub(super) fn luaH_next(state: *mut State, table: *mut c_void, pair: *mut Slot) -> c_int;
 
     pub(super) fn lua_newstate(allocator: Allocator, data: *mut c_void) -> *mut State;

@@ -24,6 +24,8 @@ pub(crate) struct Session<'h> {
     /// The state of `math.random`.
     pub(crate) random: Cell<u64>,
     pub(crate) json: Cell<JsonSettings>,
+    /// The budget at the start of the script. `Machine` sets it.
+    pub(super) steps_max: Cell<i64>,
 }
 
 #[derive(Clone, Copy)]
@@ -33,6 +35,7 @@ pub(crate) struct JsonSettings {
     pub(crate) digits: u8,
     pub(crate) encodes_invalid_numbers: bool,
     pub(crate) encodes_sparse_arrays: bool,
+    pub(crate) marks_decoded_arrays: bool,
 }
 
 impl JsonSettings {
@@ -47,12 +50,14 @@ impl<'h> Session<'h> {
             digits: 14,
             encodes_invalid_numbers: false,
             encodes_sparse_arrays: false,
+            marks_decoded_arrays: false,
         };
         Session {
             host: Cell::new(host),
             protocol: Cell::new(Protocol::Resp2),
             random: Cell::new(seed),
             json: Cell::new(json),
+            steps_max: Cell::new(0),
         }
     }
 }
@@ -92,6 +97,10 @@ impl<'a> Lua<'a> {
 
     pub(crate) fn spend(self, steps: usize) {
         unsafe { ffi::spend(steps as u64) }
+    }
+
+    pub(crate) fn used_steps(self) -> u64 {
+        self.session().steps_max.get().abs_diff(unsafe { (*ffi::sandbox_limits()).steps_left })
     }
 
     pub(crate) fn stop(self, reason: Stop) -> ! {
@@ -261,6 +270,14 @@ impl<'a> Lua<'a> {
         self.special_table(ffi::REGISTRY)
     }
 
+    /// Returns a table that the libraries have put into the registry.
+    pub(crate) fn installed(self, name: &str) -> Table<'a> {
+        match self.field(self.registry(), name) {
+            Value::Table(table) => table,
+            _ => unreachable!("`install` has created the table {name}"),
+        }
+    }
+
     fn special_table(self, index: c_int) -> Table<'a> {
         self.make_room();
         unsafe { ffi::lua_pushvalue(self.state, index) };
@@ -281,6 +298,11 @@ impl<'a> Lua<'a> {
 
     pub(crate) fn element(self, table: Table<'a>, position: usize) -> Value<'a> {
         self.get(table, Value::Number(position as f64))
+    }
+
+    /// The result of the operator `#`.
+    pub(crate) fn length(self, table: Table<'a>) -> usize {
+        unsafe { ffi::luaH_getn(table.0) }.try_into().unwrap_or(0)
     }
 
     /// Raises an error if the key is nil or NaN.

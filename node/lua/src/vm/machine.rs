@@ -104,6 +104,7 @@ impl Machine {
         // SAFETY: The block is zero behind the image.
         let mut heap = unsafe { Heap::new(self.block, sealed_bytes, end) };
         let steps = budget.steps.try_into().unwrap_or(i64::MAX);
+        session.steps_max.set(steps);
         let limits = Limits {
             steps_left: steps,
             block: self.block,

@@ -121,20 +121,19 @@ fn parse_unit(word: Option<&[u8]>) -> Outcome<i64> {
 
 /// `BITCOUNT key [start end [BYTE | BIT]]`
 fn bitcount(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let (key, view) = (args.word()?, view.open()?);
-    // As in Redis, the client gets an error about the range only if the key exists.
-    let Some(value) = view.string(key)? else {
-        reply.count(0);
-        return Ok(());
-    };
-    let bits = match args.len() {
-        0 => Span::ALL.bits(value),
-        2 | 3 => match (args.integer()?, args.integer()?) {
-            (first, last) if last < first && first < 0 => 0..0,
-            (first, last) => Span { first, last, unit_bits: parse_unit(args.next())? }.bits(value),
+    let key = args.word()?;
+    let span = match args.len() {
+        0 => Span::ALL,
+        2 | 3 => Span {
+            first: args.integer()?,
+            last: args.integer()?,
+            unit_bits: parse_unit(args.next())?,
         },
         _ => return Err(syntax_error()),
     };
+    let view = view.open()?;
+    let value = view.string(key)?.unwrap_or_default();
+    let bits = if span.last < span.first && span.first < 0 { 0..0 } else { span.bits(value) };
     view.spend(bits.len() / 8 / STEP_BYTES)?;
     reply.count(count_ones(value, bits));
     Ok(())
@@ -161,14 +160,13 @@ fn bitpos(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -
         1 => true,
         _ => return Err(error("ERR The bit argument must be 1 or 0.")),
     };
-    let view = view.open()?;
-    // As in Redis, the client gets an error about the range only if the key exists.
+    let has_end = args.len() >= 2;
+    let (span, view) = (parse_bitpos_span(args)?, view.open()?);
     let Some(value) = view.string(key)? else {
         reply.integer(if wanted { -1 } else { 0 });
         return Ok(());
     };
-    let has_end = args.len() >= 2;
-    let bits = parse_bitpos_span(args)?.bits(value);
+    let bits = span.bits(value);
     match find_bit(view, value, bits.clone(), wanted)? {
         Some(offset) => reply.count(offset),
         // Without an end, the search continues into the zeros behind the string.

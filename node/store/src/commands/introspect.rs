@@ -129,6 +129,9 @@ fn key_specification(keys: &Keys) -> Reply {
         (Begin::Unknown, _) | (_, Find::By(_)) => ("unknown", Vec::new()),
         (_, Find::Range { last, step }) => ("range", range(last.into(), step as i64, 0)),
         (_, Find::Half) => ("range", range(-1, 1, 2)),
+        (_, Find::CountedPairs) => {
+            ("keynum", vec![number("keynumidx", 0), number("firstkey", 1), number("keystep", 2)])
+        }
         (_, Find::Counted) => {
             ("keynum", vec![number("keynumidx", 0), number("firstkey", 1), number("keystep", 1)])
         }

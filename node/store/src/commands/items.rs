@@ -32,3 +32,14 @@ pub(super) fn copies<'a>(
     }
     Ok(copies)
 }
+
+/// Parses an integer whose sign has a meaning of its own, such as a direction.
+pub(super) fn signed_count(text: &[u8]) -> Outcome<i64> {
+    let max = i64::MAX;
+    match integer(text)? {
+        i64::MIN => {
+            Err(error(format!("ERR value is out of range, value must between -{max} and {max}")))
+        }
+        count => Ok(count),
+    }
+}

@@ -28,13 +28,13 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("move", 3, "write fast @keyspace", move_key).keys_at(&[key(1, "RW access update")]),
     container("object", OBJECT),
     read("randomkey", 1, "readonly @keyspace", randomkey)
-        .tips("request_policy:all_shards nondeterministic_output"),
+        .tips("request_policy:all_shards response_policy:special nondeterministic_output"),
     write("rename", 3, "write @keyspace", rename)
         .keys_at(&[key(1, "RW access delete"), key(2, "OW update")]),
     write("renamenx", 3, "write fast @keyspace", renamenx)
         .keys_at(&[key(1, "RW access delete"), key(2, "OW insert")]),
     read("scan", -2, "readonly @keyspace", scan)
-        .tips("nondeterministic_output request_policy:special"),
+        .tips("nondeterministic_output request_policy:special response_policy:special"),
     write("swapdb", 3, "write fast @keyspace @dangerous", swapdb),
     read("touch", -2, "readonly fast @keyspace", exists)
         .keys_at(&[keys(1, -1, 1, "RO")])
@@ -101,12 +101,12 @@ fn encoding(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter)
             _ => "raw",
         },
         Value::Collection(collection) => match collection.kind() {
-            Kind::Hash | Kind::SortedSet if collection.is_packed() => "listpack",
+            Kind::Stream => "stream",
             Kind::Set if has_few_integers(collection) => "intset",
+            _ if collection.is_packed() => "listpack",
             Kind::Hash | Kind::Set => "hashtable",
             Kind::SortedSet => "skiplist",
             Kind::List => "quicklist",
-            Kind::Stream => "stream",
         },
     });
     reply.bulk_or_null(encoding.map(str::as_bytes));

@@ -6,7 +6,7 @@ mod labels;
 use std::ops::Range;
 
 use self::chunks::{End, List};
-use super::items::{at_least, copies, positive_count};
+use super::items::{at_least, copies, positive_count, signed_count};
 use super::prelude::*;
 use super::timeout::{keys_before_timeout, timeout_ms};
 use crate::spec::{Begin, Blocks, Find};
@@ -19,8 +19,8 @@ const POP: &[Keys] = &[key(1, "RW access delete")];
 const MOVE: &[Keys] = &[key(1, "RW access delete"), key(2, "RW insert")];
 const POP_ANY: &[Keys] = &[Keys::new(Begin::At(1), Find::Counted, "RW access delete")];
 
-const WAITS: &str = "write noscript blocking @list";
-const WAITS_TO_MOVE: &str = "write denyoom noscript blocking @list";
+const WAITS: &str = "write blocking @list";
+const WAITS_TO_MOVE: &str = "write denyoom blocking @list";
 const POP_FIRST: &[Keys] = &[keys(1, -2, 1, "RW access delete")];
 const TIMEOUT_LAST: Blocks = Blocks::TimeoutLast(Kind::List);
 
@@ -164,7 +164,7 @@ fn lpos(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> 
     while let Some(option) = args.keyword() {
         match &option[..] {
             b"rank" => {
-                let rank = args.integer()?;
+                let rank = signed_count(args.word()?)?;
                 let skipped = rank.unsigned_abs().checked_sub(1).ok_or(error(RANK_IS_ZERO))?;
                 search.skipped = skipped as usize;
                 search.from = direction(rank);
@@ -409,7 +409,8 @@ fn linsert(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
 
 /// `LREM key count element`
 fn lrem(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let (key, count, wanted, mut db) = (args.word()?, args.integer()?, args.word()?, db.open()?);
+    let [key, count, wanted] = args.words()?;
+    let (count, mut db) = (signed_count(count)?, db.open()?);
     let matches_max = zero_is_unlimited(count.unsigned_abs() as usize);
     let execution = db.execution;
     reply.count(db.edit(key, Kind::List, "lrem", |editor| {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::items::signed_count;
 use super::prelude::*;
 use crate::glob;
 
@@ -26,13 +27,9 @@ pub(super) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    /// Parses a cursor like C's `strtoul`, which Redis uses: `-1` is 2^64 − 1.
     pub(super) fn cursor(text: &[u8]) -> Outcome<u64> {
-        // `strtoul` returns zero for an empty text.
-        let text = str::from_utf8(if text.is_empty() { b"0" } else { text });
-        let number = text.ok().and_then(|text| text.parse::<i128>().ok());
-        let number = number.filter(|number| number.unsigned_abs() <= u64::MAX.into());
-        Ok(number.ok_or(error("ERR invalid cursor"))? as u64)
+        let text = str::from_utf8(text.trim_ascii_start()).ok();
+        text.and_then(|text| text.parse().ok()).ok_or(error("ERR invalid cursor"))
     }
 
     pub(super) fn parse(mut args: Args<'a>, allows_type: bool) -> Outcome<Scan<'a>> {
@@ -85,13 +82,7 @@ pub(super) fn scan_elements<'a>(
 
 /// Reads `count [OPTION]` of `HRANDFIELD` and its relatives. Returns whether the option is there.
 pub(super) fn random_count(mut args: Args<'_>, option: &str) -> Outcome<(i64, bool)> {
-    let count = args.integer()?;
-    if count == i64::MIN {
-        let max = i64::MAX;
-        return Err(error(format!(
-            "ERR value is out of range, value must between -{max} and {max}"
-        )));
-    }
+    let count = signed_count(args.word()?)?;
     let has_option = args.flag(option);
     args.end()?;
     if has_option && count.abs() > i64::MAX / 2 {

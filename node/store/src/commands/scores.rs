@@ -22,6 +22,14 @@ pub(super) fn steps_for(name: &[u8]) -> usize {
     TREE_STEPS + name.len() / STEP_BYTES
 }
 
+/// Parses the end of an interval, or a weight of `SORT`. Redis reads an empty text as zero there.
+pub(super) fn parse_decimal(text: &[u8]) -> Option<f64> {
+    if text.is_empty() {
+        return Some(0.0);
+    }
+    str::from_utf8(text).ok()?.parse().ok().filter(|number: &f64| !number.is_nan())
+}
+
 /// Parses a float in decimal or hexadecimal notation. A number out of range becomes infinite or zero.
 pub(super) fn parse_rounded(text: &[u8]) -> Option<f64> {
     let text = str::from_utf8(text).ok()?;

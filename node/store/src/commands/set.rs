@@ -26,7 +26,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("sdiffstore", -3, STORES, sdiffstore).keys_at(&[key(1, "OW update"), SOURCES]),
     read("sinter", -2, SLOW, sinter).keys_at(READ_ALL).tips(ANY_ORDER),
     read("sintercard", -3, "readonly movablekeys @set", sintercard).keys_at(READ_COUNTED),
-    write("sinterstore", -3, STORES, sinterstore).keys_at(&[key(1, "RW update"), SOURCES]),
+    write("sinterstore", -3, STORES, sinterstore).keys_at(&[key(1, "OW update"), SOURCES]),
     read("sismember", 3, FAST, sismember).keys_at(&[key(1, "RO")]),
     read("smembers", 2, SLOW, smembers).keys_at(READ).tips(ANY_ORDER),
     read("smismember", -3, FAST, smismember).keys_at(READ),

@@ -7,6 +7,7 @@ use std::ops::Range;
 use super::items::pay;
 use super::list::chunks::{self, End, List};
 use super::prelude::*;
+use super::scores::parse_decimal;
 use super::set::has_few_integers;
 use crate::keyspace::{Value, WrongType};
 use crate::resp::Command;
@@ -267,17 +268,8 @@ fn items_at<'a>(
     }
 }
 
-/// Parses a decimal weight. As in Redis, spaces may precede it, and an empty text is zero.
 fn number(text: &[u8]) -> Outcome<f64> {
-    if text.is_empty() {
-        return Ok(0.0);
-    }
-    let mantissa = text.split(|byte| byte.eq_ignore_ascii_case(&b'e')).next().unwrap_or_default();
-    // Zero and infinity are wrong if they result from rounding. They then have other digits.
-    let has_digits = mantissa.iter().any(|byte| matches!(byte, b'1'..=b'9'));
-    let number = str::from_utf8(text.trim_ascii_start()).ok().and_then(|it| it.parse::<f64>().ok());
-    let number = number.filter(|number| number.is_normal() || !(number.is_nan() || has_digits));
-    number.ok_or(error("ERR One or more scores can't be converted into double"))
+    parse_decimal(text).ok_or(error("ERR One or more scores can't be converted into double"))
 }
 
 /// `SORT key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern …]] [ASC | DESC] [ALPHA]

@@ -11,7 +11,7 @@ use super::prelude::*;
 use super::scores::{
     AddOptions, NOT_A_FLOAT, add_members, double, member, score_of, write_members, write_score,
 };
-use crate::resp::format_double;
+use crate::resp::DoubleText;
 use crate::spec::{Begin, Blocks, Find};
 
 const GROWS: &str = "write denyoom fast @sortedset";
@@ -32,7 +32,7 @@ const OUTPUT_AND_INPUTS: &[Keys] =
 const POP_ANY: &[Keys] = &[Keys::new(Begin::At(1), Find::Counted, "RW access delete")];
 const POP_FIRST: &[Keys] = &[keys(1, -2, 1, "RW access delete")];
 
-const WAITS: &str = "write noscript blocking fast @sortedset";
+const WAITS: &str = "write blocking fast @sortedset";
 const TIMEOUT_LAST: Blocks = Blocks::TimeoutLast(Kind::SortedSet);
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -61,7 +61,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     read("zrangebyscore", -4, SLOW, range::zrangebyscore).keys_at(READ),
     write("zrangestore", -5, "write denyoom @sortedset", range::zrangestore)
         .keys_at(&[key(1, "OW update"), key(2, "RO access")]),
-    read("zrank", 3, FAST, zrank).keys_at(READ),
+    read("zrank", -3, FAST, zrank).keys_at(READ),
     write("zrem", -3, SHRINKS, remove::zrem).keys_at(DELETE),
     write("zremrangebylex", 4, SHRINKS_SLOW, remove::zremrangebylex).keys_at(DELETE),
     write("zremrangebyrank", 4, SHRINKS_SLOW, remove::zremrangebyrank).keys_at(DELETE),
@@ -69,7 +69,7 @@ pub(super) const COMMANDS: &[Spec] = &[
     read("zrevrange", -4, SLOW, range::zrevrange).keys_at(READ),
     read("zrevrangebylex", -4, SLOW, range::zrevrangebylex).keys_at(READ),
     read("zrevrangebyscore", -4, SLOW, range::zrevrangebyscore).keys_at(READ),
-    read("zrevrank", 3, FAST, zrevrank).keys_at(READ),
+    read("zrevrank", -3, FAST, zrevrank).keys_at(READ),
     read("zscan", -3, SLOW, zscan).keys_at(READ).tips(RANDOM),
     read("zscore", 3, FAST, zscore).keys_at(READ),
     read("zunion", -3, COMBINES, combine::zunion).keys_at(INPUTS),
@@ -153,33 +153,50 @@ fn zmscore(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) 
     Ok(())
 }
 
-/// `ZRANK key member`
-fn zrank(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let [key, name] = args.words()?;
-    match rank(view.open()?.collection(key, Kind::SortedSet)?, name) {
-        Some(rank) => reply.count(rank),
-        None => reply.null(),
-    }
-    Ok(())
+/// `ZRANK key member [WITHSCORE]`
+fn zrank(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    write_rank(args, view, reply, false)
 }
 
-/// `ZREVRANK key member`
-fn zrevrank(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
+/// `ZREVRANK key member [WITHSCORE]`
+fn zrevrank(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    write_rank(args, view, reply, true)
+}
+
+fn write_rank(
+    mut args: Args<'_>,
+    view: Access<View<'_>>,
+    reply: &mut ReplyWriter,
+    is_reversed: bool,
+) -> Outcome {
     let [key, name] = args.words()?;
+    if args.len() > 1 {
+        return Err(wrong_number_of_arguments(&args));
+    }
+    let with_score = args.flag("withscore");
+    args.end()?;
     let set = view.open()?.collection(key, Kind::SortedSet)?;
-    match rank(set, name) {
-        Some(rank) => reply.count(set.len() - 1 - rank),
-        None => reply.null(),
-    }
-    Ok(())
-}
-
-fn rank(set: Collection<'_>, name: &[u8]) -> Option<usize> {
-    let score = score_of(set, name)?;
-    Some(set.partition_point(|element| {
+    let Some(score) = score_of(set, name) else {
+        if with_score {
+            reply.null_array();
+        } else {
+            reply.null();
+        }
+        return Ok(());
+    };
+    let lower_count = set.partition_point(|element| {
         let (other_name, other_score) = member(element);
         (other_score, other_name) < (score, name)
-    }))
+    });
+    let rank = if is_reversed { set.len() - 1 - lower_count } else { lower_count };
+    if with_score {
+        reply.array(2);
+        reply.count(rank);
+        reply.double(score);
+    } else {
+        reply.count(rank);
+    }
+    Ok(())
 }
 
 /// `ZSCAN key cursor [MATCH pattern] [COUNT count]`
@@ -188,7 +205,7 @@ fn zscan(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Out
     begin_scan_reply(reply, cursor, 2 * elements.len());
     for (name, score) in elements.into_iter().map(member) {
         reply.bulk(name);
-        reply.bulk(format_double(score));
+        reply.bulk(DoubleText(score).to_string());
     }
     Ok(())
 }

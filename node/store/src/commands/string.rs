@@ -4,6 +4,7 @@ use super::expiry::{TimeForm, invalid_time};
 use super::prelude::*;
 use crate::keyspace::{Form, WrongType};
 use crate::resp::Command;
+use crate::spec::{Begin, Find};
 
 const GROWS: &str = "write denyoom @string";
 const GROWS_FAST: &str = "write denyoom fast @string";
@@ -28,9 +29,10 @@ pub(super) const COMMANDS: &[Spec] = &[
     write("mset", -3, GROWS, mset)
         .keys_at(&[keys(1, -1, 2, "OW update")])
         .tips("request_policy:multi_shard response_policy:all_succeeded"),
-    write("msetnx", -3, GROWS, msetnx)
-        .keys_at(&[keys(1, -1, 2, "OW insert")])
-        .tips("request_policy:multi_shard response_policy:agg_min"),
+    write("msetex", -4, "write denyoom movablekeys @string", msetex)
+        .keys_at(&[Keys::new(Begin::At(1), Find::CountedPairs, "OW update")])
+        .tips("request_policy:multi_shard response_policy:all_succeeded"),
+    write("msetnx", -3, GROWS, msetnx).keys_at(&[keys(1, -1, 2, "OW insert")]),
     write("psetex", 4, GROWS, |args, db, reply| setex(args, db, reply, TimeForm::MS))
         .keys_at(&[key(1, "OW update")]),
     write("set", -3, GROWS, set).keys_at(&[Keys {
@@ -118,7 +120,7 @@ impl Condition<'_> {
     }
 }
 
-/// The options of `SET` or `GETEX`.
+/// The options of `SET`, `MSETEX` or `GETEX`.
 #[derive(Default)]
 struct Options<'a> {
     condition: Condition<'a>,
@@ -275,6 +277,44 @@ fn msetnx(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcom
         set_all(pairs, &mut db)?;
     }
     reply.integer(are_new.into());
+    Ok(())
+}
+
+/// `MSETEX numkeys key value [key value …] [NX | XX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`
+/// (Redis 8.4). The condition must hold for all keys.
+fn msetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    let command = args.command_name();
+    let count = parse_i64(args.word()?).filter(|count| (1..=i32::MAX.into()).contains(count));
+    let count = count.ok_or(error("ERR invalid numkeys value"))? as usize;
+    let words = args.take_command(2 * count).ok_or(error("ERR wrong number of key-value pairs"))?;
+    let (pairs, options) = (pairs(words.words())?, Options::parse(args)?);
+    let compares = matches!(options.condition, Condition::IfEqual(_) | Condition::IfDifferent(_));
+    if compares || options.get || options.persist {
+        return Err(syntax_error());
+    }
+    // An invalid time must not get into the log.
+    options.deadline(command, 0)?;
+    let mut db = db.open()?;
+    let deadline = options.deadline(command, db.view().now_ms())?;
+    for [key, _] in pairs.clone() {
+        if !options.condition.holds(db.find(key))? {
+            reply.integer(0);
+            return Ok(());
+        }
+    }
+    for [key, value] in pairs {
+        let kept = if options.keep_ttl { db.find(key).map(Record::expires) } else { None };
+        db.put(natural(key, value, deadline.or(kept).unwrap_or(ExpiresAt::NEVER)))?;
+        // As in Redis, these events have another order than those of `SET`.
+        if deadline.is_some() {
+            db.notify(Class::Generic, "expire", key);
+        }
+        db.notify(Class::String, "set", key);
+        if deadline.is_some_and(|deadline| db.store.has_expired(deadline)) {
+            db.notify(Class::Expired, "expired", key);
+        }
+    }
+    reply.integer(1);
     Ok(())
 }
 

@@ -45,6 +45,8 @@ pub enum Find {
     Half,
     /// The group begins with the number of its keys.
     Counted,
+    /// The group begins with the number of its keys. A value follows each key.
+    CountedPairs,
     /// For [`Begin::Unknown`]: the function returns the position of the only key.
     By(fn(Command<'_>) -> Option<usize>),
 }
@@ -89,6 +91,10 @@ impl Keys {
             }
             Find::Half => (words.len() / 2, 1),
             Find::Counted => (words.next().and_then(parse_u64).unwrap_or(0) as usize, 1),
+            Find::CountedPairs => {
+                let count = words.next().and_then(parse_u64).unwrap_or(0) as usize;
+                (count.saturating_mul(2), 2)
+            }
         };
         words.take(count).step_by(step)
     }

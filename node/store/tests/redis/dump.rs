@@ -143,12 +143,13 @@ fn options_and_errors_of_restore_are_as_in_redis() {
                 pair.check_line("DEL k");
                 for _ in 0..2 {
                     assert_eq!(pair.ours(&command), pair.theirs(&command), "{ttl} {option}");
-                    pair.check_line("DUMP k");
+                    pair.check_line("GET k");
                 }
                 pair.check_line(if option == "ABSTTL" { "PEXPIRETIME k" } else { "PERSIST k" });
             }
         }
     }
+    pair.check_line("DUMP missing");
     pair.check_line("COMMAND INFO dump restore");
 }
 

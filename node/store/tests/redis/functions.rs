@@ -89,7 +89,6 @@ fn function_commands_reply_as_in_redis() {
         "FUNCTION FLUSH a",
         "FUNCTION FLUSH ASYNC",
         "FUNCTION STATS",
-        "FUNCTION DUMP",
         "COMMAND GETKEYS FCALL_RO f 2 a b c",
         "COMMAND INFO fcall fcall_ro function|load function|delete function|flush function|list",
         "COMMAND INFO function|dump function|restore function|stats function|kill function|help",
@@ -140,6 +139,20 @@ fn payloads_move_between_the_store_and_redis() {
     let value = payload(&pair.theirs(&["DUMP", "key"]));
     let words = [&b"FUNCTION"[..], b"RESTORE", &value];
     assert_eq!(pair.ours(&words), pair.theirs(&words));
+}
+
+#[test]
+fn payloads_move_between_the_store_and_later_releases() {
+    for name in ["redis-8.8", "valkey-9"] {
+        let Some(real) = Real::start_named(name) else { continue };
+        let mut pair = Pair::new(&real, Protocol::Resp2);
+        pair.theirs(&["FUNCTION", "LOAD", &library("one", &["a", "b"])]);
+        let theirs = payload(&pair.theirs(&["FUNCTION", "DUMP"]));
+        assert_eq!(pair.ours(&[&b"FUNCTION"[..], b"RESTORE", &theirs]), b"+OK\r\n");
+        let ours = payload(&pair.ours(&["FUNCTION", "DUMP"]));
+        assert_eq!(pair.theirs(&[&b"FUNCTION"[..], b"RESTORE", &ours, b"FLUSH"]), b"+OK\r\n");
+        check(&mut pair, &["FCALL", "b", "0"]);
+    }
 }
 
 #[test]

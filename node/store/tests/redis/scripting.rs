@@ -40,6 +40,42 @@ fn scripts_reply_as_in_redis() {
 }
 
 #[test]
+fn json_arrays_keep_their_type_as_in_redis() {
+    let Some(real) = Real::start_named("redis-8.8") else { return };
+    let mut pair = Pair::new(&real, Protocol::Resp2);
+    for setting in ["", "true", "false", "'on'"] {
+        for rest in [
+            "return cjson.decode_array_with_array_mt()",
+            "collectgarbage() return cjson.encode(t)",
+            "return cjson.encode(getmetatable(t))",
+            "getmetatable(t).x = 1",
+            "t[1][1] = 5 t[2] = nil return cjson.encode(t)",
+            "t.x = 1 t[100] = 1 return cjson.encode(t)",
+            "return cjson.encode(setmetatable(t[1], nil))",
+            "return cjson.encode(setmetatable({x = 1}, {__is_cjson_array = 0}))",
+            "return cjson.encode(setmetatable({}, {__is_cjson_array = false}))",
+        ] {
+            let text = format!(
+                "cjson.decode_array_with_array_mt({setting}) \
+                 local t = cjson.decode('[[], {{}}, [[]], 4]') {rest}"
+            );
+            check(&mut pair, &["EVAL", &text, "0"]);
+        }
+    }
+}
+
+#[test]
+fn scripts_and_libraries_know_the_name_server_as_in_valkey() {
+    let Some(real) = Real::start_named("valkey-9") else { return };
+    let mut pair = Pair::new(&real, Protocol::Resp2);
+    let body = "return {server == redis, server.call('incr', 'n')}";
+    let library = format!("#!lua name=l\nserver.register_function('f', function() {body} end)");
+    check(&mut pair, &["EVAL", body, "0"]);
+    check(&mut pair, &["FUNCTION", "LOAD", &library]);
+    check(&mut pair, &["FCALL", "f", "0"]);
+}
+
+#[test]
 fn script_commands_reply_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp3);
@@ -164,7 +200,7 @@ fn scripts_run_in_transactions() {
 #[test]
 fn nodes_agree_whatever_their_caches_and_clients_are() {
     let text = "redis.call('set', 'a', table.concat(redis.call('time'), ' ')) \
-                return {map = {redis.call('set', 'b', math.random() .. tostring({}))}}";
+                return {map = {redis.call('set', 'b', math.random() .. os.clock() .. tostring({}))}}";
     let node = move |protocol, bytes_max| {
         let (mut store, command) = (Store::new(), CommandBuf::of(["EVAL", text, "0"]));
         let reply = &mut ReplyWriter::new(protocol, bytes_max);

@@ -56,7 +56,6 @@ fn sort_handles_texts_constant_patterns_and_bad_numbers_as_redis_does() {
     ] {
         pair.check_line(line);
     }
-    // The numbers out of range come last, because Redis then refuses some valid ones too.
     for number in ["nan", "1x", "\t1", "1\t", "0e5", "Infinity", "1e-999", "1e999"] {
         pair.check_line(&format!("LPUSH n {number}"));
         pair.check_line("SORT n");

@@ -1,3 +1,5 @@
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 use store::resp::{Protocol, Reply};
 
 use crate::compare::{Grammar, Pair, compare, shape};
@@ -14,8 +16,8 @@ pub(crate) const BY_SCORE: Grammar = Grammar {
         "ZCARD $any",
         "ZSCORE $any $member",
         "ZMSCORE $any $member $member",
-        "ZRANK $any $member",
-        "ZREVRANK $any $member",
+        "ZRANK $any $member $with",
+        "ZREVRANK $any $member $with",
         "ZCOUNT $any $bound $bound",
         "ZRANGE $any $rank $rank $option $option",
         "ZRANGE $any $bound $bound BYSCORE $option $option",
@@ -53,13 +55,16 @@ pub(crate) const BY_SCORE: Grammar = Grammar {
         ("$forty", &["$five $five $five $five $five $five $five $five"]),
         ("$add", &["", "", "NX", "XX", "GT", "LT", "CH", "INCR"]),
         ("$rank", &["0", "-1", "#5", "#200", "-3", "-200", "$extreme"]),
+        // With a negative offset, Redis 8.0 has other results in large sets than in small ones.
+        ("$offset", &["0", "#5", "#200", "x", "9223372036854775807"]),
         ("$extreme", &["x", "9223372036854775807", "-9223372036854775808"]),
         ("$bound", &["$score", "#9", "(1", "(5", "-inf", "+inf", "(inf", "("]),
         (
             "$option",
-            &["", "", "REV", "WITHSCORES", "WITHSCORES", "LIMIT $rank $rank", "LIMIT #3 #5"],
+            &["", "", "REV", "WITHSCORES", "WITHSCORES", "LIMIT $offset $rank", "LIMIT #3 #5"],
         ),
         ("$count", &["", "", "0", "2", "5", "-3", "x"]),
+        ("$with", &["", "WITHSCORE", "withscore", "WITHSCORES"]),
         ("$end", &["MIN", "MAX", "max", "x"]),
         ("$pop", &["", "COUNT $count"]),
         ("$inputs", &["1 $any", "2 $any $any", "2 $any $any", "3 $any $any $any", "$rank k1"]),
@@ -89,7 +94,8 @@ const BY_NAME: Grammar = Grammar {
         ("$any", &["big", "$key"]),
         ("$five", &["0 #300 0 #300 0 #300 0 #300 0 #300"]),
         ("$bound", &["-", "+", "[", "(", "[a", "(a", "[150", "(150", "[27", "(27", "a", "+a"]),
-        ("$option", &["", "", "REV", "WITHSCORES", "BYSCORE", "LIMIT $number $number"]),
+        ("$option", &["", "", "REV", "WITHSCORES", "BYSCORE", "LIMIT $offset $number"]),
+        ("$offset", &["#5", "#200"]),
         ("$number", &["#5", "#200", "-1"]),
     ],
     comparable,
@@ -134,5 +140,33 @@ fn sorted_set_commands_give_members_of_plain_sets_the_score_one() {
         "ZRANGE plain 0 -1 WITHSCORES",
     ] {
         pair.check_line(line);
+    }
+}
+
+#[test]
+fn range_with_a_negative_offset_is_empty() {
+    let Some(real) = Real::start() else { return };
+    let mut pair = Pair::new(&real, Protocol::Resp2);
+    pair.check_line("ZADD k 1 a 1 b");
+    pair.check_line("ZRANGEBYSCORE k 0 5 LIMIT -1 5");
+    pair.check_line("ZREVRANGEBYLEX k + - LIMIT -9223372036854775808 5");
+}
+
+#[test]
+fn random_scores_have_the_text_of_redis() {
+    let Some(real) = Real::start() else { return };
+    let mut pair = Pair::new(&real, Protocol::Resp2);
+    let mut random = SmallRng::seed_from_u64(0);
+    for exponent in 1..2047 {
+        let mut line = format!("ZADD k {:e} power", f64::from_bits(exponent << 52));
+        for name in 0..3 {
+            let any = f64::from_bits(random.random_range(1..f64::MAX.to_bits()));
+            let time: f64 = random.random_range(1e9..2e9);
+            let digits = random.random::<i64>() >> random.random_range(0..64);
+            let power = random.random_range(-25..15);
+            line += &format!(" {any:e} a{name} {time} b{name} {digits}e{power} c{name}");
+        }
+        pair.check_line(&line);
+        pair.check_line("ZRANGE k 0 -1 WITHSCORES");
     }
 }

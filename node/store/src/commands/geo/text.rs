@@ -27,10 +27,8 @@ pub(super) fn parse_unit(args: &mut Args<'_>) -> Outcome<f64> {
 
 pub(super) fn write_position(reply: &mut ReplyWriter, position: Position) {
     reply.array(2);
-    for degrees in [position.longitude, position.latitude] {
-        reply
-            .formatted_double(format!("{degrees:.17}").trim_end_matches('0').trim_end_matches('.'));
-    }
+    reply.double(position.longitude);
+    reply.double(position.latitude);
 }
 
 /// A distance is a string with four decimals, also in RESP3.

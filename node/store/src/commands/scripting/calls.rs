@@ -4,7 +4,7 @@ use crate::budget::Limit;
 use crate::commands::{self, acl, execute};
 use crate::keyspace::Compaction;
 use crate::resp::{Command, CommandBuf, Protocol, Reply, ReplyWriter};
-use crate::spec::{Blocks, ConnectionEffect, Spec, database, wrong_number_of_arguments};
+use crate::spec::{ConnectionEffect, Spec, database, wrong_number_of_arguments};
 use crate::state::{Execution, Outcome, Stop, Store, View, error};
 
 /// One step of a request takes about as long as this many steps of Lua.
@@ -90,15 +90,6 @@ impl<'a> Calls<'a> {
             let log = self.outer.log();
             return log
                 .observe(spec.label(), (self.db, command), || self.answer(spec, command, reply));
-        }
-        if matches!(spec.blocks, Some(Blocks::Streams))
-            && commands::BlockingCall::timeout_ms(spec, command).is_some()
-        {
-            self.permit(spec, command)?;
-            let name = spec.name;
-            return Err(error(format!(
-                "ERR {name} command is not allowed with BLOCK option from scripts"
-            )));
         }
         let execution = &self.outer.inner(self.db);
         if spec.is_read() {
@@ -206,6 +197,9 @@ impl<'a> Calls<'a> {
             ("ping", 0) => reply.status("PONG"),
             ("ping" | "echo", 1) => reply.bulk(args.word()?),
             ("ping", _) => return Err(wrong_number_of_arguments("ping").into()),
+            // These commands count the copies of the script's writes. Redis has none before the script ends.
+            ("wait", _) => reply.integer(0),
+            ("waitaof", _) => Reply::Array(vec![Reply::Integer(0); 2]).write(reply),
             ("time", _) => {
                 let ms = self.outer.now_ms.saturating_add_signed(self.target.store().behind_ms());
                 let parts = [(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()];

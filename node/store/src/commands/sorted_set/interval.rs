@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use crate::commands::prelude::*;
-use crate::commands::scores::parse_rounded;
+use crate::commands::scores::parse_decimal;
 use crate::keyspace::score;
 
 /// What the two ends of an interval are.
@@ -65,12 +65,8 @@ impl<'a> Interval<'a> {
 /// Parses `1.5`, or `(1.5` to exclude that score.
 fn score_cut(text: &[u8], side: Side) -> Outcome<Cut<'static>> {
     let excluded = text.strip_prefix(b"(");
-    let score = match excluded.unwrap_or(text) {
-        // Redis reads an empty text as zero.
-        b"" => 0.0,
-        number => parse_rounded(number.trim_ascii_start())
-            .ok_or(error("ERR min or max is not a float"))?,
-    };
+    let score =
+        parse_decimal(excluded.unwrap_or(text)).ok_or(error("ERR min or max is not a float"))?;
     Ok(match (excluded, side) {
         (None, Side::Min) | (Some(_), Side::Max) => Cut::BeforeScore(score),
         (Some(_), Side::Min) | (None, Side::Max) => Cut::AfterScore(score),

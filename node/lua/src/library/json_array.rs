@@ -1,0 +1,21 @@
+//! A metatable can mark a table as an array of JSON. Without it, an empty table becomes `{}`.
+
+use crate::vm::{Lua, Table, Value};
+
+/// The field of a metatable that marks an array.
+const MARK: &str = "__is_cjson_array";
+/// The field of Lua's registry with the read-only metatable that all decoded arrays share.
+const METATABLE: &str = "array metatable";
+
+pub(super) fn install(lua: Lua) {
+    lua.set_field(lua.registry(), METATABLE, lua.tagged(MARK, Value::Boolean(true)));
+}
+
+pub(super) fn mark<'a>(lua: Lua<'a>, table: Table<'a>) {
+    lua.set_metatable(table, lua.installed(METATABLE));
+}
+
+pub(super) fn is_marked<'a>(lua: Lua<'a>, table: Table<'a>) -> bool {
+    let Some(metatable) = lua.metatable(Value::Table(table)) else { return false };
+    !matches!(lua.field(metatable, MARK), Value::Nil | Value::Boolean(false))
+}
