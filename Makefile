@@ -180,7 +180,7 @@ nemesis: compile-dev ## inject all faults into real nodes for SECONDS (needs roo
 fuzz: ## fuzz TARGET=resp, wire, journal, restore, inventory, … for SECONDS (needs cargo-fuzz)
 	@$(SCRIPTS)/fuzz '$(if $(filter command line,$(origin TARGET)),$(TARGET))' '$(or $(SECONDS),60)'
 
-compat: compile ## run the tests of Redis 7.0, redis-py and Python libraries against a follower, or with GATEWAY=1 through a gateway; ONLY='geo libraries heavy' selects groups, SERVER=redis compares
+compat: compile ## run the tests of Redis 8.0, redis-py and Python libraries against a follower, or with GATEWAY=1 through a gateway; ONLY='geo libraries heavy' selects groups, SERVER=redis compares
 	@COMPAT_GATEWAY='$(GATEWAY)' $(SCRIPTS)/compat '$(or $(SERVER),$(BIN))' '$(or $(BASE_PORT),23379)' $(ONLY)
 
 failover: compile ## run job queues through faults, here and at Redis with Sentinel (needs root); ONLY='redis kill celery' selects, CHECK=1 tests our promises with FAULTS=30 faults, STRICT=1 also the gateway's pauses

@@ -17,6 +17,7 @@ use crate::repeat::RepeatHint;
 use generate::Generator;
 use ours::Ours;
 use real::{Connection, Real};
+use store::commands::{COMMANDS, Handler, Spec};
 use store::resp::Protocol;
 
 /// Sends commands to both servers in batches, and compares every reply.
@@ -221,6 +222,14 @@ fn command_sequences_get_the_replies_of_redis() {
             "CLIENT NO-EVICT on",
             "CLIENT NO-EVICT foo",
             "CLIENT NO-EVICT",
+            "CLIENT NO-TOUCH on",
+            "CLIENT NO-TOUCH foo",
+            "CLIENT SETINFO LIB-NAME mine",
+            "CLIENT SETINFO LIB-ver a\\x20b",
+            "CLIENT SETINFO foo x",
+            "CLIENT KILL MAXAGE x",
+            "CLIENT KILL MAXAGE 0",
+            "CLIENT KILL MAXAGE 9223372036854775807",
             "CLIENT LIST TYPE foo",
             "CLIENT LIST FOO",
             "CLIENT LIST ID",
@@ -234,6 +243,10 @@ fn command_sequences_get_the_replies_of_redis() {
             "HELLO 2 SETNAME a\\x20b",
             "HELLO 3 AUTH x",
             "HELLO 3 AUTH nobody x",
+            "HELLO 3 SETNAME early AUTH nobody x",
+            "HELLO 3 SETNAME early FOO",
+            "HELLO 3 AUTH nobody x FOO",
+            "CLIENT GETNAME",
             "AUTH x",
             "AUTH default x",
             "AUTH nobody x",
@@ -246,6 +259,10 @@ fn command_sequences_get_the_replies_of_redis() {
             "WAIT 0 -1",
             "WAIT 0 x",
             "WAIT 0",
+            "WAITAOF 2 0 0",
+            "WAITAOF x 0 0",
+            "WAITAOF 0 -1 0",
+            "WAITAOF 0 0 -1",
             "NOSUCH",
             "NOSUCH a b",
             "nosuch a\\x0d\\x0ab",
@@ -278,6 +295,10 @@ fn command_sequences_get_the_replies_of_redis() {
             "COMMAND GETKEYS object encoding k",
             "COMMAND GETKEYS lcs a b len",
             "COMMAND GETKEYS del a b c",
+            "COMMAND GETKEYS zunion 2 a b",
+            "COMMAND GETKEYS zunion 3 a b",
+            "COMMAND GETKEYS zunion 0 a",
+            "COMMAND GETKEYS eval x 0",
             "COMMAND GETKEYSANDFLAGS mget a b",
             "COMMAND GETKEYSANDFLAGS set a b",
             "COMMAND GETKEYSANDFLAGS set a b XX GET",
@@ -374,12 +395,49 @@ fn harmful_patterns_for_names_are_refused() {
     }
 }
 
-/// Commands that the installed version of Redis does not have. Some of them are newer, the others
-/// exist only in our server.
-const YOUNGER: &[&str] = &["client|setinfo", "delex", "delifeq", "setnext", "waitaof"];
+#[test]
+fn missing_features_are_named_in_errors_and_are_not_listed() {
+    let mut ours = Ours::new();
+    let mut reply = |line: &str| String::from_utf8(ours.run(&words(line))).unwrap();
+    for (name, feature) in [
+        ("JSON.SET", "JSON"),
+        ("ft.search", "search"),
+        ("VADD", "vector"),
+        ("TS.ADD", "time series"),
+        ("BF.ADD", "probabilistic"),
+    ] {
+        let start = format!("-ERR unknown command '{name}': this store does not have {feature}");
+        assert!(reply(&format!("{name} k")).starts_with(&start), "{name}");
+        assert_eq!(reply(&format!("COMMAND INFO {name}")), "*1\r\n$-1\r\n");
+    }
+    for setting in ["maxmemory-policy allkeys-lru", "MAXMEMORY 1gb", "lfu-log-factor 5"] {
+        assert!(reply(&format!("CONFIG SET {setting}")).contains("does not have eviction"));
+    }
+    assert_eq!(reply("CONFIG SET maxmemory-policy noeviction"), "+OK\r\n");
+}
 
-/// Commands that a node only refuses.
-const REFUSED: &str = "bgrewriteaof bgsave debug failover migrate module|load psync replicaof save shutdown slaveof sync";
+/// `paxosctl import` learns from the flag `unsupported` which commands do not work here.
+#[test]
+fn refused_commands_have_the_flag_unsupported() {
+    let is_local = |spec: &&Spec| matches!(spec.handler, Handler::Answer(_));
+    for spec in specs().filter(is_local) {
+        let mut command = words(&spec.name.replace('|', " "));
+        command.resize(spec.arity.unsigned_abs() as usize, b"1".to_vec());
+        let reply = String::from_utf8(Ours::new().run(&command)).unwrap();
+        let is_refused = reply.contains("is not supported") || reply.contains("`paxosctl ");
+        assert_eq!(spec.flags.contains("unsupported"), is_refused, "{}: {reply}", spec.name);
+    }
+}
+
+/// Returns all commands and subcommands. It leaves out containers, whose subcommands differ in Redis, and
+/// `SENTINEL`, which a `redis-server` knows only when it runs as a sentinel.
+fn specs() -> impl Iterator<Item = &'static Spec> {
+    let all = COMMANDS.iter().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
+    all.filter(|spec| spec.subcommands.is_empty() && !spec.name.starts_with("sentinel"))
+}
+
+/// Commands that Redis 8.0 does not have. Some of them are newer, the others exist only in our server.
+const YOUNGER: &[&str] = &["delex", "delifeq", "msetex", "setnext", "xackdel", "xdelex"];
 
 /// `COMMAND INFO` must reply with the same information as Redis, because client libraries use it to
 /// route commands.
@@ -389,17 +447,10 @@ fn command_table_equals_that_of_redis() {
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut pair = Pair::new(&real, protocol);
         let mut count = 0;
-        for spec in store::commands::COMMANDS.iter() {
-            // Skip commands with subcommands, because Redis also lists the subcommands that our
-            // server does not have.
-            let all = std::iter::once(spec).chain(spec.subcommands);
-            // A `redis-server` knows `SENTINEL` only when it runs as a sentinel.
-            let all = all.filter(|spec| !spec.name.starts_with("sentinel"));
-            for spec in all.filter(|spec| spec.subcommands.is_empty()) {
-                if !YOUNGER.contains(&spec.name) && !REFUSED.split(' ').any(|it| it == spec.name) {
-                    pair.check_all(&[&format!("COMMAND INFO {}", spec.name)]);
-                    count += 1;
-                }
+        for spec in specs() {
+            if !YOUNGER.contains(&spec.name) && !spec.flags.contains("unsupported") {
+                pair.check_all(&[&format!("COMMAND INFO {}", spec.name)]);
+                count += 1;
             }
         }
         assert!(count > 80, "only {count} commands were compared");

@@ -453,7 +453,7 @@ impl DataThread {
         command: Command<'_>,
     ) {
         let Some(client) = self.data.clients.get(id) else { return };
-        let mut connection = client.connection.clone();
+        let mut connection = client.copy_connection();
         let mut activity = std::mem::take(&mut self.data.clients.activity);
         let view = NodeView { thread: self, client_id: id, now };
         let mut context = CommandContext::new(&mut connection, &view, &mut activity);

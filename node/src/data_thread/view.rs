@@ -9,7 +9,7 @@ use monitoring::status::{MemberRole, NodeStatus};
 use paxos::Now;
 
 use super::DataThread;
-use crate::data::clients::ClientId;
+use crate::data::clients::{Client, ClientId};
 use store::Users;
 use store::commands::{
     ClusterView, ConnectionState, MemberView, ServerFigures, ServerView, split_address,
@@ -82,7 +82,7 @@ impl ServerView for NodeView<'_> {
 
     fn connections(&self) -> Vec<ConnectionState> {
         let clients = self.thread.data.clients.listed();
-        let mut connections: Vec<_> = clients.map(|client| client.connection.clone()).collect();
+        let mut connections: Vec<_> = clients.map(Client::copy_connection).collect();
         connections.sort_by_key(|connection| connection.id);
         connections
     }
@@ -110,6 +110,7 @@ impl ServerView for NodeView<'_> {
             connection_count: data.clients.listed().count(),
             blocked_count: data.blocked_count(),
             subscriber_count,
+            watcher_count: data.clients.listed().filter(|it| it.watches.count() > 0).count(),
             subscribed_names,
             tracking: data.tracking_figures(),
             clients_bytes: data.clients.bytes(),

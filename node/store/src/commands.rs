@@ -71,7 +71,7 @@ pub use crate::spec::{
 };
 use crate::state::Stop;
 
-/// All commands with the properties that they have in Redis 7.0, sorted by name.
+/// All commands with the properties that they have in Redis 8.0, sorted by name.
 pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
     let mut all = [
         acl::COMMANDS,
@@ -231,6 +231,11 @@ pub fn find(command: Command<'_>) -> Result<&'static Spec, Reply> {
 
 fn unknown_command(command: Command<'_>) -> Reply {
     let name = cut(command.name(), 128);
+    if let Some(feature) = refused::missing_feature(&name) {
+        return Reply::error(format!(
+            "ERR unknown command '{name}': this store does not have {feature}. Keep such data in Redis"
+        ));
+    }
     let mut arguments = String::new();
     for argument in command.words_after(1) {
         if arguments.len() >= 128 {

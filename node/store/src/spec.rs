@@ -107,7 +107,8 @@ pub struct Spec {
     /// because some of its nodes may be unable to execute it.
     pub since: u32,
     /// Flags for `COMMAND INFO`, in the order of Redis. Words such as `@string` are ACL categories.
-    /// Categories such as `@write`, which follow from the flags, are not listed.
+    /// Categories such as `@write`, which follow from the flags, are not listed. The flag
+    /// `unsupported` is our own: it marks a command that a node only refuses.
     pub flags: &'static str,
     pub categories: Categories,
     pub tips: &'static str,
@@ -224,6 +225,9 @@ impl Spec {
 }
 
 type Text = &'static str;
+
+/// The tips for a command that a cluster client sends to each node.
+pub(crate) const TO_ALL_NODES: Text = "request_policy:all_nodes response_policy:all_succeeded";
 
 const fn contains(text: Text, word: Text) -> bool {
     let mut rest = text.as_bytes();

@@ -101,3 +101,29 @@ fn client_reply_leaves_out_replies_and_client_kill_closes_connections() {
     let replies = text(follower, "CLIENT KILL TYPE normal SKIPME no\r\nPING");
     assert!(replies.starts_with(':') && !replies.contains("PONG"), "{replies}");
 }
+
+#[test]
+fn client_list_shows_watched_keys_and_maxage_closes_only_old_connections() {
+    let cluster = Cluster::start(Site::format());
+    let follower = cluster.client_address(cluster.follower());
+    let mut old = connect(follower);
+    old.write_all(b"CLIENT NO-TOUCH ON\r\nWATCH a b a\r\n").unwrap();
+    assert_eq!(read_line(&mut old) + &read_line(&mut old), "+OK\r\n+OK\r\n");
+    assert_eq!(text(follower, "CLIENT KILL MAXAGE 900"), ":0\r\n");
+    let shown = text(follower, "CLIENT LIST\r\nINFO clients");
+    for part in [" flags=T ", " watch=2 ", "watching_clients:1\r\n"] {
+        assert!(shown.contains(part), "{part}: {shown}");
+    }
+    until("an old connection", || {
+        !text(follower, "CLIENT KILL MAXAGE 1\r\nCLIENT LIST").contains(" flags=T ")
+    });
+    assert_eq!(read_line(&mut old), "");
+}
+
+#[test]
+fn all_nodes_name_the_same_shard() {
+    let cluster = Cluster::start(Site::format());
+    let shard = text(cluster.leader_address(), "CLUSTER MYSHARDID");
+    assert!(shard.starts_with("$40\r\n"), "{shard}");
+    assert_eq!(text(cluster.client_address(cluster.follower()), "CLUSTER MYSHARDID"), shard);
+}

@@ -1,10 +1,17 @@
 """Quickstarts of libraries for caches, sessions and stored objects."""
 
 import io
+import time
 from itertools import count
 
 import pytest
 import redis.asyncio
+
+
+def wait_until(condition):
+    """The time limit of the test ends an endless wait."""
+    while not condition():
+        time.sleep(0.05)
 
 
 def test_dynaconf(host, port, client):
@@ -27,15 +34,40 @@ def test_redis_om(url):
         class Meta:
             database = get_redis_connection(url=url)
 
-    # Without a pipeline, `save` sends HTTL, a command of Redis 7.4.
-    with Customer.db().pipeline() as pipeline:
-        key = Customer(name="Ada", age=36).save(pipeline).pk
-        pipeline.execute()
+    key = Customer(name="Ada", age=36).save().pk
     assert Customer.get(key).age == 36
     assert list(Customer.all_pks()) == [key]
     Customer.delete(key)
     with pytest.raises(NotFoundError):
         Customer.get(key)
+
+
+def test_redis_om_field_expires(url, client):
+    from redis_om import Field, HashModel, get_redis_connection
+
+    class Login(HashModel, index=True):
+        name: str
+        code: str = Field(expire=1)
+
+        class Meta:
+            database = get_redis_connection(url=url)
+
+    key = Login(name="Ada", code="1234").save().key()
+    wait_until(lambda: not client.hexists(key, "code"))
+    assert client.hget(key, "name") == b"Ada"
+
+
+def test_redis_py_cache(host, port, client):
+    from redis.cache import CacheConfig
+
+    client.set("color", "red")
+    with redis.Redis(host, port, protocol=3, cache_config=CacheConfig()) as cached:
+        assert cached.get("color") == b"red"
+        hits = cached.info("stats")["keyspace_hits"]
+        assert cached.get("color") == b"red"
+        assert cached.info("stats")["keyspace_hits"] == hits
+        client.set("color", "blue")
+        wait_until(lambda: cached.get("color") == b"blue")
 
 
 def test_requests_cache(client):

@@ -70,6 +70,7 @@ enum Setting {
     Resp3,
     Database,
     NoEvict,
+    NoTouch,
     LibraryName,
     LibraryVersion,
 }
@@ -131,7 +132,7 @@ impl State {
         let args = command.as_command().words_after(1);
         self.is_muted = reply.is_empty();
         match effect {
-            Effect::Reset if !has_failed => *self = State::default(),
+            Effect::Reset if !has_failed => self.reset(),
             Effect::Exec if self.is_in_transaction() => self.end_transaction(reply),
             Effect::Discard if !has_failed => self.end_transaction(reply),
             _ if self.is_in_transaction() => self.transaction.push(command, has_failed),
@@ -153,6 +154,13 @@ impl State {
             self.caching = None;
         }
         effect
+    }
+
+    /// As in Redis, the name and the version of the library stay.
+    fn reset(&mut self) {
+        let mut settings = std::mem::take(&mut self.settings);
+        settings.retain(|it, _| matches!(it, Setting::LibraryName | Setting::LibraryVersion));
+        *self = State { settings, ..State::default() };
     }
 
     fn set(&mut self, setting: Setting, command: CommandBuf) {
@@ -199,6 +207,7 @@ impl State {
         match &subcommand[..] {
             b"setname" => self.set_name(argument),
             b"no-evict" => self.set(Setting::NoEvict, command),
+            b"no-touch" => self.set(Setting::NoTouch, command),
             b"setinfo" if is("lib-name") => self.set(Setting::LibraryName, command),
             b"setinfo" if is("lib-ver") => self.set(Setting::LibraryVersion, command),
             b"caching" => self.caching = Some(Repeated { command, has_failed: false }),

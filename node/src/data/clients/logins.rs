@@ -13,6 +13,11 @@ impl Client {
         self.former_logins.iter().copied().chain([self.connection.login()])
     }
 
+    /// Returns the state of the connection for a command that shows or changes it.
+    pub fn copy_connection(&self) -> ConnectionState {
+        ConnectionState { watched_count: self.watches.count(), ..self.connection.clone() }
+    }
+
     /// Call this after a command that may have changed the connection, such as `AUTH`.
     pub fn replace_connection(&mut self, connection: ConnectionState) {
         let former = std::mem::replace(&mut self.connection, connection).login();

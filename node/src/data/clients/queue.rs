@@ -86,6 +86,10 @@ pub struct Watches {
 }
 
 impl Watches {
+    pub fn count(&self) -> usize {
+        self.keys.len()
+    }
+
     /// Watches a key from `slot` on, unless it is already watched.
     pub fn add(&mut self, db: u8, key: &[u8], slot: u64) {
         self.keys.entry((db, key.to_vec())).or_insert_with(|| {

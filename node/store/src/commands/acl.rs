@@ -10,24 +10,25 @@ use crate::keyspace::Topic;
 use crate::resp::{Command, CommandBuf, Reply};
 use crate::rights::{ALL_RIGHTS, Rights};
 use crate::spec::{
-    CommandContext, Handler, Spec, SubscriptionChange, answer, container, help, shown,
-    wrong_number_of_arguments,
+    CommandContext, Handler, Spec, SubscriptionChange, TO_ALL_NODES, answer, container, help,
+    shown, wrong_number_of_arguments,
 };
 use crate::state::{LoginId, Outcome, Users, View, error};
 
 const FLAGS: &str = "noscript loading stale";
 const ADMIN_FLAGS: &str = "admin noscript loading stale";
+const REFUSED_FLAGS: &str = "admin noscript loading stale unsupported";
 
 pub(super) const COMMANDS: &[Spec] = &[container("acl", SUBCOMMANDS)];
 
 const SUBCOMMANDS: &[Spec] = &[
     answer("acl|cat", -2, FLAGS, introspect::acl_cat),
-    answer("acl|deluser", -3, ADMIN_FLAGS, refuse_change),
+    answer("acl|deluser", -3, REFUSED_FLAGS, refuse_change).tips(TO_ALL_NODES),
     answer("acl|dryrun", -4, ADMIN_FLAGS, dryrun),
     answer("acl|getuser", 3, ADMIN_FLAGS, getuser),
     help("acl|help", "loading stale"),
     answer("acl|list", 2, ADMIN_FLAGS, list),
-    answer("acl|setuser", -3, ADMIN_FLAGS, refuse_change).with_secrets(),
+    answer("acl|setuser", -3, REFUSED_FLAGS, refuse_change).tips(TO_ALL_NODES).with_secrets(),
     answer("acl|users", 2, ADMIN_FLAGS, users),
     answer("acl|whoami", 2, FLAGS, |context, _| Ok(Reply::bulk(context.connection.user_name()))),
 ];
@@ -109,11 +110,9 @@ pub(super) fn permit(view: View<'_>, spec: &'static Spec, command: Command<'_>) 
     if required!(RightsAreCheckedAtExecution, view.rights().are_all()) {
         return Ok(());
     }
-    match denial(view.rights(), spec, command, view.budget())? {
-        None => Ok(()),
-        Some(denial) if view.execution.is_in_script => Err(error(denial.text_for_script())),
-        Some(denial) => Err(error(denial.text())),
-    }
+    let Some(denial) = denial(view.rights(), spec, command, view.budget())? else { return Ok(()) };
+    let start = if view.execution.is_in_script { "ERR ACL failure in script:" } else { "NOPERM" };
+    Err(error(format!("{start} {}", denial.text(view.user_name()))))
 }
 
 /// Checks a command outside the store, for example when it arrives.
@@ -125,7 +124,7 @@ pub fn check_rights(
 ) -> Result<(), Reply> {
     match denial_at_node(users.rights(login), spec, command)? {
         None => Ok(()),
-        Some(denial) => Err(Reply::error(denial.text())),
+        Some(denial) => Err(Reply::error(format!("NOPERM {}", denial.text(users.name(login))))),
     }
 }
 
@@ -155,31 +154,21 @@ pub fn check_rules(rules: &str) -> Result<String, String> {
 
 /// The texts are those of Redis.
 impl Denial<'_> {
-    fn text(self) -> String {
-        let action = match self {
-            Denial::Command(name) => &format!("run the '{name}' command"),
-            Denial::Key(_) => "access one of the keys used as arguments",
-            Denial::Channel(_) => "access one of the channels used as arguments",
-        };
-        format!("NOPERM this user has no permissions to {action}")
+    fn text(self, user: &str) -> String {
+        match self {
+            Denial::Command(_) => self.detailed_text(user),
+            Denial::Key(_) => "No permissions to access a key".to_owned(),
+            Denial::Channel(_) => "No permissions to access a channel".to_owned(),
+        }
     }
 
-    fn text_for_script(self) -> String {
-        let action = match self {
-            Denial::Command(_) => "run this command or subcommand",
-            Denial::Key(_) => "access at least one of the keys mentioned in the command arguments",
-            Denial::Channel(_) => "publish to the channel mentioned in the command",
-        };
-        format!("ERR The user executing the script can't {action}")
-    }
-
-    fn text_for_dryrun(self) -> String {
+    fn detailed_text(self, user: &str) -> String {
         let action = match self {
             Denial::Command(name) => format!("run the '{name}' command"),
             Denial::Key(key) => format!("access the '{}' key", shown(key)),
             Denial::Channel(channel) => format!("access the '{}' channel", shown(channel)),
         };
-        format!("This user has no permissions to {action}")
+        format!("User {user} has no permissions to {action}")
     }
 }
 
@@ -192,9 +181,9 @@ struct Shown<'a> {
 /// At an open node, the clients without a login appear as the user `default`.
 fn shown_user<'a>(users: &'a Users, is_open: bool, name: &[u8]) -> Option<Shown<'a>> {
     match users.named(name) {
-        Some((_, rights)) => Some(Shown { flags: &["on"], rights }),
+        Some((_, rights)) => Some(Shown { flags: &["on", "sanitize-payload"], rights }),
         None if is_open && name == b"default" => {
-            Some(Shown { flags: &["on", "nopass"], rights: &ALL_RIGHTS })
+            Some(Shown { flags: &["on", "nopass", "sanitize-payload"], rights: &ALL_RIGHTS })
         }
         None => None,
     }
@@ -261,7 +250,7 @@ fn dryrun(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Rep
         return Err(wrong_number_of_arguments(spec.name));
     }
     let denial = denial_at_node(user.rights, spec, command)?;
-    Ok(denial.map_or(Reply::OK, |denial| Reply::bulk(denial.text_for_dryrun())))
+    Ok(denial.map_or(Reply::OK, |denial| Reply::bulk(denial.detailed_text(&shown(argv[2])))))
 }
 
 fn refuse_change(_: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {

@@ -4,8 +4,8 @@ use super::tracking;
 use crate::resp::Reply;
 use crate::resp::number::{integer, parse_i64};
 use crate::spec::{
-    CommandContext, ConnectionEffect, ConnectionState, Spec, TrackingMode, answer, container, help,
-    keyword, shown, syntax_error,
+    CommandContext, ConnectionEffect, ConnectionState, Spec, TO_ALL_NODES, TrackingMode, answer,
+    container, help, keyword, shown, syntax_error,
 };
 
 pub(super) const COMMANDS: &[Spec] = &[container("client", SUBCOMMANDS)];
@@ -22,16 +22,19 @@ const SUBCOMMANDS: &[Spec] = &[
     answer("client|kill", -3, ADMIN_FLAGS, kill).with_effect(ConnectionEffect::Changes),
     answer("client|list", -2, ADMIN_FLAGS, list).tips("nondeterministic_output"),
     answer("client|no-evict", 3, ADMIN_FLAGS, no_evict).with_effect(ConnectionEffect::Changes),
-    answer("client|pause", -3, ADMIN_FLAGS, |_, _| {
+    answer("client|no-touch", 3, FLAGS, no_touch).with_effect(ConnectionEffect::Changes),
+    answer("client|pause", -3, "admin noscript loading stale unsupported @connection", |_, _| {
         Err(Reply::error(
             "ERR CLIENT PAUSE is not supported: `paxosctl member lead` moves the leader without a pause",
         ))
     }),
     answer("client|reply", 3, FLAGS, reply).with_effect(ConnectionEffect::Changes),
     answer("client|setinfo", 4, FLAGS, setinfo)
+        .tips(TO_ALL_NODES)
         .for_strangers()
         .with_effect(ConnectionEffect::Changes),
     answer("client|setname", 3, FLAGS, setname)
+        .tips(TO_ALL_NODES)
         .for_strangers()
         .with_effect(ConnectionEffect::Changes),
     answer("client|tracking", -3, FLAGS, tracking::tracking).with_effect(ConnectionEffect::Changes),
@@ -59,10 +62,11 @@ fn setname(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Re
 
 /// `CLIENT SETINFO LIB-NAME|LIB-VER text`
 fn setinfo(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+    let option = shown(argv[2]);
     match &keyword(argv[2])[..] {
-        b"lib-name" => context.connection.library_name = printable("lib-name", argv[3])?,
-        b"lib-ver" => context.connection.library_version = printable("lib-ver", argv[3])?,
-        _ => return Err(Reply::error(format!("ERR Unrecognized option '{}'", shown(argv[2])))),
+        b"lib-name" => context.connection.library_name = printable(&option, argv[3])?,
+        b"lib-ver" => context.connection.library_version = printable(&option, argv[3])?,
+        _ => return Err(Reply::error(format!("ERR Unrecognized option '{option}'"))),
     }
     Ok(Reply::OK)
 }
@@ -83,12 +87,22 @@ pub(super) fn printable(what: &str, text: &[u8]) -> Result<String, Reply> {
 
 /// `CLIENT NO-EVICT` only sets a flag that `CLIENT LIST` shows. It has no other effect.
 fn no_evict(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    context.connection.no_evict = match &keyword(argv[2])[..] {
-        b"on" => true,
-        b"off" => false,
-        _ => return Err(syntax_error()),
-    };
+    context.connection.no_evict = is_on(argv[2])?;
     Ok(Reply::OK)
+}
+
+/// `CLIENT NO-TOUCH` only sets a flag that `CLIENT LIST` shows, because a node tracks no accesses to keys.
+fn no_touch(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
+    context.connection.no_touch = is_on(argv[2])?;
+    Ok(Reply::OK)
+}
+
+fn is_on(word: &[u8]) -> Result<bool, Reply> {
+    match &keyword(word)[..] {
+        b"on" => Ok(true),
+        b"off" => Ok(false),
+        _ => Err(syntax_error()),
+    }
 }
 
 fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
@@ -143,7 +157,7 @@ fn unblock(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Re
 }
 
 /// `CLIENT KILL address`, or `CLIENT KILL filter value [filter value …]` with the filters `ID`, `ADDR`,
-/// `LADDR`, `TYPE`, `USER` and `SKIPME`. It closes only connections to this node.
+/// `LADDR`, `TYPE`, `USER`, `MAXAGE` and `SKIPME`. It closes only connections to this node.
 fn kill(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let mut connections = context.server.connections();
     if let [address] = argv[2..] {
@@ -169,6 +183,11 @@ fn kill(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
                 }
                 connections.retain(|it| it.user_name().as_bytes() == value);
             }
+            (b"maxage", _) => {
+                let seconds = max_age_seconds(value)?;
+                let now_ms = context.server.wall_clock().as_millis() as u64;
+                connections.retain(|it| age_seconds(it, now_ms) >= seconds);
+            }
             (b"skipme", b"yes") => skips_caller = true,
             (b"skipme", b"no") => skips_caller = false,
             _ => return Err(syntax_error()),
@@ -177,6 +196,18 @@ fn kill(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     let ids = connections.iter().map(|it| it.id);
     context.killed.extend(ids.filter(|id| !skips_caller || *id != context.connection.id));
     Ok(Reply::Integer(context.killed.len() as i64))
+}
+
+fn max_age_seconds(text: &[u8]) -> Result<u64, Reply> {
+    match parse_i64(text) {
+        Some(seconds @ 1..) => Ok(seconds as u64),
+        Some(_) => Err(Reply::error("ERR maxage should be greater than 0")),
+        None => Err(Reply::error("ERR maxage is not an integer or out of range")),
+    }
+}
+
+fn age_seconds(connection: &ConnectionState, now_ms: u64) -> u64 {
+    now_ms.saturating_sub(connection.opened_ms) / 1000
 }
 
 /// `CLIENT REPLY ON|OFF|SKIP`
@@ -196,7 +227,7 @@ fn reply(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
 }
 
 fn line(connection: &ConnectionState, now_ms: u64) -> String {
-    let age = now_ms.saturating_sub(connection.opened_ms) / 1000;
+    let age = age_seconds(connection, now_ms);
     let idle = now_ms.saturating_sub(connection.last_command_ms) / 1000;
     let user = connection.user_name();
     let tracking = connection.tracking.as_ref();
@@ -209,17 +240,20 @@ fn line(connection: &ConnectionState, now_ms: u64) -> String {
         (tracking.is_some_and(|it| it.is_redirect_broken), 'R'),
         (tracking.is_some_and(|it| it.mode == TrackingMode::Broadcast), 'B'),
         (connection.no_evict, 'e'),
+        (connection.no_touch, 'T'),
     ];
     let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).collect();
     let flags = if flags.is_empty() { "N" } else { &flags };
     let [sub, psub, ssub] = connection.subscription_counts;
     let ConnectionState { id, address, local_address, name, last_command, .. } = connection;
-    let ConnectionState { protocol, db, library_name, library_version, .. } = connection;
+    let ConnectionState { protocol, db, watched_count, library_name, library_version, .. } =
+        connection;
     format!(
         "id={id} addr={address} laddr={local_address} fd=-1 name={name} age={age} idle={idle} \
-         flags={flags} db={db} sub={sub} psub={psub} ssub={ssub} multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 \
-         rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r cmd={last_command} user={user} redir={redir} \
-         resp={} lib-name={library_name} lib-ver={library_version}\n",
+         flags={flags} db={db} sub={sub} psub={psub} ssub={ssub} multi=-1 watch={watched_count} \
+         qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 \
+         events=r cmd={last_command} user={user} redir={redir} resp={} \
+         lib-name={library_name} lib-ver={library_version} io-thread=0\n",
         *protocol as u8,
     )
 }

@@ -32,9 +32,10 @@ const SUBCOMMANDS: &[Spec] = &[
     answer("cluster|info", 2, "stale", info).tips(VARIES),
     answer("cluster|keyslot", 3, "stale", keyslot),
     answer("cluster|myid", 2, "stale", myid),
+    answer("cluster|myshardid", 2, "stale", myshardid).tips(VARIES),
     answer("cluster|nodes", 2, "stale", nodes).tips(VARIES),
-    answer("cluster|shards", 2, "stale", shards).tips(VARIES),
-    answer("cluster|slots", 2, "stale", slots).tips(VARIES),
+    answer("cluster|shards", 2, "loading stale", shards).tips(VARIES),
+    answer("cluster|slots", 2, "loading stale", slots).tips(VARIES),
     help("cluster|help", "loading stale"),
 ];
 
@@ -119,6 +120,11 @@ fn nodes(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Rep
 fn myid(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
     let cluster = &context.server.cluster();
     Ok(Reply::bulk(node_name(cluster, cluster.own_id)))
+}
+
+/// All nodes belong to one shard. Its name is made from the id 0, which no node has.
+fn myshardid(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
+    Ok(Reply::bulk(node_name(&context.server.cluster(), 0)))
 }
 
 fn info(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {

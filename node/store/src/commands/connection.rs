@@ -39,7 +39,7 @@ pub(super) const COMMANDS: &[Spec] = &[
 ];
 
 /// The Redis version that this node reports to clients.
-pub(super) const REDIS_VERSION: &str = "7.0.15";
+pub(super) const REDIS_VERSION: &str = "8.0.2";
 
 fn ping(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let as_message = |text: &[u8]| Ok(Reply::Array(Reply::bulks([b"pong", text])));
@@ -63,6 +63,7 @@ fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Rep
     connection.identity = context.server.is_open().then(AuthenticatedUser::default_user);
     connection.protocol = Protocol::Resp2;
     connection.no_evict = false;
+    connection.no_touch = false;
     connection.is_monitor = false;
     connection.tracking = None;
     connection.wants_no_replies = false;
@@ -73,7 +74,7 @@ fn reset(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Rep
 }
 
 /// `HELLO [version [AUTH user password] [SETNAME name]]`. Unlike in Redis, it also works without a
-/// login, because Sentinel clients send it without a password.
+/// login, because Sentinel clients send it without a password. After an error, nothing has changed.
 fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     const NO_NUMBER: &str = "ERR Protocol version is not an integer or out of range";
     let protocol = match argv.get(1) {
@@ -85,14 +86,15 @@ fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
         },
     };
     let mut options = argv.get(2..).unwrap_or_default();
+    let (mut credentials, mut new_name) = (None, None);
     while let [option, rest @ ..] = options {
         options = match (&keyword(option)[..], rest) {
             (b"auth", [user, password, rest @ ..]) => {
-                access::log_in(context, user, password)?;
+                credentials = Some((user, password));
                 rest
             }
             (b"setname", [name, rest @ ..]) => {
-                context.connection.name = client::printable("Client names", name)?;
+                new_name = Some(client::printable("Client names", name)?);
                 rest
             }
             _ => {
@@ -100,6 +102,12 @@ fn hello(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Repl
                 return Err(Reply::error(format!("ERR Syntax error in HELLO option '{shown}'")));
             }
         };
+    }
+    if let Some((user, password)) = credentials {
+        access::log_in(context, user, password)?;
+    }
+    if let Some(name) = new_name {
+        context.connection.name = name;
     }
     context.connection.protocol = protocol;
     Ok(Reply::map([
@@ -133,8 +141,11 @@ fn credentials_of_auth(mut args: Args<'_>) -> Option<[&[u8]; 2]> {
 
 fn credentials_of_hello(mut args: Args<'_>) -> Option<[&[u8]; 2]> {
     let _version = args.next();
-    while args.flag("setname") {
-        args.next();
+    let mut credentials = None;
+    while let Ok([option, name]) = args.words() {
+        if option.eq_ignore_ascii_case(b"auth") {
+            credentials = Some([name, args.next()?]);
+        }
     }
-    if args.flag("auth") { args.words().ok() } else { None }
+    credentials
 }

@@ -3,7 +3,7 @@
 use crate::activity::SlowEntry;
 use crate::resp::Reply;
 use crate::resp::number::parse_i64;
-use crate::spec::{CommandContext, ConnectionEffect, Spec, answer, container, help};
+use crate::spec::{CommandContext, ConnectionEffect, Spec, TO_ALL_NODES, answer, container, help};
 
 pub(super) const COMMANDS: &[Spec] = &[
     container("latency", LATENCY),
@@ -19,8 +19,7 @@ const SLOWLOG: &[Spec] = &[
     help("slowlog|help", "loading stale"),
     answer("slowlog|len", 2, FLAGS, len)
         .tips("request_policy:all_nodes response_policy:agg_sum nondeterministic_output"),
-    answer("slowlog|reset", 2, FLAGS, reset)
-        .tips("request_policy:all_nodes response_policy:all_succeeded"),
+    answer("slowlog|reset", 2, FLAGS, reset).tips(TO_ALL_NODES),
 ];
 
 const LATENCY_FLAGS: &str = "admin noscript loading stale";
@@ -37,7 +36,7 @@ const LATENCY: &[Spec] = &[
     answer("latency|latest", 2, LATENCY_FLAGS, |_, _| Ok(Reply::Array(Vec::new())))
         .tips(LATENCY_TIPS),
     answer("latency|reset", -2, LATENCY_FLAGS, |_, _| Ok(Reply::Integer(0)))
-        .tips("request_policy:all_nodes response_policy:all_succeeded"),
+        .tips("request_policy:all_nodes response_policy:agg_sum"),
 ];
 
 /// `MONITOR`

@@ -95,6 +95,7 @@ fn clients(Facts { figures, .. }: &Facts<'_>) -> String {
         ("blocked_clients", &figures.blocked_count),
         ("tracking_clients", &figures.tracking.clients),
         ("pubsub_clients", &figures.subscriber_count),
+        ("watching_clients", &figures.watcher_count),
     ])
 }
 

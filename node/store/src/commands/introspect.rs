@@ -16,8 +16,8 @@ pub(super) const COMMANDS: &[Spec] =
 
 const SUBCOMMANDS: &[Spec] = &[
     answer("command|count", 2, FLAGS, |_, _| Ok(Reply::Integer(super::COMMANDS.len() as i64))),
-    answer("command|getkeys", -4, FLAGS, getkeys),
-    answer("command|getkeysandflags", -4, FLAGS, getkeysandflags),
+    answer("command|getkeys", -3, FLAGS, getkeys),
+    answer("command|getkeysandflags", -3, FLAGS, getkeysandflags),
     answer("command|info", -2, FLAGS, info).tips(ANY_ORDER),
     answer("command|list", -2, FLAGS, list).tips(ANY_ORDER),
     help("command|help", FLAGS),
@@ -77,6 +77,10 @@ fn keys_of(command: Command<'_>) -> Result<(&'static Spec, Command<'_>), Reply> 
     }
     if !spec.accepts(command.len()) {
         return Err(Reply::error("ERR Invalid number of arguments specified for command"));
+    }
+    // For scripts, Redis does not check the number of keys here.
+    if !spec.runs_script && spec.keys.iter().any(|keys| keys.has_invalid_count(command)) {
+        return Err(Reply::error("ERR Invalid arguments specified for command"));
     }
     Ok((spec, command))
 }

@@ -49,10 +49,10 @@ const OBJECT: &[Spec] = &[
     read("object|encoding", 3, "readonly @keyspace", encoding)
         .keys_at(&[key(2, "RO")])
         .tips("nondeterministic_output"),
-    read("object|freq", 3, "readonly @keyspace", last_access)
+    read("object|freq", 3, "readonly unsupported @keyspace", last_access)
         .keys_at(&[key(2, "RO")])
         .tips("nondeterministic_output"),
-    read("object|idletime", 3, "readonly @keyspace", last_access)
+    read("object|idletime", 3, "readonly unsupported @keyspace", last_access)
         .keys_at(&[key(2, "RO")])
         .tips("nondeterministic_output"),
     read("object|refcount", 3, "readonly @keyspace", refcount)

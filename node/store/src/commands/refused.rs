@@ -3,7 +3,7 @@
 use crate::resp::Reply;
 use crate::spec::{CommandContext, Spec, answer, container, help, shown};
 
-const FLAGS: &str = "admin noscript";
+const FLAGS: &str = "admin noscript unsupported";
 
 pub(super) const COMMANDS: &[Spec] = &[
     answer("bgrewriteaof", -1, FLAGS, persistence),
@@ -21,11 +21,27 @@ pub(super) const COMMANDS: &[Spec] = &[
 ];
 
 const MODULE: &[Spec] = &[
-    answer("module|list", 2, FLAGS, |_, _| Ok(Reply::Array(Vec::new())))
+    answer("module|list", 2, "admin noscript", |_, _| Ok(Reply::Array(Vec::new())))
         .tips("nondeterministic_output_order"),
     answer("module|load", -3, FLAGS, modules),
     help("module|help", "loading stale"),
 ];
+
+/// Returns the part of Redis 8 to which a command belongs, if this store leaves that part out. These
+/// commands are not in the table, because libraries ask `COMMAND` whether a server has them.
+pub(super) fn missing_feature(name: &str) -> Option<&'static str> {
+    match name.to_ascii_lowercase().split_inclusive('.').next()? {
+        "json." => Some("JSON documents"),
+        "ft." => Some("search indexes"),
+        "ts." => Some("time series"),
+        "bf." | "cf." | "cms." | "tdigest." | "topk." => {
+            Some("probabilistic types except HyperLogLog")
+        }
+        "vadd" | "vcard" | "vdim" | "vemb" | "vgetattr" | "vinfo" | "vismember" | "vlinks"
+        | "vrandmember" | "vrange" | "vrem" | "vsetattr" | "vsim" => Some("vector sets"),
+        _ => None,
+    }
+}
 
 type Answer = Result<Reply, Reply>;
 

@@ -7,7 +7,8 @@ use crate::glob;
 use crate::resp::number::{integer, parse_i64};
 use crate::resp::{Args, Reply, ReplyWriter};
 use crate::spec::{
-    Access, CommandContext, Spec, answer, container, help, read, shown, syntax_error, write,
+    Access, CommandContext, Spec, TO_ALL_NODES, answer, container, help, read, shown, syntax_error,
+    write,
 };
 use crate::state::{Db, EventFlags, Outcome, View};
 
@@ -20,9 +21,9 @@ pub(super) const COMMANDS: &[Spec] = &[
     }),
     answer("role", 1, "noscript loading stale fast @admin @dangerous", role),
     answer("time", 1, "loading stale fast", time).tips("nondeterministic_output"),
-    answer("wait", 3, "noscript @connection", wait)
+    answer("wait", 3, "blocking @connection", wait)
         .tips("request_policy:all_shards response_policy:agg_min"),
-    answer("waitaof", 4, "noscript @connection", waitaof)
+    answer("waitaof", 4, "blocking @connection", waitaof)
         .tips("request_policy:all_shards response_policy:agg_min"),
 ];
 
@@ -31,17 +32,32 @@ const EVENTS: &str = "notify-keyspace-events";
 const GET_EVENTS: Spec = read("config|get", 3, "admin noscript loading stale", config_get_events);
 const SET_EVENTS: Spec = write("config|set", 4, "admin noscript loading stale", config_set_events);
 
+/// The parameters with which Redis evicts keys.
+const EVICTION: [&str; 7] = [
+    "lazyfree-lazy-eviction",
+    "lfu-decay-time",
+    "lfu-log-factor",
+    "maxmemory",
+    "maxmemory-eviction-tenacity",
+    "maxmemory-policy",
+    "maxmemory-samples",
+];
+const NO_EVICTION: &str = "this store does not have eviction. It refuses writes beyond the setting \
+                           store_bytes_max, so let keys expire";
+
 const CONFIG: &[Spec] = &[
     answer("config|get", -3, "admin noscript loading stale", config_get)
         .with_variant(EVENTS, &GET_EVENTS),
-    answer("config|resetstat", 2, "admin noscript loading stale", config_resetstat),
-    answer("config|rewrite", 2, "admin noscript loading stale", |_, _| {
+    answer("config|resetstat", 2, "admin noscript loading stale", config_resetstat)
+        .tips(TO_ALL_NODES),
+    answer("config|rewrite", 2, "admin noscript loading stale unsupported", |_, _| {
         Err(Reply::error(
             "ERR CONFIG REWRITE is not supported: change the settings, and run `paxosctl up`",
         ))
-    }),
+    })
+    .tips(TO_ALL_NODES),
     answer("config|set", -4, "admin noscript loading stale", config_set)
-        .tips("request_policy:all_nodes response_policy:all_succeeded")
+        .tips(TO_ALL_NODES)
         .with_variant(EVENTS, &SET_EVENTS)
         .with_secrets(),
     help("config|help", "loading stale"),
@@ -73,10 +89,15 @@ fn wait(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
     }
 }
 
-/// `WAITAOF numlocal numreplicas timeout`, of Redis 7.2. The disks of a quorum count as one local disk
+/// `WAITAOF numlocal numreplicas timeout`. The disks of a quorum count as one local disk
 /// and those of the replicas.
 fn waitaof(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    integer(argv[1])?;
+    if !matches!(integer(argv[1])?, 0 | 1) {
+        return Err(Reply::error("ERR value is out of range, value must between 0 and 1"));
+    }
+    if !matches!(parse_i64(argv[2]), Some(0..)) {
+        return Err(Reply::error("ERR value is out of range, must be positive"));
+    }
     Ok(Reply::Array(vec![Reply::Integer(1), wait(context, &argv[1..])?]))
 }
 
@@ -137,7 +158,11 @@ fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply,
     let (mut slower_than_us, mut len_max) = (slow_log.slower_than_us, slow_log.len_max());
     for &[name, value] in pairs {
         let known = parameters.iter().find(|(own, _)| name.eq_ignore_ascii_case(own.as_bytes()));
-        let Some((name, current)) = known else {
+        let is_current = known.is_some_and(|(_, current)| current.as_bytes() == value);
+        if !is_current && EVICTION.iter().any(|own| name.eq_ignore_ascii_case(own.as_bytes())) {
+            return Err(set_failed(&shown(name), NO_EVICTION));
+        }
+        let Some((name, _)) = known else {
             return Err(Reply::error(format!(
                 "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
                 shown(name)
@@ -152,7 +177,7 @@ fn config_set(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply,
         match *name {
             "slowlog-log-slower-than" => slower_than_us = number(-1, i64::MAX)?,
             "slowlog-max-len" => len_max = number(0, SlowLog::LEN_MAX as i64)? as usize,
-            _ if current.as_bytes() == value => {}
+            _ if is_current => {}
             EVENTS => return Err(failed("it holds for the whole cluster, so set it alone")),
             _ => return Err(failed("can't set immutable config")),
         }

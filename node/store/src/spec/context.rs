@@ -36,6 +36,9 @@ pub struct ConnectionState {
     pub library_name: String,
     pub library_version: String,
     pub no_evict: bool,
+    pub no_touch: bool,
+    /// The number of watched keys. The node sets it when it copies the state for a command.
+    pub watched_count: usize,
     /// Whether the client is behind a gateway.
     pub is_link: bool,
     /// Whether the client waits for a key, as in `BLPOP`.
@@ -217,6 +220,8 @@ pub struct ServerFigures {
     pub connection_count: usize,
     pub blocked_count: usize,
     pub subscriber_count: usize,
+    /// The number of clients that watch keys.
+    pub watcher_count: usize,
     /// The number of names that the clients of this node have subscribed to, for each topic.
     pub subscribed_names: [usize; 3],
     pub tracking: TrackingFigures,

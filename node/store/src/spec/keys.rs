@@ -74,6 +74,14 @@ impl Keys {
         Some(needed)
     }
 
+    /// Whether the group begins with a number of keys that does not fit the arguments.
+    pub(crate) fn has_invalid_count(&self, command: Command<'_>) -> bool {
+        let (Begin::At(position), Find::Counted) = (self.begin, self.find) else { return false };
+        let mut words = command.words_after(position);
+        let count = words.next().and_then(parse_u64).unwrap_or(0);
+        count == 0 || count > words.len() as u64
+    }
+
     pub fn of<'a>(&self, command: Command<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let mut words = command.words_after(match self.begin {
             Begin::At(position) => position,

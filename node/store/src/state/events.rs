@@ -99,7 +99,7 @@ impl fmt::Display for EventFlags {
         let mut first = 0;
         if self.0 & ALL_BITS == ALL_BITS {
             out.write_str("A")?;
-            // Redis 7.0 shows no `n` behind an `A`, although the flag has its effect.
+            // Redis shows no `n` behind an `A`, although the flag has its effect.
             first = Class::New as usize + 1;
         }
         for (bit, letter) in LETTERS.iter().enumerate().skip(first) {

@@ -23,6 +23,10 @@ impl<'a> View<'a> {
         self.store.users.rights(self.execution.request.login)
     }
 
+    pub(crate) fn user_name(self) -> &'a str {
+        self.store.users.name(self.execution.request.login)
+    }
+
     /// The time of this command, in log time.
     pub(crate) fn now_ms(self) -> u64 {
         self.execution.now_ms
@@ -75,18 +79,12 @@ impl<'a> View<'a> {
             return Err(Stop::PastDeadline);
         }
         if self.execution.log().looked_up(live.is_some()) {
-            self.list_as_read([key]);
+            // The client may cache something about this key.
+            self.execution.log().with_read_keys(|list| {
+                list.add(self.store.keyspace.key_id(self.execution.db.get(), key), Some(key));
+            });
         }
         Ok(live)
-    }
-
-    /// Notes that the client may cache something about these keys.
-    pub(crate) fn list_as_read<'k>(self, keys: impl IntoIterator<Item = &'k [u8]>) {
-        self.execution.log().with_read_keys(|list| {
-            for key in keys {
-                list.add(self.store.keyspace.key_id(self.execution.db.get(), key), Some(key));
-            }
-        });
     }
 
     pub(crate) fn string(self, key: &[u8]) -> Outcome<Option<&'a [u8]>> {

@@ -111,6 +111,11 @@ impl Users {
         self.logins.get(&login).map(|index| &self.users[*index].0)
     }
 
+    /// Returns the name for the error about a missing right.
+    pub(crate) fn name(&self, login: LoginId) -> &str {
+        self.of(login).map_or("(removed)", |user| &user.name)
+    }
+
     pub(crate) fn rights(&self, login: LoginId) -> &Rights {
         if login == LoginId::OPEN {
             return &ALL_RIGHTS;

@@ -126,16 +126,14 @@ fn draw_rules(random: &mut SmallRng) -> String {
     words.join(" ")
 }
 
-/// Redis 7.0 lets each user create any key with a `PFMERGE` that has no source.
+/// Redis 8.0 lets each user create any key with a `PFMERGE` that has no source.
 fn is_unchecked_in_redis(command: &[impl AsRef<str>]) -> bool {
     matches!(command, [name, _] if name.as_ref().eq_ignore_ascii_case("pfmerge"))
 }
 
 /// Returns the reply if it says that a right is missing.
 fn denial(reply: &[u8]) -> Option<&str> {
-    let is_denial = |text: &&str| {
-        ["NOPERM", "The user executing", "permissions"].iter().any(|it| text.contains(it))
-    };
+    let is_denial = |text: &&str| ["NOPERM", "permissions"].iter().any(|it| text.contains(it));
     str::from_utf8(reply).ok().filter(is_denial)
 }
 
@@ -201,7 +199,7 @@ fn dry_run_of_each_command_is_answered_as_by_redis() {
             let words = dry_run(spec, random);
             let [ours, theirs] =
                 [pair.ours(&words), pair.theirs(&words)].map(|it| String::from_utf8(it).unwrap());
-            // Redis 7.0 lacks some commands.
+            // Redis 8.0 lacks some commands.
             if ours != theirs && !theirs.starts_with('-') && !is_unchecked_in_redis(&words[3..]) {
                 differences
                     .insert(spec.name, format!("{words:?} under `{rules}`: {ours}, but {theirs}"));
@@ -229,7 +227,10 @@ fn users_are_shown_as_by_redis_but_without_digests() {
     }
     pair.theirs(&["ACL", "SETUSER", "u", "resetpass"]);
     pair.check_line("ACL GETUSER u");
-    let lines = ["user default on nopass ~* &* +@all", "user u on ~a* ~r* %W~w* &c* +@all -del"];
+    let lines = [
+        "user default on nopass sanitize-payload ~* &* +@all",
+        "user u on sanitize-payload ~a* ~r* %W~w* &c* +@all -del",
+    ];
     assert_eq!(
         pair.ours(&["ACL", "LIST"]),
         Reply::Array(Reply::bulks(lines)).to_bytes(Protocol::Resp3)

@@ -45,6 +45,22 @@ fn new_link_gets_the_last_successful_settings() {
 }
 
 #[test]
+fn new_link_gets_no_touch_and_the_library_from_before_a_reset() {
+    let mut stage = Stage::new(&["n1"]);
+    let client = stage.gateway.accept();
+    stage.send(client, "CLIENT SETINFO LIB-NAME mine");
+    stage.expect("link; CLIENT SETINFO LIB-NAME mine", &[Reply(OK)]);
+    for command in ["CLIENT NO-EVICT ON", "RESET", "CLIENT NO-TOUCH ON"] {
+        stage.send(client, command);
+        stage.expect(command, &[Reply(OK)]);
+    }
+    stage.break_link();
+    stage.send(client, "GET k");
+    stage.expect("link; CLIENT NO-TOUCH ON; CLIENT SETINFO LIB-NAME mine", &[Reply(OK), Reply(OK)]);
+    stage.expect("GET k", &[]);
+}
+
+#[test]
 fn writes_behind_a_refused_multi_get_a_number() {
     let mut stage = Stage::new(&["n1"]);
     let client = stage.gateway.accept();

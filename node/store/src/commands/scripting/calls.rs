@@ -38,7 +38,6 @@ pub(super) struct Calls<'a> {
     outer: &'a Execution<'a>,
     /// The selected database. A `SELECT` in a script does not affect the client.
     db: u8,
-    has_read: bool,
     compaction: Compaction,
     command: CommandBuf,
     reply: ReplyWriter,
@@ -53,18 +52,9 @@ impl<'a> Calls<'a> {
             target,
             outer,
             db: outer.db.get(),
-            has_read: false,
             command: CommandBuf::default(),
             reply: ReplyWriter::default(),
             failure: None,
-        }
-    }
-
-    /// Call this after the script. If it has read any key, its declared keys count as read, as in Redis 7.0.
-    pub(super) fn list_declared(&self, keys: &[&[u8]]) {
-        if self.has_read {
-            let view = View { store: self.target.store(), execution: self.outer };
-            view.list_as_read(keys.iter().copied());
         }
     }
 
@@ -93,7 +83,6 @@ impl<'a> Calls<'a> {
         }
         let execution = &self.outer.inner(self.db);
         if spec.is_read() {
-            self.has_read = true;
             return execute::read(
                 View { store: self.target.store(), execution },
                 spec,

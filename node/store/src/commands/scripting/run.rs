@@ -71,7 +71,6 @@ pub(super) fn run(
     };
     let mut calls = Calls::new(target, execution);
     let outcome = callee.code.run(&input, &mut calls);
-    calls.list_declared(keys);
     if let Some(stop) = calls.into_failure() {
         return Err(stop);
     }
