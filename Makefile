@@ -138,7 +138,8 @@ monitor_down: compile ## stop Prometheus and Grafana
 	@$(CTL) -i '$(HOSTS)' monitor down $(MONITOR)
 
 # NODE=target/release/paxos-node measures the node of `make run` instead, and saves a long build.
-bench: compile-dev $(NODE) ## compare the speed with Redis and etcd, and write a report with curves; ONLY='clients|curve: latency' selects, BASELINE=another paxos-node
+bench: compile-dev $(NODE) ## compare the speed with Redis, Valkey and etcd, and write a report with curves; ONLY='clients|curve: latency' selects, BASELINE=another paxos-node
+	@$(SCRIPTS)/servers redis-8.8 valkey-9 || echo 'looking for the missing servers on the PATH instead'
 	@$(DEV) bench --binary '$(NODE)' --config '$(CONFIG)' $(if $(DURATION),--duration '$(DURATION)') $(if $(ONLY),--only '$(ONLY)') \
 	  $(if $(ROUNDS),--rounds '$(ROUNDS)') $(if $(BASELINE),--baseline '$(BASELINE)') \
 	  $(if $(BASE_PORT),--base-port '$(BASE_PORT)' --dir '.run/bench-$(BASE_PORT)')

@@ -32,7 +32,7 @@ use self::curves::CURVES;
 use self::report::Report;
 use self::session::{Results, Session};
 
-/// Compare the speed of a Paxos cluster with etcd and Redis on this machine, and write a report with plots.
+/// Compare the speed of a Paxos cluster with etcd, Redis and Valkey on this machine, and write a report with plots.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Duration of an ordinary measurement. The long run takes 60 times as long.
@@ -52,6 +52,10 @@ pub struct Args {
     /// Another `paxos-node` program to compare with, for example that of the last release.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
+    /// Folder with the current Redis and Valkey, from `ctl/dev/scripts/servers`. The `PATH` is searched
+    /// for a server that is not there.
+    #[arg(long, value_name = "DIR", default_value = "target/servers")]
+    installed: PathBuf,
     /// Settings of the Paxos nodes: the name of a preset, or a TOML file.
     #[arg(long, value_name = "PRESET", default_value = "default")]
     config: String,
@@ -135,6 +139,7 @@ fn show(report: &Report<'_>, context: &Context) -> Result<()> {
         text += &format!("{}\n{}\n\n", context.ui.table(table.head, rows), table.legend.join("\n"));
     }
     common::write_atomically(&path.with_extension("json"), json.to_string())?;
+    text += &format!("{}\n", report.servers());
     text += &format!("{}\nThe report with all plots: {}", report.machine(), path.display());
     context.ui.finish_progress();
     context.print(json, text);

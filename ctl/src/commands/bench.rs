@@ -124,7 +124,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     if context.selection_flags().is_empty() {
         target.nodes = vec![leader(&cluster, &all).await?];
     }
-    let server = Server { target, key_prefix: KEY_PREFIX, replicas: 0 };
+    let server = Server { target, key_prefix: KEY_PREFIX, wait: None };
     if args.clean {
         let count = remove_keys(&server, all, keys).await?;
         context.print(json!({ "removed": count }), format!("removed {} keys", grouped(count)));

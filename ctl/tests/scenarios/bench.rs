@@ -10,7 +10,10 @@ use crate::make_target::free_base_port;
 use crate::node_program::{dev_binary, node_binary};
 use serde_json::Value;
 
-/// Runs the benchmark with the current `paxos-node`, and with the other servers found in `path`.
+const CURRENT_SERVERS: &str = "--installed=../target/servers";
+
+/// Runs the benchmark with the current `paxos-node`, and with the other servers found in `path`. It
+/// runs in the folder `ctl`, so it finds those of `target/servers` only with [`CURRENT_SERVERS`].
 fn bench(path: &str, dir: &Path, only: &str, more: &[&str]) -> Output {
     let output = Command::new(dev_binary())
         .args(["-o", "json", "bench", "--only", only, "--binary"])
@@ -72,7 +75,8 @@ fn gateway_is_compared_with_haproxy() {
 #[test]
 fn all_installed_servers_are_measured_in_turns() {
     let dir = tempfile::tempdir().unwrap();
-    let output = bench(&path(), dir.path(), "1 client", &["--duration=700ms", "--rounds=2"]);
+    let more = ["--duration=700ms", "--rounds=2", "--servers=paxos,redis-replicated,etcd,redis"];
+    let output = bench(&path(), dir.path(), "1 client", &more);
     let (report, said) = (json(&output), String::from_utf8_lossy(&output.stderr).into_owned());
     let redis = Some("redis-server");
     for (server, program) in
@@ -102,6 +106,26 @@ fn all_installed_servers_are_measured_in_turns() {
     assert!(!dir.path().join("paxos").exists(), "the data of the nodes is left");
 }
 
+/// Each server is measured with both commands, and a wrong reply to either fails the measurement.
+#[test]
+fn current_redis_and_valkey_wait_with_their_better_command() {
+    let (empty, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let servers = "--servers=redis-replicated,valkey-replicated";
+    let more = ["--duration=200ms", "--rounds=1", servers, CURRENT_SERVERS];
+    let report = json(&bench(empty.path().to_str().unwrap(), dir.path(), "64 clients", &more));
+    for (server, release) in [("redis-replicated", "8.8."), ("valkey-replicated", "9.")] {
+        let Some(version) = report["versions"][server].as_str() else {
+            return crate::skipped(
+                "a server is missing: ctl/dev/scripts/servers redis-8.8 valkey-9",
+            );
+        };
+        assert!(version.starts_with(release), "{report}");
+        let wait = &row(&report["comparison"], "64 clients", server).unwrap()["wait"];
+        assert!(wait == "WAIT 1 (1x)" || wait == "WAITAOF 1 1 (1x)", "{report}");
+    }
+    assert_eq!(left_behind(dir.path()), [""; 0]);
+}
+
 #[test]
 fn paxos_is_compared_with_a_baseline_without_other_servers() {
     let (empty, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -120,8 +144,8 @@ fn paxos_is_compared_with_a_baseline_without_other_servers() {
 #[test]
 fn other_commands_are_compared_with_set() {
     let dir = tempfile::tempdir().unwrap();
-    let report =
-        json(&bench(&path(), dir.path(), "HSET|LPUSH|ZADD|XADD|lock", &["--duration=300ms"]));
+    let more = ["--duration=300ms", "--servers=paxos,redis", CURRENT_SERVERS];
+    let report = json(&bench(&path(), dir.path(), "HSET|LPUSH|ZADD|XADD|lock", &more));
     for name in ["HSET", "LPUSH", "ZADD", "XADD", "lock script"] {
         let loads = report["loads"].as_array().unwrap().iter();
         let ours = loads.filter(|it| it["name"] == name && it["server"] == "paxos");
@@ -137,7 +161,12 @@ fn other_commands_are_compared_with_set() {
 #[test]
 fn commands_on_collections_are_compared_with_redis() {
     let dir = tempfile::tempdir().unwrap();
-    let report = json(&bench(&path(), dir.path(), "large collections", &["--duration=20ms"]));
+    let report = json(&bench(
+        &path(),
+        dir.path(),
+        "large collections",
+        &["--duration=20ms", CURRENT_SERVERS],
+    ));
     if report["versions"]["redis"].is_string() {
         let figures = row(&report["collections"], "SUNION set other", "paxos").unwrap();
         assert!(number(&figures["of_redis"]) > 0.0, "{figures}");

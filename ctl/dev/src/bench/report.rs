@@ -13,7 +13,7 @@ use proof::speed::Workload;
 use super::Args;
 use super::curves::{CURVES, Curve};
 use super::plot::{Line, Plot, Point, Scale, short};
-use super::rows::Table;
+use super::rows::{Table, or_dash};
 use super::servers::{PAXOS, REPLICATED};
 use super::session::{Load, Results, distinct};
 use super::summary;
@@ -58,6 +58,11 @@ impl Report<'_> {
             self.floor.sync.as_micros(),
             self.floor.round_trip.as_micros(),
         )
+    }
+
+    pub(super) fn servers(&self) -> String {
+        let versions = self.versions.iter().map(|(name, version)| format!("{name} {version}"));
+        format!("The servers were {}.", Vec::from_iter(versions).join(", "))
     }
 
     fn head(&self) -> Markup {
@@ -132,6 +137,7 @@ impl Report<'_> {
             "p99.9 ms",
             "CPU µs",
             "leader µs",
+            "waits with",
         ];
         html! {
             @if !plots.is_empty() {
@@ -149,6 +155,7 @@ impl Report<'_> {
                                 @for number in [it.p50_ms, it.p99_ms, it.p999_ms, it.processor_us, it.leader_us] {
                                     td { (short(number)) }
                                 }
+                                td { (or_dash(it.wait.clone())) }
                             }
                         }
                     } }
@@ -160,11 +167,10 @@ impl Report<'_> {
     fn how_to_repeat(&self) -> Markup {
         let Args { duration, rounds, only, .. } = self.args;
         let only = if only.is_empty() { String::new() } else { format!(" ONLY='{only}'") };
-        let versions = self.versions.iter().map(|(name, version)| format!("{name} {version}"));
         html! {
             h2 { "Repeat it" }
             pre { code { "make bench DURATION=" (duration.as_millis()) "ms ROUNDS=" (rounds) (only) } }
-            p { "The servers were " (Vec::from_iter(versions).join(", ")) "." }
+            p { (self.servers()) }
             p { "On your own machines, " code { "paxosctl bench" } " runs the same clients against the cluster." }
         }
     }

@@ -15,7 +15,7 @@ use monitoring::metrics::{JOURNAL_SYNC_DURATION, SNAPSHOT_SLOT};
 use proof::client::Target;
 use proof::connection::Connection;
 use proof::resp::Reply;
-use proof::speed::{self, succeeded};
+use proof::speed::{self, Wait, succeeded};
 use tokio::time::Instant;
 
 use super::Args;
@@ -44,8 +44,10 @@ pub(super) enum Product {
     Paxos(Layout),
     /// The program of the option `--baseline`.
     Baseline(Layout),
-    /// Syncs every write. A client also waits until all replicas have received its write.
+    /// Syncs every write. A client also waits for replicas: see [`Running::waits`].
     RedisWithDisk,
+    /// Has the same settings as [`Product::RedisWithDisk`].
+    Valkey,
     /// Writes nothing to disk, so its speed is an upper limit for the other servers.
     Redis,
     Etcd,
@@ -71,6 +73,7 @@ pub(super) const GATEWAY: Server = Server::new("paxos-gateway", Product::Paxos(L
 pub(super) const HAPROXY: Server = Server::new("paxos-haproxy", Product::Paxos(Layout::Haproxy), 3);
 pub(super) const BASELINE: Server = Server::new("baseline", Product::Baseline(Layout::Plain), 3);
 pub(super) const REPLICATED: Server = Server::new("redis-replicated", Product::RedisWithDisk, 3);
+pub(super) const VALKEY: Server = Server::new("valkey-replicated", Product::Valkey, 3);
 pub(super) const SYNCED: Server = Server::new("redis-synced", Product::RedisWithDisk, 1);
 pub(super) const REDIS: Server = Server::new("redis", Product::Redis, 1);
 pub(super) const ETCD: Server = Server::new("etcd", Product::Etcd, 3);
@@ -81,6 +84,9 @@ pub(super) struct Running {
     /// The client addresses and the processes, each with the leader first. A proxy has the only address.
     pub(super) addresses: Vec<String>,
     pub(super) pids: Vec<u32>,
+    /// The commands with which a client can wait until a majority of the processes has its write. Only
+    /// Redis and Valkey with replicas have some.
+    pub(super) waits: Vec<Wait>,
     /// The Paxos cluster, and the id of its leader.
     paxos: Option<(LocalCluster, u32)>,
     /// The relays of a distant cluster, with that of the leader first.
@@ -151,6 +157,7 @@ pub(super) fn versions(
             Product::Paxos(Layout::Haproxy) => ("version ", Some("haproxy")),
             Product::Paxos(_) | Product::Baseline(_) => ("paxos-node ", None),
             Product::RedisWithDisk | Product::Redis => ("v=", Some("redis-server")),
+            Product::Valkey => ("v=", Some("valkey-server")),
             Product::Etcd => ("etcd Version: ", Some("etcd-server")),
         };
         let name = server.name;
@@ -200,18 +207,23 @@ impl Server {
         speed::Server {
             target: Target { patience: PATIENCE, ..Target::open(nodes.to_vec()) },
             key_prefix: "key:",
-            replicas: if self.product == Product::RedisWithDisk { self.processes - 1 } else { 0 },
+            wait: running.waits.first().copied(),
         }
     }
 
     fn program(self, args: &Args) -> Result<PathBuf> {
+        let current = |folder: &str, name: &str| {
+            let path = args.installed.join(folder).join("bin").join(name);
+            if path.exists() { path } else { name.into() }
+        };
         match self.product {
             Product::Paxos(_) => args.program.path(),
             Product::Baseline(_) => {
                 let path = args.baseline.as_ref().expect("only this option selects a baseline");
                 std::path::absolute(path).map_err(file_error("find", path))
             }
-            Product::RedisWithDisk | Product::Redis => Ok("redis-server".into()),
+            Product::RedisWithDisk | Product::Redis => Ok(current("redis-8.8", "redis-server")),
+            Product::Valkey => Ok(current("valkey-9", "valkey-server")),
             Product::Etcd => Ok("etcd".into()),
         }
     }
@@ -222,7 +234,9 @@ impl Server {
             Product::Paxos(layout) | Product::Baseline(layout) => {
                 self.start_paxos(layout, args, dir).await
             }
-            Product::RedisWithDisk | Product::Redis => self.start_redis(args, dir).await,
+            Product::RedisWithDisk | Product::Valkey | Product::Redis => {
+                self.start_redis(args, dir).await
+            }
             Product::Etcd => self.start_etcd(args, dir).await,
         }
     }
@@ -302,8 +316,8 @@ impl Server {
 
     async fn start_redis(self, args: &Args, dir: &Path) -> Result<Running> {
         let settings: &[&str] = match self.product {
-            Product::RedisWithDisk => &["--appendonly", "yes", "--appendfsync", "always"],
-            _ => &["--appendonly", "no"],
+            Product::Redis => &["--appendonly", "no"],
+            _ => &["--appendonly", "yes", "--appendfsync", "always"],
         };
         let address = |number| SocketAddr::from(([127, 0, 0, 1], args.base_port + number));
         check_ports(&(0..self.processes).map(address).collect::<Vec<_>>())?;
@@ -315,7 +329,7 @@ impl Server {
             fs::create_dir_all(&dir).map_err(file_error("create the folder", &dir))?;
             let users = dir.join("users.conf");
             write_users(&users, &password).map_err(file_error("write", &users))?;
-            let mut command = Command::new("redis-server");
+            let mut command = Command::new(self.program(args)?);
             command.arg(&users).args(["--maxclients", "11000"]);
             command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
             command.args(["--repl-diskless-sync-delay", "0", "--dir"]).arg(&dir).args(settings);
@@ -324,10 +338,16 @@ impl Server {
             }
             processes.push(start_process(command, &dir.join("redis.log"))?);
         }
-        let running = running(vec![address(0).to_string()], processes);
+        let mut running = running(vec![address(0).to_string()], processes);
+        running.password = Some(password);
         let log = dir.join(format!("{}/redis.log", self.processes - 1));
-        until_ready("redis", &log, async || has_replicas(&self.clients(&running)).await).await?;
-        Ok(Running { password: Some(password), ..running })
+        let ready = async || {
+            let mut connection = running.owner().connect(0).await?;
+            has_replicas(&mut connection, self.processes - 1).await?;
+            known_waits(&mut connection, self.processes / 2).await
+        };
+        running.waits = until_ready(self.name, &log, ready).await?;
+        Ok(running)
     }
 }
 
@@ -391,13 +411,23 @@ async fn insert_relays(cluster: &LocalCluster) -> Result<Vec<Relay>> {
 }
 
 /// Writes a key, and checks that all replicas of Redis receive it within one second.
-async fn has_replicas(redis: &speed::Server) -> speed::Result<()> {
-    let (mut connection, replicas) = (redis.connect(0).await?, redis.replicas);
+async fn has_replicas(connection: &mut Connection, replicas: u16) -> speed::Result<()> {
     succeeded(connection.call(&[b"SET", b"bench:probe", b"1"]).await?)?;
     match connection.call(&[b"WAIT", replicas.to_string().as_bytes(), b"1000"]).await? {
         Reply::Integer(count) if count == i64::from(replicas) => Ok(()),
         other => Err(format!("a write did not reach {replicas} replicas: {other:?}").into()),
     }
+}
+
+async fn known_waits(connection: &mut Connection, replicas: u16) -> speed::Result<Vec<Wait>> {
+    if replicas == 0 {
+        return Ok(Vec::new());
+    }
+    let mut waits = vec![Wait::Received(replicas)];
+    if connection.call(&[b"COMMAND", b"DOCS", b"WAITAOF"]).await? != Reply::Array(Vec::new()) {
+        waits.push(Wait::Synced(replicas));
+    }
+    Ok(waits)
 }
 
 fn new_password() -> io::Result<String> {
@@ -412,7 +442,9 @@ fn write_users(path: &Path, password: &str) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     let data = "+get +set +del +hset +lpush +ltrim +zadd +xadd +evalsha";
     let queues = "+rpush +blpop +publish +subscribe +role";
-    writeln!(file, "user default on nopass ~* &* {data} {queues} +wait +ping +psync +replconf")?;
+    // Redis 7.0 would refuse the name `waitaof`, so the category `connection` allows it.
+    let replication = "+@connection -@dangerous +psync +replconf";
+    writeln!(file, "user default on nopass ~* &* {replication} {data} {queues}")?;
     writeln!(file, "user {OWNER} on >{password} ~* +@all -@admin")
 }
 

@@ -1,5 +1,6 @@
 //! The tables of `bench`: what is measured for them, and their rows.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use monitoring::format::grouped;
@@ -9,7 +10,7 @@ use serde_json::json;
 use super::rows::{Row, Table, or_dash};
 use super::servers::Layout::{Plain, Spread, Tls};
 use super::servers::Product::{Baseline, Paxos};
-use super::servers::{BASELINE, ETCD, PAXOS, REDIS, REPLICATED, SYNCED, Server};
+use super::servers::{BASELINE, ETCD, PAXOS, REDIS, REPLICATED, SYNCED, Server, VALKEY};
 use super::session::{Load, Results, Session, Step, Work, distinct};
 use super::summary::{Summary, ratio};
 use super::{gateway, large, queues};
@@ -22,10 +23,11 @@ const STANDARD: &[Workload] = &{
 const BUSY: &[Workload] = &[Workload::MANY_CLIENTS, Workload::PIPELINED];
 
 /// The servers of the first table, each with its workloads.
-const COMPARED: [(Server, &[Workload]); 11] = [
+const COMPARED: [(Server, &[Workload]); 12] = [
     (BASELINE, STANDARD),
     (PAXOS, STANDARD),
     (REPLICATED, STANDARD),
+    (VALKEY, STANDARD),
     (Server::new("paxos-spread", Paxos(Spread), 3), STANDARD),
     (Server::new("paxos-tls", Paxos(Tls), 3), &[Workload::PIPELINED]),
     (Server::new("baseline-tls", Baseline(Tls), 3), &[Workload::PIPELINED]),
@@ -74,7 +76,7 @@ pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
             sessions.push(Session { server, steps });
         }
     }
-    for server in [PAXOS, REPLICATED, REDIS] {
+    for server in [PAXOS, REPLICATED, VALKEY, REDIS] {
         let mut steps = Vec::new();
         for (name, write) in COMMANDS {
             for (label, write) in [(SET, Write::Set), (OTHER, write)] {
@@ -160,6 +162,9 @@ fn comparison(results: &Results) -> Table {
                 json[key] = json!(number);
                 cells.push(or_dash(number.map(|number| format!("{number:.decimals$}"))));
             }
+            let wait = waits(loads());
+            json["wait"] = json!(wait);
+            cells.push(or_dash(wait));
             rows.push(Row { json, cells });
         }
     }
@@ -177,17 +182,29 @@ fn comparison(results: &Results) -> Table {
             "leader µs",
             "wake-ups",
             "per sync",
+            "waits with",
         ],
         legend: &[
             "Each figure is the median of the rounds. A ratio compares the servers within a round, and has its range.",
             "paxos: three nodes, clients at the leader. -spread: clients at all nodes. -tls: TLS between the nodes.",
-            "redis-replicated: three processes that sync every write, and clients wait for both replicas (WAIT 2).",
+            "redis-replicated, valkey-replicated: three processes that sync every write. Clients wait for one replica.",
+            "waits with: the faster of WAITAOF 1 1 and WAIT 1, and in how many rounds. Redis 7.0 has only WAIT.",
+            "Only WAITAOF promises that the replica has synced the write.",
             "redis-synced: one process that syncs every write. It is the durable Redis for a single node.",
             "redis: one process with nothing on disk.",
             "CPU µs and wake-ups: of all processes of the server, for one command. per sync: commands in one sync.",
         ],
         rows,
     }
+}
+
+/// Says in how many of the `rounds` each command to wait for replicas was the best.
+fn waits<'a>(rounds: impl Iterator<Item = &'a Load>) -> Option<String> {
+    let mut counts = BTreeMap::new();
+    for round in rounds {
+        *counts.entry(round.wait.as_ref()?).or_insert(0) += 1;
+    }
+    Some(Vec::from_iter(counts.iter().map(|(wait, count)| format!("{wait} ({count}x)"))).join(", "))
 }
 
 fn commands(results: &Results) -> Table {
@@ -203,6 +220,7 @@ fn commands(results: &Results) -> Table {
                 own.server.to_owned(),
                 grouped(own.per_second as u64),
                 or_dash(of_set.map(|share| format!("{:.0} %", share * 100.0))),
+                or_dash(own.wait.clone()),
             ];
             rows.push(Row { json, cells });
         }
@@ -210,7 +228,7 @@ fn commands(results: &Results) -> Table {
     Table {
         key: "commands",
         title: "Other commands",
-        head: &["64 x pipeline 16", "server", "operations/s", "of SET"],
+        head: &["64 x pipeline 16", "server", "operations/s", "of SET", "waits with"],
         legend: &["of SET: compared with SET on the same server, just before."],
         rows,
     }

@@ -15,6 +15,7 @@ use crate::resp::{self, Reply};
 
 /// [`Server::fill`] sends pipelines of about this many bytes.
 const FILL_BYTES: usize = 256 << 10;
+const WAIT_TIMEOUT_MS: &str = "20000";
 
 #[derive(Clone, Debug)]
 pub struct Server {
@@ -22,8 +23,36 @@ pub struct Server {
     pub target: Target,
     /// A key of `SET` and `GET` is this text and twelve digits. It must not contain `#`.
     pub key_prefix: &'static str,
-    /// For Redis: a write counts as answered when this many replicas have received it.
-    pub replicas: u16,
+    /// For Redis: a write counts as answered only after this command.
+    pub wait: Option<Wait>,
+}
+
+/// How a client of Redis waits for a number of replicas.
+#[derive(Clone, Copy, Debug)]
+pub enum Wait {
+    Received(u16),
+    /// The master and the replicas have synced the write. Redis has this since version 7.2.
+    Synced(u16),
+}
+
+impl Wait {
+    /// Returns the words of the command, without its timeout.
+    pub fn words(self) -> Vec<String> {
+        match self {
+            Wait::Received(replicas) => vec!["WAIT".into(), replicas.to_string()],
+            Wait::Synced(replicas) => vec!["WAITAOF".into(), "1".into(), replicas.to_string()],
+        }
+    }
+
+    fn is_met_by(self, reply: &Reply) -> bool {
+        match (self, reply) {
+            (Wait::Received(replicas), Reply::Integer(count)) => *count >= replicas.into(),
+            (Wait::Synced(replicas), Reply::Array(counts)) => {
+                matches!(counts[..], [Reply::Integer(1), Reply::Integer(count)] if count >= replicas.into())
+            }
+            _ => false,
+        }
+    }
 }
 
 impl Server {
@@ -48,7 +77,7 @@ impl Server {
                 clients.push((self.connect(number).await?, requests));
             }
             let client = |(connection, requests), _, stopwatch| {
-                run(connection, requests, workload.pipeline, self.replicas, stopwatch)
+                run(connection, requests, workload.pipeline, self.wait, stopwatch)
             };
             Stopwatch::run(workload, length, clients, client).await
         })
@@ -69,7 +98,7 @@ impl Server {
             {
                 let (mut out, part) = (BytesMut::new(), (first..numbers.end).take(pipeline));
                 part.clone().for_each(|number| requests.append_set(&mut out, number));
-                exchange(&mut connection, &mut out, part.count(), self.replicas).await?;
+                exchange(&mut connection, &mut out, part.count(), self.wait).await?;
             }
             Ok(())
         })
@@ -100,7 +129,7 @@ async fn run(
     mut connection: Connection,
     mut requests: Requests,
     pipeline: usize,
-    replicas: u16,
+    wait: Option<Wait>,
     stopwatch: Rc<Stopwatch>,
 ) -> Result<()> {
     let mut out = BytesMut::new();
@@ -110,7 +139,7 @@ async fn run(
         for _ in 0..pipeline {
             has_written |= requests.append_next(&mut out);
         }
-        exchange(&mut connection, &mut out, pipeline, if has_written { replicas } else { 0 })
+        exchange(&mut connection, &mut out, pipeline, if has_written { wait } else { None })
             .await?;
         stopwatch.answered(due, pipeline);
     }
@@ -140,23 +169,28 @@ async fn run_shared(
     }
 }
 
-/// Sends the `count` requests in `out`. Waits for their replies, and until `replicas` replicas have them.
+/// Sends the `count` requests in `out`. Waits for their replies, and for the replicas.
 async fn exchange(
     connection: &mut Connection,
     out: &mut BytesMut,
     count: usize,
-    replicas: u16,
+    wait: Option<Wait>,
 ) -> Result<()> {
-    if replicas > 0 {
-        resp::encode(out, &["WAIT", &replicas.to_string(), "5000"]);
+    if let Some(wait) = wait {
+        let mut words = wait.words();
+        words.push(WAIT_TIMEOUT_MS.into());
+        resp::encode(out, &words);
     }
     connection.send(out).await?;
     let mut outcome = Ok(());
     for _ in 0..count {
         outcome = outcome.and(succeeded(connection.receive().await?));
     }
-    if replicas > 0 && connection.receive().await? != Reply::Integer(replicas.into()) {
-        return Err(format!("a write did not reach {replicas} replicas in time").into());
+    if let Some(wait) = wait {
+        let reply = connection.receive().await?;
+        if !wait.is_met_by(&reply) {
+            return Err(format!("a write did not reach the replicas in time: {reply:?}").into());
+        }
     }
     outcome
 }
