@@ -36,11 +36,13 @@ impl Data {
         }
     }
 
-    /// Returns how many expired keys the store has removed since the last call.
+    /// Returns how many expired keys and fields the store has removed since the last call.
     pub(super) fn count_expired_keys(&mut self) -> u64 {
         let count = self.store.take_expired_count();
         self.clients.activity.totals.expired_keys += count;
-        count
+        let field_count = self.store.take_expired_field_count();
+        self.clients.activity.totals.expired_fields += field_count;
+        count + field_count
     }
 
     /// Lets the store record as much about changed keys as the clients of this node need.

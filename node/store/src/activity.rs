@@ -45,6 +45,7 @@ pub struct Totals {
     pub received_bytes: u64,
     pub sent_bytes: u64,
     pub expired_keys: u64,
+    pub expired_fields: u64,
     /// The keys that reads have found, and those that they have not found.
     pub(crate) hits: u64,
     pub(crate) misses: u64,

@@ -85,6 +85,7 @@ pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
         expiry::COMMANDS,
         geo::COMMANDS,
         hash::COMMANDS,
+        hash::expiry::COMMANDS,
         hyperloglog::COMMANDS,
         info::COMMANDS,
         introspect::COMMANDS,

@@ -10,6 +10,7 @@ mod editor;
 mod effects;
 mod element;
 mod expires;
+mod expiring;
 mod key_hash_slot;
 mod key_versions;
 mod kind;
@@ -20,6 +21,7 @@ mod record;
 mod table;
 mod tree;
 mod undo;
+mod unexpired;
 
 use rules::rule;
 
@@ -31,13 +33,14 @@ pub use self::effects::{KeyId, KeyList, Publication, Recording, Topic};
 pub(crate) use self::expires::ExpiresAt;
 pub use self::key_hash_slot::{HASH_SLOTS, hash_slot};
 use self::key_versions::KeyVersions;
-pub(crate) use self::kind::{Element, Kind, score};
+pub(crate) use self::kind::{Element, Field, Kind, score};
 pub(crate) use self::loader::IncompleteRecord;
 use self::record::SHORT_BYTES_MAX;
 pub(crate) use self::record::{Form, Parts, Record, Value, WrongType, natural};
 pub(crate) use self::table::{ENTRY_BYTES, Place, Secret};
 pub(crate) use self::undo::{CHANGE_BYTES, Compaction};
 use self::undo::{Change, KeyName, Undo};
+pub(crate) use self::unexpired::Unexpired;
 use crate::budget::Budget;
 
 /// The number of databases that clients can select.
@@ -190,7 +193,7 @@ impl Keyspace {
 
     /// Returns the old deadline.
     fn set_expires_at(&mut self, db: u8, place: Place, key: &[u8], new: ExpiresAt) -> ExpiresAt {
-        let Database { table, deadlines } = self.database_mut(db);
+        let Database { table, deadlines, .. } = self.database_mut(db);
         let old = table.edit(place, key, |old| std::mem::replace(old, old.with(key, new)));
         deadlines.replace(place, Some(old.expires()), Some(new));
         if old.may_be_shared() {
@@ -256,8 +259,7 @@ impl Keyspace {
         change: impl FnOnce(&mut Editor<'_>) -> T,
     ) -> (T, bool) {
         let mut formers = Vec::new();
-        let outcome = self.database_mut(db).table.edit(place, key, |record| {
-            let trees = record.trees_mut().expect("the caller has seen the trees");
+        let outcome = self.database_mut(db).edit_trees(place, key, |trees| {
             let mut editor = Editor::in_place(trees, &mut formers, budget);
             (change(&mut editor), editor.view().is_empty())
         });

@@ -9,7 +9,8 @@
 //! lives, it keeps the old values of changed keys in memory ([`StoreFigures::kept_by_copy_bytes`]).
 //!
 //! **Time.** Log time is the highest time stamp in the log so far. A key expires when log time
-//! reaches its deadline. Its memory may be freed later (`state/expired.rs`).
+//! reaches its deadline. Its memory may be freed later (`state/expired.rs`). The same applies to
+//! a field of a hash, and a hash ends with its last field.
 //!
 //! A read needs no log entry. It uses the leader's clock, which is ahead of log time. If
 //! the reply depends on a key that has expired only by this clock, it returns [`PastDeadline`].
@@ -111,6 +112,8 @@ pub struct StoreFigures {
     /// Number of keys, including expired keys that are still in memory.
     pub keys: usize,
     pub expiring: usize,
+    /// The number of fields of hashes that have a deadline.
+    pub expiring_fields: usize,
     pub users: usize,
     pub memory_bytes: usize,
     /// The part of `memory_bytes` that the nodes of the trees take.
@@ -125,6 +128,8 @@ pub struct DatabaseFigures {
     /// The number of keys with a deadline, and an estimate of the mean time until their deadlines.
     pub expiring: usize,
     pub mean_ttl_ms: u64,
+    /// The number of hashes in which a field has a deadline.
+    pub expiring_hashes: usize,
 }
 
 /// How much Lua code the store has.
@@ -164,6 +169,8 @@ pub struct Store {
     pub(crate) exhausted_count: u32,
     /// See [`Store::take_expired_count`]. It is not a part of the state.
     expired_count: u64,
+    /// The same for fields of hashes.
+    expired_field_count: u64,
     events: Events,
     long_writes: LongWrites,
     sessions: Sessions,
@@ -178,17 +185,20 @@ impl Store {
     pub fn figures(&self) -> StoreFigures {
         let Keyspace { change_count, left_to_copies_bytes, .. } = self.keyspace;
         let (mut keys, mut expiring, mut entry_count) = (0, 0, 0);
+        let mut expiring_fields = 0;
         for db in self.keyspace.used_below(DATABASES) {
             let database = self.keyspace.database(db);
             keys += database.table.len();
             expiring += database.deadlines.len();
-            entry_count += database.table.totals().entry_count;
+            expiring_fields += database.expiring_fields;
+            entry_count += database.table.totals().entry_count + database.field_deadlines.len();
         }
         let tree_bytes = ((entry_count + expiring) * ENTRY_BYTES) as u64;
         let memory_bytes = self.memory_bytes();
         StoreFigures {
             keys,
             expiring,
+            expiring_fields,
             users: self.users.iter().len(),
             memory_bytes,
             tree_bytes,
@@ -201,6 +211,7 @@ impl Store {
         let figures = |database: &Database| DatabaseFigures {
             keys: database.table.len(),
             expiring: database.deadlines.len(),
+            expiring_hashes: database.expiring_hashes,
             mean_ttl_ms: database.deadlines.mean_left_ms(self.time_ms, self.behind_ms),
         };
         self.keyspace.visible().iter().map(figures).collect()
@@ -242,6 +253,11 @@ impl Store {
         std::mem::take(&mut self.expired_count)
     }
 
+    /// Like [`Store::take_expired_count`], for fields of hashes.
+    pub fn take_expired_field_count(&mut self) -> u64 {
+        std::mem::take(&mut self.expired_field_count)
+    }
+
     /// The store version for the next log entry.
     pub fn version(&self) -> u32 {
         self.version.max(STORE_VERSION_FIRST)
@@ -273,12 +289,11 @@ impl Store {
         expires.has_passed(self.time_ms, self.behind_ms)
     }
 
-    /// Returns the earliest deadline of a key. At this time, the leader should propose a time mark
+    /// Returns the earliest deadline of a key or a field. At this time, the leader should propose a time mark
     /// (a log entry without commands), and repeat this until all expired keys are removed.
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        let first = |db| self.keyspace.database(db).deadlines.first(self.behind_ms);
-        let firsts = self.keyspace.used_below(DATABASES).filter_map(first);
-        firsts.map(|(first, _)| first.log_ms(self.behind_ms)).min()
+        let first = |db| self.keyspace.database(db).first_deadline_ms(self.behind_ms);
+        self.keyspace.used_below(DATABASES).filter_map(first).min()
     }
 
     /// Whether the keys are too many for the cache of the processor, so that [`Store::prefetch`] saves time.

@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 
 use super::expiry::{TimeForm, invalid_time};
+use super::hash::payload::{self as hash, Layout};
 use super::list::chunks::{self, End, List};
 use super::prelude::*;
 use super::rdb::listpack::Items;
@@ -40,6 +41,9 @@ const LIST_OF_NODES: u8 = 18;
 const STREAM: u8 = 19;
 const SET_IN_LISTPACK: u8 = 20;
 const STREAM_OF_REDIS_7_2: u8 = 21;
+const EXPIRING_HASH_OF_VALKEY: u8 = 22;
+const EXPIRING_HASH: u8 = 24;
+const EXPIRING_HASH_IN_LISTPACK: u8 = 25;
 
 // A node of a list holds one long item, or a listpack.
 const PLAIN_NODE: u64 = 1;
@@ -65,9 +69,11 @@ fn dump(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> 
 }
 
 fn write_collection(view: View<'_>, collection: Collection<'_>, out: &mut Writer<'_>) -> Outcome {
+    let elements = view.unexpired(collection)?;
     let form = match collection.kind() {
         Kind::List => LIST,
         Kind::Set => SET,
+        Kind::Hash if elements.deadlines().next().is_some() => EXPIRING_HASH,
         Kind::Hash => HASH,
         Kind::SortedSet => SORTED_SET,
         Kind::Stream => STREAM,
@@ -76,13 +82,16 @@ fn write_collection(view: View<'_>, collection: Collection<'_>, out: &mut Writer
     if form == STREAM {
         return stream::dump(view, collection, out);
     }
+    if form == EXPIRING_HASH {
+        return hash::dump(view, &elements, out);
+    }
     if form == LIST {
         let list = List::of(collection);
         out.count(list.len());
         return list.range(0..list.len()).try_for_each(|item| out.string(item));
     }
-    out.count(collection.len());
-    for [name, value] in collection.iter() {
+    out.count(elements.len());
+    for [name, value] in elements.iter() {
         out.string(name)?;
         match form {
             HASH => out.string(value)?,
@@ -99,7 +108,7 @@ fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
     let [key, ttl, payload] = args.words()?;
     let (replaces, time_form) = restore_options(args)?;
     let mut db = db.open()?;
-    if !replaces && db.exists(key) {
+    if db.exists(key) && !replaces {
         return Err(error("BUSYKEY Target key name already exists."));
     }
     let expires = match integer(ttl)? {
@@ -112,8 +121,11 @@ fn restore(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> O
         let existed = db.delete(key)?;
         read_value(db, key, &mut input)?;
         // A collection without elements has created no key.
-        require(db.exists(key))?;
-        if let Some(expires) = expires {
+        require(db.is_in_memory(key))?;
+        // All fields of a hash may have expired.
+        if db.exists(key)
+            && let Some(expires) = expires
+        {
             db.set_expires(key, expires)?;
         }
         Ok(existed)
@@ -162,6 +174,11 @@ fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
         STREAM_OF_REDIS_5 => return stream::restore(db, key, Release::Redis5, input),
         STREAM => return stream::restore(db, key, Release::Redis7, input),
         STREAM_OF_REDIS_7_2 => return stream::restore(db, key, Release::Redis7_2, input),
+        EXPIRING_HASH => return hash::restore(db, key, Layout::Plain, input),
+        EXPIRING_HASH_IN_LISTPACK => return hash::restore(db, key, Layout::Listpack, input),
+        EXPIRING_HASH_OF_VALKEY if input.is_from_valkey => {
+            return hash::restore(db, key, Layout::Valkey, input);
+        }
         LIST | LIST_IN_ZIPLIST | LIST_OF_ZIPLISTS | LIST_OF_NODES => Kind::List,
         SET | SET_OF_INTEGERS | SET_IN_LISTPACK => Kind::Set,
         HASH | HASH_IN_ZIPLIST | HASH_IN_LISTPACK => Kind::Hash,

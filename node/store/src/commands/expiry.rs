@@ -36,7 +36,7 @@ pub(super) const COMMANDS: &[Spec] = &[
 /// How a command writes a time: as a duration, or as the time since 1970.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct TimeForm {
-    unit_ms: i64,
+    pub(super) unit_ms: i64,
     absolute: bool,
 }
 
@@ -53,6 +53,47 @@ impl TimeForm {
         let ms = time.checked_mul(self.unit_ms)?.checked_add(base_ms)?.max(1) as u64;
         Some(if self.absolute { ExpiresAt::at_wall_ms(ms) } else { ExpiresAt::at_log_ms(ms) })
     }
+
+    /// Converts a deadline that has not passed to a time in milliseconds.
+    pub(super) fn shown_ms(self, view: View<'_>, expires: ExpiresAt) -> u64 {
+        match self.absolute {
+            true => expires.moment_ms(view.behind_ms()),
+            false => expires.log_ms(view.behind_ms()) - view.now_ms(),
+        }
+    }
+}
+
+/// When a new deadline replaces the old one.
+#[derive(Clone, Copy)]
+pub(super) enum Condition {
+    HasNone,
+    HasOne,
+    IsLater,
+    IsSooner,
+}
+
+impl Condition {
+    pub(super) const ALL: [Condition; 4] =
+        [Self::HasNone, Self::HasOne, Self::IsLater, Self::IsSooner];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Condition::HasNone => "nx",
+            Condition::HasOne => "xx",
+            Condition::IsLater => "gt",
+            Condition::IsSooner => "lt",
+        }
+    }
+
+    /// A missing deadline counts as later than all others.
+    pub(super) fn holds(self, old: ExpiresAt, new: ExpiresAt, behind_ms: i64) -> bool {
+        match self {
+            Condition::HasNone => old.is_never(),
+            Condition::HasOne => !old.is_never(),
+            Condition::IsLater => !old.is_never() && new.log_ms(behind_ms) > old.log_ms(behind_ms),
+            Condition::IsSooner => old.is_never() || new.log_ms(behind_ms) < old.log_ms(behind_ms),
+        }
+    }
 }
 
 pub(super) fn invalid_time(command: &[u8]) -> Stop {
@@ -68,7 +109,7 @@ fn expire(
     form: TimeForm,
 ) -> Outcome {
     let (command, [key, time]) = (args.command_name(), args.words()?);
-    let [if_none, if_some, if_later, if_sooner] = conditions(args)?;
+    let are_set = conditions(args)?;
     let (time, mut db) = (integer(time)?, db.open()?);
     let expires = form.deadline(time, db.view().now_ms()).ok_or_else(|| invalid_time(command))?;
     let behind_ms = db.view().behind_ms();
@@ -76,13 +117,9 @@ fn expire(
         reply.integer(0);
         return Ok(());
     };
-    let new_ms = expires.log_ms(behind_ms);
-    let old_ms = (!old.expires().is_never()).then(|| old.expires().log_ms(behind_ms));
-    let holds = (!if_none || old_ms.is_none())
-        && (!if_some || old_ms.is_some())
-        // For `GT`, a key without a deadline expires later than any other key.
-        && (!if_later || old_ms.is_some_and(|old_ms| new_ms > old_ms))
-        && (!if_sooner || old_ms.is_none_or(|old_ms| new_ms < old_ms));
+    let mut conditions = Condition::ALL.into_iter().zip(are_set);
+    let holds =
+        conditions.all(|(it, is_set)| !is_set || it.holds(old.expires(), expires, behind_ms));
     if holds {
         db.set_expires(key, expires)?;
     }
@@ -95,7 +132,7 @@ fn conditions(options: Args<'_>) -> Outcome<[bool; 4]> {
     let mut conditions = [false; 4];
     for option in options {
         let known =
-            [b"nx", b"xx", b"gt", b"lt"].iter().position(|it| option.eq_ignore_ascii_case(*it));
+            Condition::ALL.iter().position(|it| option.eq_ignore_ascii_case(it.name().as_bytes()));
         let unknown = || error(format!("ERR Unsupported option {}", shown(option)));
         conditions[known.ok_or_else(unknown)?] = true;
     }
@@ -131,12 +168,7 @@ fn ttl(
         reply.integer(if record.is_some() { -1 } else { -2 });
         return Ok(());
     };
-    let ms = match form.absolute {
-        true => record.expires().moment_ms(view.behind_ms()),
-        // The key has at least 1 ms left, because `find` returns no key that has expired by this
-        // clock.
-        false => record.expires().log_ms(view.behind_ms()) - view.now_ms(),
-    };
+    let ms = form.shown_ms(view, record.expires());
     let unit_ms = form.unit_ms as u64;
     reply.integer(((ms + unit_ms / 2) / unit_ms) as i64);
     Ok(())

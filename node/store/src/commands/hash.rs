@@ -1,14 +1,20 @@
 //! The commands on hashes. A hash is a [`Collection`] whose elements are its fields.
 
+pub(super) mod expiry;
+pub(super) mod payload;
+
 use super::counter::{DIGIT_STEPS, FLOAT_STEPS, float, float_sum, integer_sum};
-use super::listing::{begin_scan_reply, choose, random_count, scan_elements};
+use super::listing::{Scan, begin_scan_reply, choose, random_count, scan_elements};
 use super::prelude::*;
+use crate::keyspace::{Field, Unexpired};
 
 const GROWS: &str = "write denyoom fast @hash";
 const FAST: &str = "readonly fast @hash";
 const SLOW: &str = "readonly @hash";
 const READ: &[Keys] = &[key(1, "RO access")];
 const ANY_ORDER: &str = "nondeterministic_output_order";
+/// An increment treats a missing field like this one.
+const ZERO: Field<'_> = Field { value: b"0", expires: ExpiresAt::NEVER };
 
 pub(super) const COMMANDS: &[Spec] = &[
     write("hdel", -3, "write fast @hash", hdel).keys_at(&[key(1, "RW delete")]),
@@ -32,13 +38,14 @@ pub(super) const COMMANDS: &[Spec] = &[
 /// Reads `key field`, and returns the value of the field.
 fn field<'a>(mut args: Args<'_>, view: Access<View<'a>>) -> Outcome<Option<&'a [u8]>> {
     let [key, name] = args.words()?;
-    Ok(view.open()?.collection(key, Kind::Hash)?.get(name))
+    let view = view.open()?;
+    Ok(view.field(view.collection(key, Kind::Hash)?, name)?.map(|field| field.value))
 }
 
 /// Reads `key`, for a command that visits all fields.
-fn whole<'a>(mut args: Args<'_>, view: Access<View<'a>>) -> Outcome<Collection<'a>> {
+fn whole<'a>(mut args: Args<'_>, view: Access<View<'a>>) -> Outcome<Unexpired<'a>> {
     let view = view.open()?;
-    let hash = view.collection(args.word()?, Kind::Hash)?;
+    let hash = view.unexpired(view.collection(args.word()?, Kind::Hash)?)?;
     view.spend(hash.len())?;
     Ok(hash)
 }
@@ -63,7 +70,8 @@ fn hstrlen(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> O
 
 /// `HLEN key`
 fn hlen(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    reply.count(view.open()?.collection(args.word()?, Kind::Hash)?.len());
+    let view = view.open()?;
+    reply.count(view.unexpired(view.collection(args.word()?, Kind::Hash)?)?.len());
     Ok(())
 }
 
@@ -104,17 +112,22 @@ fn hmget(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) ->
     view.spend(args.len())?;
     reply.array(args.len());
     for name in args {
-        reply.bulk_or_null(hash.get(name));
+        reply.bulk_or_null(view.field(hash, name)?.map(|field| field.value));
     }
     Ok(())
 }
 
-/// `HSCAN key cursor [MATCH pattern] [COUNT count]`
+/// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`
 fn hscan(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    let options = args.rest().words_after(2);
     let (cursor, fields) = scan_elements(args, view, Kind::Hash)?;
-    begin_scan_reply(reply, cursor, 2 * fields.len());
-    for string in fields.into_iter().flatten() {
-        reply.bulk(string);
+    let with_values = Scan::parse(options, Some(Kind::Hash)).is_ok_and(|scan| scan.with_values);
+    begin_scan_reply(reply, cursor, if with_values { 2 * fields.len() } else { fields.len() });
+    for [name, value] in fields {
+        reply.bulk(name);
+        if with_values {
+            reply.bulk(value);
+        }
     }
     Ok(())
 }
@@ -124,7 +137,7 @@ fn hrandfield(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrite
     let key = args.word()?;
     let options = (!args.is_empty()).then(|| random_count(args, "withvalues")).transpose()?;
     let view = view.open()?;
-    let hash = view.collection(key, Kind::Hash)?;
+    let hash = view.unexpired(view.collection(key, Kind::Hash)?)?;
     let Some((count, with_values)) = options else {
         reply.bulk_or_null(hash.at(view.random_below(hash.len())).map(|[name, _]| name));
         return Ok(());
@@ -150,7 +163,7 @@ fn hrandfield(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWrite
 /// Reads `key field value [field value …]`, and sets the fields. Returns the number of new ones.
 fn set_fields(mut args: Args<'_>, db: Access<Db<'_>>) -> Outcome<usize> {
     let (key, fields) = (args.word()?, pairs(args)?);
-    db.open()?.edit(key, Kind::Hash, "hset", |hash| {
+    db.open()?.edit_fields(key, fields.clone().map(|[name, _]| name), "hset", |hash| {
         Ok(count_changes(fields, |[name, value]| hash.set(name, value))?)
     })
 }
@@ -170,7 +183,7 @@ fn hmset(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome
 
 /// `HDEL key field [field …]`
 fn hdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    db.open()?.edit(args.word()?, Kind::Hash, "hdel", |hash| {
+    db.open()?.edit_fields(args.word()?, args.clone(), "hdel", |hash| {
         reply.count(count_changes(args, |name| hash.remove(name))?);
         Ok(())
     })
@@ -179,7 +192,7 @@ fn hdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
 /// `HSETNX key field value`
 fn hsetnx(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let [key, name, value] = args.words()?;
-    db.open()?.edit(key, Kind::Hash, "hset", |hash| {
+    db.open()?.edit_fields(key, [name], "hset", |hash| {
         let is_set = hash.view().get(name).is_none() && hash.set(name, value)?;
         reply.integer(is_set.into());
         Ok(())
@@ -189,10 +202,11 @@ fn hsetnx(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
 /// `HINCRBY key field increment`
 fn hincrby(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let ([key, name], by) = (args.words()?, args.integer()?);
-    db.open()?.edit(key, Kind::Hash, "hincrby", |hash| {
-        let old = parse_i64(hash.view().get(name).unwrap_or(b"0"));
+    db.open()?.edit_fields(key, [name], "hincrby", |hash| {
+        let Field { value, expires } = hash.view().field(name).unwrap_or(ZERO);
+        let old = parse_i64(value);
         let sum = integer_sum(old.ok_or(error("ERR hash value is not an integer"))?, by)?;
-        hash.set(name, sum.to_string().as_bytes())?;
+        hash.set_field(name, Field { value: sum.to_string().as_bytes(), expires })?;
         reply.integer(sum);
         Ok(())
     })
@@ -208,11 +222,12 @@ fn hincrbyfloat(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter)
     let mut db = db.open()?;
     let execution = db.execution;
     execution.spend(FLOAT_STEPS)?;
-    db.edit(key, Kind::Hash, "hincrbyfloat", |hash| {
-        let old = float(hash.view().get(name).unwrap_or(b"0"));
+    db.edit_fields(key, [name], "hincrbyfloat", |hash| {
+        let Field { value, expires } = hash.view().field(name).unwrap_or(ZERO);
+        let old = float(value);
         let sum = float_sum(old.map_err(|_| error("ERR hash value is not a float"))?, by)?;
         execution.spend(sum.len() * DIGIT_STEPS)?;
-        hash.set(name, sum.as_bytes())?;
+        hash.set_field(name, Field { value: sum.as_bytes(), expires })?;
         reply.bulk(sum);
         Ok(())
     })

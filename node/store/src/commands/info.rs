@@ -142,6 +142,7 @@ fn stats(Facts { figures, activity, .. }: &Facts<'_>) -> String {
         ("total_net_input_bytes", &totals.received_bytes),
         ("total_net_output_bytes", &totals.sent_bytes),
         ("rejected_connections", &totals.connections_rejected),
+        ("expired_subkeys", &totals.expired_fields),
         ("expired_keys", &totals.expired_keys),
         ("evicted_keys", &0),
         ("evicted_clients", &figures.clients_evicted),
@@ -201,8 +202,10 @@ fn cluster(facts: &Facts<'_>) -> String {
 fn keyspace(facts: &Facts<'_>) -> String {
     let used = facts.figures.databases.iter().enumerate().filter(|(_, it)| it.keys > 0);
     let line = |(db, figures): (usize, &DatabaseFigures)| {
-        let DatabaseFigures { keys, expiring, mean_ttl_ms } = figures;
-        format!("db{db}:keys={keys},expires={expiring},avg_ttl={mean_ttl_ms}\r\n")
+        let DatabaseFigures { keys, expiring, mean_ttl_ms, expiring_hashes: hashes } = figures;
+        format!(
+            "db{db}:keys={keys},expires={expiring},avg_ttl={mean_ttl_ms},subexpiry={hashes}\r\n"
+        )
     };
     used.map(line).collect()
 }

@@ -102,6 +102,7 @@ fn encoding(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter)
         },
         Value::Collection(collection) => match collection.kind() {
             Kind::Stream => "stream",
+            Kind::Hash if collection.is_packed() && collection.has_deadlines() => "listpackex",
             Kind::Set if has_few_integers(collection) => "intset",
             _ if collection.is_packed() => "listpack",
             Kind::Hash | Kind::Set => "hashtable",
@@ -295,7 +296,7 @@ fn matching_keys(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWr
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`
 fn scan(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let (cursor, scan, view) =
-        (Scan::cursor(args.word()?)?, Scan::parse(args, true)?, view.open()?);
+        (Scan::cursor(args.word()?)?, Scan::parse(args, None)?, view.open()?);
     let (cursor, records) = view.scan(cursor, scan.count)?;
     let mut wanted = Vec::new();
     for record in records {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::items::signed_count;
 use super::prelude::*;
 use crate::glob;
+use crate::keyspace::Unexpired;
 
 /// Maximum number of keys or elements that one call of a scan looks at.
 const SCAN_COUNT_MAX: usize = 10_000;
@@ -24,6 +25,8 @@ pub(super) struct Scan<'a> {
     pub(super) count: usize,
     pub(super) type_name: Option<&'a [u8]>,
     pub(super) pattern: &'a [u8],
+    /// False with the option `NOVALUES`.
+    pub(super) with_values: bool,
 }
 
 impl<'a> Scan<'a> {
@@ -32,8 +35,9 @@ impl<'a> Scan<'a> {
         text.and_then(|text| text.parse().ok()).ok_or(error("ERR invalid cursor"))
     }
 
-    pub(super) fn parse(mut args: Args<'a>, allows_type: bool) -> Outcome<Scan<'a>> {
-        let mut scan = Scan { count: 10, type_name: None, pattern: b"*" };
+    /// `kind` is `None` for a scan of keys.
+    pub(super) fn parse(mut args: Args<'a>, kind: Option<Kind>) -> Outcome<Scan<'a>> {
+        let mut scan = Scan { count: 10, type_name: None, pattern: b"*", with_values: true };
         while let Some(option) = args.keyword() {
             match &option[..] {
                 b"count" => {
@@ -41,7 +45,9 @@ impl<'a> Scan<'a> {
                     scan.count = asked.ok_or_else(syntax_error)?.min(SCAN_COUNT_MAX);
                 }
                 b"match" => scan.pattern = args.word()?,
-                b"type" if allows_type => scan.type_name = Some(args.word()?),
+                b"novalues" if kind == Some(Kind::Hash) => scan.with_values = false,
+                b"novalues" => return Err(error("ERR NOVALUES option can only be used in HSCAN")),
+                b"type" if kind.is_none() => scan.type_name = Some(args.word()?),
                 _ => return Err(syntax_error()),
             }
         }
@@ -68,12 +74,12 @@ pub(super) fn scan_elements<'a>(
     if collection.is_empty() {
         return Ok((0, Vec::new()));
     }
-    let scan = Scan::parse(args, false)?;
-    view.budget().hold(scan.count.min(collection.len()) * size_of::<Element<'_>>())?;
+    let scan = Scan::parse(args, Some(kind))?;
+    view.budget().hold(scan.count.min(collection.len()) * size_of::<(Element<'_>, ExpiresAt)>())?;
     let (cursor, found) = collection.scan(cursor, scan.count);
     let mut wanted = Vec::new();
-    for element in found {
-        if matches(view, scan.pattern, element[0])? {
+    for (element, expires) in found {
+        if matches(view, scan.pattern, element[0])? && !view.has_passed(expires)? {
             view.budget().push(&mut wanted, element)?;
         }
     }
@@ -95,9 +101,10 @@ pub(super) fn random_count(mut args: Args<'_>, option: &str) -> Outcome<(i64, bo
 /// times. Each element has the same chance.
 pub(super) fn choose<'a>(
     view: View<'_>,
-    collection: Collection<'a>,
+    collection: impl Into<Unexpired<'a>>,
     count: i64,
 ) -> Outcome<Vec<Element<'a>>> {
+    let collection = collection.into();
     let all = collection.len();
     let takes_all = all == 0 || count >= all as i64;
     let wanted = if takes_all { all } else { count.unsigned_abs() as usize };

@@ -56,6 +56,8 @@ pub(super) fn signed(bytes: &[u8]) -> i64 {
 
 pub(super) struct Reader<'a> {
     rest: &'a [u8],
+    /// From the number 22 on, Valkey has other forms than Redis.
+    pub(super) is_from_valkey: bool,
     execution: &'a Execution<'a>,
 }
 
@@ -71,7 +73,8 @@ impl<'a> Reader<'a> {
         {
             return Err(wrong());
         }
-        Ok(Reader { rest, execution })
+        let is_from_valkey = u16::from_le_bytes(*version) == VERSION_OF_VALKEY_9;
+        Ok(Reader { rest, is_from_valkey, execution })
     }
 
     pub(super) fn is_at_end(&self) -> bool {

@@ -84,7 +84,10 @@ impl<'a> Pattern<'a> {
                     return Ok(record.and_then(|it| it.string().ok()).map(|parts| parts.value));
                 };
                 pay(view, field)?;
-                Ok(record.and_then(|it| it.collection(Kind::Hash).ok()?.get(field)))
+                let Some(Ok(hash)) = record.map(|it| it.collection(Kind::Hash)) else {
+                    return Ok(None);
+                };
+                Ok(view.field(hash, field)?.map(|field| field.value))
             }
         }
     }

@@ -4,12 +4,17 @@
 //!
 //! A small collection is *packed* into the bytes of its record (`packed.rs`). A larger one has
 //! [`Trees`], and is never packed again. The *rank* of an element is the number of elements before it.
+//!
+//! A collection includes the expired fields of a hash. `unexpired.rs` hides them.
 
 use std::cmp::Ordering;
+use std::iter::Chain;
 use std::ops::Range;
 
 use super::element::{self, SharedElement};
-use super::kind::{Element, Kind, Order, score_key};
+use super::expires::ExpiresAt;
+use super::expiring::ExpiringFields;
+use super::kind::{Element, Field, Kind, Order, score_key};
 use super::packed;
 use super::table::{ENTRY_BYTES, Item, Place, Secret, Table, Totals};
 use super::tree::{self, Tree};
@@ -25,9 +30,12 @@ pub(crate) enum Collection<'a> {
 pub(crate) struct Trees {
     pub(super) kind: Kind,
     secret: Secret,
+    /// The elements without deadlines.
     pub(super) table: Table<SharedElement>,
     /// The same elements in the order of their scores. Only a sorted set has it.
     by_score: Option<Tree<Place, SharedElement>>,
+    /// `None` while no element has a deadline.
+    expiring: Option<Box<ExpiringFields>>,
 }
 
 /// An iterator over some elements of a collection, in both directions.
@@ -35,8 +43,12 @@ pub(crate) struct Elements<'a>(Source<'a>);
 
 enum Source<'a> {
     Packed(std::vec::IntoIter<Element<'a>>),
-    Tree(tree::Iter<'a, Place, SharedElement>),
+    Tree(Entries<'a>),
+    /// The fields with deadlines, and the other fields.
+    Both(Box<Chain<Entries<'a>, Entries<'a>>>),
 }
+
+type Entries<'a> = tree::Iter<'a, Place, SharedElement>;
 
 impl<'a> Collection<'a> {
     pub(crate) fn empty(kind: Kind) -> Collection<'static> {
@@ -57,7 +69,9 @@ impl<'a> Collection<'a> {
     pub(crate) fn len(self) -> usize {
         match self {
             Collection::Packed(_, bytes) => packed::len(bytes),
-            Collection::Trees(trees) => trees.table.len(),
+            Collection::Trees(trees) => {
+                trees.table.len() + trees.by_deadline().map_or(0, Tree::len)
+            }
         }
     }
 
@@ -91,11 +105,43 @@ impl<'a> Collection<'a> {
     }
 
     pub(crate) fn get(self, name: &[u8]) -> Option<&'a [u8]> {
-        let [_, value] = match self {
-            Collection::Packed(_, bytes) => packed::elements(bytes).find(|it| it[0] == name)?,
-            Collection::Trees(trees) => trees.table.get(trees.place_of(name), name)?.get(),
+        Some(self.field(name)?.value)
+    }
+
+    pub(crate) fn field(self, name: &[u8]) -> Option<Field<'a>> {
+        let ([_, value], expires) = match self {
+            Collection::Packed(_, bytes) => packed::find(bytes, name)?,
+            Collection::Trees(trees) => trees.get(name)?.with_deadline(),
         };
-        Some(value)
+        Some(Field { value, expires })
+    }
+
+    pub(crate) fn has_deadlines(self) -> bool {
+        match self {
+            Collection::Packed(_, bytes) => packed::has_deadlines(bytes),
+            Collection::Trees(trees) => trees.expiring.is_some(),
+        }
+    }
+
+    /// Returns the deadlines of the elements from `rank` on. The elements behind them have none.
+    pub(crate) fn deadlines_from(self, rank: usize) -> impl Iterator<Item = ExpiresAt> + use<'a> {
+        let (bytes, tree) = match self {
+            Collection::Packed(_, bytes) => (bytes, None),
+            Collection::Trees(trees) => (&[][..], trees.by_deadline()),
+        };
+        let packed = packed::with_deadlines(bytes).map(|(_, expires)| expires);
+        let packed = packed.take_while(|expires| !expires.is_never()).skip(rank);
+        let entries = tree.into_iter().flat_map(move |tree| tree.iter_from(rank));
+        packed.chain(entries.map(|(place, _)| ExpiresAt(place.0)))
+    }
+
+    /// Like [`Self::partition_point`], for the deadlines.
+    pub(super) fn count_deadlines(self, is_before: impl Fn(ExpiresAt) -> bool) -> usize {
+        let Collection::Trees(trees) = self else {
+            return self.deadlines_from(0).take_while(|it| is_before(*it)).count();
+        };
+        let Some(tree) = trees.by_deadline() else { return 0 };
+        tree.partition_point(&|(place, _)| is_before(ExpiresAt(place.0)))
     }
 
     /// Returns the elements with these ranks. Ranks beyond the last element are ignored.
@@ -105,7 +151,7 @@ impl<'a> Collection<'a> {
                 let elements = packed::elements(bytes).take(ranks.end).skip(ranks.start);
                 Source::Packed(Vec::from_iter(elements).into_iter())
             }
-            Collection::Trees(trees) => Source::Tree(trees.in_order().range(ranks)),
+            Collection::Trees(trees) => trees.range(ranks),
         })
     }
 
@@ -146,17 +192,21 @@ impl<'a> Collection<'a> {
 
     /// Returns the next cursor, and about `count` elements from `cursor` on. A packed collection
     /// returns all its elements, as in Redis. Not for kinds that are ordered by name.
-    pub(crate) fn scan(self, cursor: u64, count: usize) -> (u64, Vec<Element<'a>>) {
-        let Collection::Trees(trees) = self else { return (0, self.iter().collect()) };
-        let (cursor, found) = trees.table.scan(cursor, count, SharedElement::memory_bytes);
-        (cursor, found.into_iter().map(SharedElement::get).collect())
+    pub(crate) fn scan(self, cursor: u64, count: usize) -> (u64, Vec<(Element<'a>, ExpiresAt)>) {
+        match self {
+            Collection::Packed(_, bytes) => (0, packed::with_deadlines(bytes).collect()),
+            Collection::Trees(trees) => {
+                let (cursor, found) = trees.scan(cursor, count);
+                (cursor, found.into_iter().map(SharedElement::with_deadline).collect())
+            }
+        }
     }
 }
 
 impl Trees {
     pub(super) fn new(kind: Kind, secret: Secret) -> Trees {
         let by_score = (kind.order() == Order::ByScore).then(Tree::default);
-        Trees { kind, secret, table: Table::default(), by_score }
+        Trees { kind, secret, table: Table::default(), by_score, expiring: None }
     }
 
     fn place_of(&self, name: &[u8]) -> Place {
@@ -170,10 +220,49 @@ impl Trees {
         self.by_score.as_ref().unwrap_or(self.table.tree())
     }
 
+    fn by_deadline(&self) -> Option<&Tree<Place, SharedElement>> {
+        Some(self.expiring.as_ref()?.by_deadline())
+    }
+
+    fn get(&self, name: &[u8]) -> Option<&SharedElement> {
+        let place = self.place_of(name);
+        self.table.get(place, name).or_else(|| self.expiring.as_ref()?.by_name().get(place, name))
+    }
+
+    fn range(&self, ranks: Range<usize>) -> Source<'_> {
+        let Some(first) = self.by_deadline() else {
+            return Source::Tree(self.in_order().range(ranks));
+        };
+        let rest = ranks.start.saturating_sub(first.len())..ranks.end.saturating_sub(first.len());
+        Source::Both(Box::new(first.range(ranks).chain(self.in_order().range(rest))))
+    }
+
+    fn scan(&self, cursor: u64, count: usize) -> (u64, Vec<&SharedElement>) {
+        let (next, mut found) = self.table.scan(cursor, count, SharedElement::memory_bytes);
+        let Some(expiring) = &self.expiring else { return (next, found) };
+        let (other_next, more) =
+            expiring.by_name().scan(cursor, count, SharedElement::memory_bytes);
+        found.extend(more);
+        // A field has the same place in both tables. So the scan finds it even if it moves between them.
+        let Some(next) = [next, other_next].into_iter().filter(|next| *next != 0).min() else {
+            return (0, found);
+        };
+        found.retain(|field| self.place_of(field.key()) < Place(next));
+        (next, found)
+    }
+
     /// Returns the element that had the same name.
     pub(super) fn put(&mut self, element: SharedElement) -> Option<SharedElement> {
         let place = self.place_of(element.key());
-        let Some(by_score) = &mut self.by_score else { return self.table.put(place, element) };
+        let moved = self.remove_expiring(place, element.key());
+        if !element.expires().is_never() {
+            let old = moved.or_else(|| self.table.remove(place, element.key()));
+            self.expiring.get_or_insert_default().insert(place, element);
+            return old;
+        }
+        let Some(by_score) = &mut self.by_score else {
+            return self.table.put(place, element).or(moved);
+        };
         let old = self.table.put(place, element.clone());
         if let Some(old) = &old {
             remove_by_score(by_score, old);
@@ -183,10 +272,17 @@ impl Trees {
     }
 
     pub(super) fn remove(&mut self, name: &[u8]) -> Option<SharedElement> {
-        let old = self.table.remove(self.place_of(name), name)?;
+        let place = self.place_of(name);
+        let old = self.remove_expiring(place, name).or_else(|| self.table.remove(place, name))?;
         if let Some(by_score) = &mut self.by_score {
             remove_by_score(by_score, &old);
         }
+        Some(old)
+    }
+
+    fn remove_expiring(&mut self, place: Place, name: &[u8]) -> Option<SharedElement> {
+        let old = self.expiring.as_mut()?.remove(place, name)?;
+        self.expiring.take_if(|expiring| expiring.by_name().len() == 0);
         Some(old)
     }
 
@@ -194,6 +290,9 @@ impl Trees {
     pub(super) fn keep_only_sums(&mut self) {
         self.table.keep_only_sums();
         self.by_score = None;
+        if let Some(expiring) = &mut self.expiring {
+            expiring.keep_only_sums();
+        }
     }
 
     pub(super) fn totals(&self) -> Totals {
@@ -201,6 +300,9 @@ impl Trees {
         if self.kind.order() == Order::ByScore {
             totals.memory_bytes += totals.entry_count * ENTRY_BYTES;
             totals.entry_count *= 2;
+        }
+        if let Some(expiring) = &self.expiring {
+            expiring.add_to(&mut totals);
         }
         totals
     }
@@ -222,6 +324,7 @@ impl<'a> Iterator for Elements<'a> {
         match &mut self.0 {
             Source::Packed(elements) => elements.next(),
             Source::Tree(entries) => Some(entries.next()?.1.get()),
+            Source::Both(entries) => Some(entries.next()?.1.get()),
         }
     }
 
@@ -229,6 +332,7 @@ impl<'a> Iterator for Elements<'a> {
         match &self.0 {
             Source::Packed(elements) => elements.size_hint(),
             Source::Tree(entries) => entries.size_hint(),
+            Source::Both(entries) => entries.size_hint(),
         }
     }
 }
@@ -238,6 +342,7 @@ impl DoubleEndedIterator for Elements<'_> {
         match &mut self.0 {
             Source::Packed(elements) => elements.next_back(),
             Source::Tree(entries) => Some(entries.next_back()?.1.get()),
+            Source::Both(entries) => Some(entries.next_back()?.1.get()),
         }
     }
 }

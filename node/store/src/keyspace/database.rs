@@ -1,6 +1,8 @@
-//! One database of Redis: its records, and the index of their deadlines.
+//! One database of Redis: its records, and the indexes of their deadlines.
 
+use super::collection::Trees;
 use super::deadlines::Deadlines;
+use super::expires::ExpiresAt;
 use super::record::Record;
 use super::table::{Place, Table};
 
@@ -8,32 +10,115 @@ use super::table::{Place, Table};
 pub(crate) struct Database {
     pub(crate) table: Table<Record>,
     pub(crate) deadlines: Deadlines,
+    /// The earliest deadlines of the fields of each hash.
+    pub(crate) field_deadlines: Deadlines,
+    /// The number of fields with deadlines, and the number of their hashes.
+    pub(crate) expiring_fields: usize,
+    pub(crate) expiring_hashes: usize,
+}
+
+/// What a database knows about the deadlines of the fields of one record.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct FieldSummary {
+    /// The earliest deadline in log time, and the earliest in wall time.
+    earliest: [Option<ExpiresAt>; 2],
+    count: usize,
+}
+
+impl FieldSummary {
+    /// Returns `None` if no field has a deadline.
+    fn of(record: &Record) -> Option<FieldSummary> {
+        let hash = record.expiring_hash()?;
+        let log_count = hash.count_deadlines(|expires| !expires.is_in_wall_time());
+        let in_log_time = hash.deadlines_from(0).take(log_count).next();
+        let in_wall_time = hash.deadlines_from(log_count).next();
+        Some(FieldSummary {
+            earliest: [in_log_time, in_wall_time],
+            count: hash.count_deadlines(|_| true),
+        })
+    }
 }
 
 impl Database {
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.table.totals().memory_bytes + self.deadlines.memory_bytes()
+        self.table.totals().memory_bytes
+            + self.deadlines.memory_bytes()
+            + self.field_deadlines.memory_bytes()
     }
 
     /// Returns the record that had the same key.
     pub(super) fn put(&mut self, place: Place, record: Record) -> Option<Record> {
         let expires = record.expires();
+        let fields = FieldSummary::of(&record);
         let old = self.table.put(place, record);
         self.deadlines.replace(place, old.as_ref().map(Record::expires), Some(expires));
+        self.replace_summary(place, old.as_ref().and_then(FieldSummary::of), fields);
         old
     }
 
     pub(super) fn remove(&mut self, place: Place, key: &[u8]) -> Option<Record> {
         let old = self.table.remove(place, key)?;
         self.deadlines.replace(place, Some(old.expires()), None);
+        self.replace_summary(place, FieldSummary::of(&old), None);
         Some(old)
+    }
+
+    /// Changes the large collection of an existing key in place.
+    pub(super) fn edit_trees<T>(
+        &mut self,
+        place: Place,
+        key: &[u8],
+        change: impl FnOnce(&mut Trees) -> T,
+    ) -> T {
+        let (mut old, mut new) = (None, None);
+        let result = self.table.edit(place, key, |record| {
+            old = FieldSummary::of(record);
+            let result = change(record.trees_mut().expect("the key has a large collection"));
+            new = FieldSummary::of(record);
+            result
+        });
+        self.replace_summary(place, old, new);
+        result
+    }
+
+    fn replace_summary(
+        &mut self,
+        place: Place,
+        old: Option<FieldSummary>,
+        new: Option<FieldSummary>,
+    ) {
+        if old == new {
+            return;
+        }
+        self.expiring_hashes += usize::from(new.is_some());
+        self.expiring_hashes -= usize::from(old.is_some());
+        let (old, new) = (old.unwrap_or_default(), new.unwrap_or_default());
+        self.expiring_fields = self.expiring_fields + new.count - old.count;
+        for (old, new) in old.earliest.into_iter().zip(new.earliest) {
+            self.field_deadlines.replace(place, old, new);
+        }
+    }
+
+    /// Returns the log time of the earliest deadline of a key or a field.
+    pub(crate) fn first_deadline_ms(&self, behind_ms: i64) -> Option<u64> {
+        let of_keys = self.deadlines.first_ms(behind_ms);
+        of_keys.into_iter().chain(self.field_deadlines.first_ms(behind_ms)).min()
+    }
+
+    /// Like [`Database::first_due`], for the hash whose field has expired first.
+    pub(crate) fn first_due_hash(&self, time_ms: u64, behind_ms: i64) -> Option<&[u8]> {
+        let (expires, place) = self.field_deadlines.first(behind_ms)?;
+        if !expires.has_passed(time_ms, behind_ms) {
+            return None;
+        }
+        let due = self.table.tree().first_with(place, &|record| {
+            FieldSummary::of(record).is_some_and(|fields| fields.earliest.contains(&Some(expires)))
+        });
+        Some(due.expect("each deadline in the index belongs to a hash").key())
     }
 
     /// Returns the key that has expired first, if any key has expired at the log time `time_ms`.
     pub(super) fn first_due(&self, time_ms: u64, behind_ms: i64) -> Option<&[u8]> {
-        if self.deadlines.len() == 0 {
-            return None;
-        }
         let (expires, place) = self.deadlines.first(behind_ms)?;
         if !expires.has_passed(time_ms, behind_ms) {
             return None;

@@ -1,4 +1,4 @@
-//! The index of deadlines: the places of all keys that expire, in the order of their deadlines.
+//! An index of deadlines: the places of keys that expire or whose fields expire, in the order of their deadlines.
 
 use std::cmp::Ordering;
 
@@ -44,8 +44,16 @@ impl Deadlines {
 
     /// Returns the earliest deadline. `behind_ms` is wall time minus log time.
     pub(crate) fn first(&self, behind_ms: i64) -> Option<(ExpiresAt, Place)> {
+        if self.len() == 0 {
+            return None;
+        }
         let firsts = self.0.iter().filter_map(Tree::first);
         firsts.map(|(first, ())| *first).min_by_key(|(expires, _)| expires.log_ms(behind_ms))
+    }
+
+    /// Returns the log time of the earliest deadline.
+    pub(crate) fn first_ms(&self, behind_ms: i64) -> Option<u64> {
+        self.first(behind_ms).map(|(expires, _)| expires.log_ms(behind_ms))
     }
 
     /// Estimates the mean time from the log time `time_ms` to the deadlines, from evenly spread samples.

@@ -3,7 +3,7 @@
 use super::collection::{Collection, Trees};
 use super::element::SharedElement;
 use super::expires::ExpiresAt;
-use super::kind::Kind;
+use super::kind::{Element, Field, Kind};
 use super::packed;
 use super::record::{Form, Parts, Record};
 use super::table::Secret;
@@ -11,6 +11,8 @@ use crate::budget::{Budget, Limit, TREE_STEPS};
 
 /// About the memory of an element without its bytes: its header, and its entries in the trees and the undo.
 const ELEMENT_BYTES: usize = 64;
+/// About the further memory of a field with a deadline.
+const DEADLINE_BYTES: usize = 32;
 /// The memory of a [`Former`] without its element.
 const FORMER_BYTES: usize = 16;
 /// One step pays for a search through this many bytes of a packed collection.
@@ -87,41 +89,60 @@ impl<'a> Editor<'a> {
 
     /// Adds or replaces an element. Returns true if it is new.
     pub(crate) fn set(&mut self, name: &[u8], value: &[u8]) -> Result<bool, Limit> {
-        self.pay(ELEMENT_BYTES + name.len() + value.len())?;
-        Ok(self.put(name, value))
+        self.set_field(name, Field { value, expires: ExpiresAt::NEVER })
+    }
+
+    /// Like [`Editor::set`], with a deadline.
+    pub(crate) fn set_field(&mut self, name: &[u8], field: Field<'_>) -> Result<bool, Limit> {
+        self.pay(ELEMENT_BYTES + name.len() + field.value.len())?;
+        if !field.expires.is_never() {
+            self.budget.change(DEADLINE_BYTES)?;
+        }
+        Ok(self.put([name, field.value], field.expires))
+    }
+
+    /// Changes the deadline of a field, if the field exists.
+    pub(crate) fn set_deadline(&mut self, name: &[u8], expires: ExpiresAt) -> Result<(), Limit> {
+        self.budget.for_command(|| {
+            let Some(value) = self.view().get(name) else { return Ok(()) };
+            self.budget.hold(value.len())?;
+            let value = value.to_vec();
+            self.set_field(name, Field { value: &value, expires }).map(drop)
+        })
     }
 
     fn pay(&self, bytes: usize) -> Result<(), Limit> {
         self.budget.change(bytes)?;
         self.budget.spend(match &self.target {
             Target::Packed(packed) => packed.len() / PACKED_BYTES_PER_STEP,
-            // A sorted set has a second tree.
-            _ if self.kind == Kind::SortedSet => TREE_STEPS,
+            // Scores and deadlines have a second tree.
+            _ if self.kind == Kind::SortedSet || self.view().has_deadlines() => TREE_STEPS,
             _ => 0,
         })
     }
 
-    fn put(&mut self, name: &[u8], value: &[u8]) -> bool {
+    fn put(&mut self, element: Element<'_>, expires: ExpiresAt) -> bool {
         self.has_changed = true;
         match &mut self.target {
             Target::Packed(bytes) => {
-                if let Some(is_new) = packed::set(bytes, self.kind.order(), [name, value]) {
+                if let Some(is_new) = packed::set(bytes, self.kind.order(), element, expires) {
                     return is_new;
                 }
                 let mut trees = Trees::new(self.kind, self.secret);
-                for element in packed::elements(bytes) {
-                    trees.put(SharedElement::new(self.kind, element));
+                for (old, expires) in packed::with_deadlines(bytes) {
+                    trees.put(SharedElement::new(self.kind, old, expires));
                 }
                 self.target = Target::Unpacked(trees);
-                self.put(name, value)
+                self.put(element, expires)
             }
             Target::Unpacked(trees) => {
-                trees.put(SharedElement::new(self.kind, [name, value])).is_none()
+                trees.put(SharedElement::new(self.kind, element, expires)).is_none()
             }
             Target::InPlace(trees, formers) => {
-                let old = trees.put(SharedElement::new(self.kind, [name, value]));
+                let old = trees.put(SharedElement::new(self.kind, element, expires));
                 let is_new = old.is_none();
-                formers.push(old.map_or_else(|| Former::Missing(name.into()), Former::Present));
+                formers
+                    .push(old.map_or_else(|| Former::Missing(element[0].into()), Former::Present));
                 is_new
             }
         }

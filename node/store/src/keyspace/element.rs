@@ -1,8 +1,9 @@
 //! One element of a large collection, in a single allocation: the length of its name as a
-//! little-endian u32, its name and its value. Copies share the memory.
+//! little-endian u32, its name, its value, and its deadline if it has one. Copies share the memory.
 
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::expires::ExpiresAt;
 use super::kind::{Element, Kind};
 use super::pointer::{Pointer, Target};
 use super::table::{ENTRY_BYTES, Item, Totals};
@@ -10,6 +11,8 @@ use super::tree::Value;
 
 /// This bit of the length marks a chunk of a list.
 const HAS_WEIGHT: u32 = 1 << 31;
+/// This bit of the length marks a field with a deadline.
+const HAS_DEADLINE: u32 = 1 << 30;
 
 /// The *weight* of a chunk of a list is the first byte of its value: the number of its items.
 pub(super) fn weight([_, value]: Element<'_>) -> usize {
@@ -21,7 +24,16 @@ pub(super) fn weight([_, value]: Element<'_>) -> usize {
 pub(super) struct SharedElement(Pointer<u64>);
 
 impl SharedElement {
-    pub(super) fn new(kind: Kind, [name, value]: Element<'_>) -> SharedElement {
+    pub(super) fn new(kind: Kind, [name, value]: Element<'_>, expires: ExpiresAt) -> SharedElement {
+        if !expires.is_never() {
+            let length = (name.len() as u32 | HAS_DEADLINE).to_le_bytes();
+            return SharedElement(Pointer::to_bytes(&[
+                &length,
+                name,
+                value,
+                &expires.0.to_le_bytes(),
+            ]));
+        }
         let length = name.len() as u32 | if kind == Kind::List { HAS_WEIGHT } else { 0 };
         SharedElement(Pointer::to_bytes(&[&length.to_le_bytes(), name, value]))
     }
@@ -33,9 +45,25 @@ impl SharedElement {
         }
     }
 
-    pub(super) fn get(&self) -> Element<'_> {
+    #[inline]
+    pub(super) fn with_deadline(&self) -> (Element<'_>, ExpiresAt) {
         let (length, rest) = self.bytes().split_first_chunk().expect("`new` writes a length");
-        rest.split_at((u32::from_le_bytes(*length) & !HAS_WEIGHT) as usize).into()
+        let length = u32::from_le_bytes(*length);
+        let (name, rest) = rest.split_at((length & !(HAS_WEIGHT | HAS_DEADLINE)) as usize);
+        if length & HAS_DEADLINE != 0
+            && let Some((value, deadline)) = rest.split_last_chunk()
+        {
+            return ([name, value], ExpiresAt(u64::from_le_bytes(*deadline)));
+        }
+        ([name, rest], ExpiresAt::NEVER)
+    }
+
+    pub(super) fn get(&self) -> Element<'_> {
+        self.with_deadline().0
+    }
+
+    pub(super) fn expires(&self) -> ExpiresAt {
+        self.with_deadline().1
     }
 
     pub(super) fn memory_bytes(&self) -> usize {

@@ -1,4 +1,4 @@
-//! The time at which the key of a record expires (its deadline).
+//! The time at which a key or a field of a hash expires (its deadline).
 //!
 //! There are two kinds of deadlines, with different clocks (see DESIGN §3). `EX 10` counts in *log
 //! time*, and `EXAT 1700000000` counts in wall time. A deadline is never converted to the other

@@ -2,8 +2,17 @@
 
 use std::cmp::Ordering;
 
+use super::expires::ExpiresAt;
+
 /// The name and the value of an element.
 pub(crate) type Element<'a> = [&'a [u8]; 2];
+
+/// The value and the deadline of an element. Only the fields of a hash can have deadlines.
+#[derive(Clone, Copy)]
+pub(crate) struct Field<'a> {
+    pub(crate) value: &'a [u8],
+    pub(crate) expires: ExpiresAt,
+}
 
 /// The Redis type of a collection. Snapshots store these numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +27,7 @@ pub(crate) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Order {
     /// The order of insertion while the collection is packed, and then the order of the hashes.
+    /// But fields with deadlines come first (`unexpired.rs`).
     Any,
     ByName,
     /// By the [`score`] in the value, then by name.

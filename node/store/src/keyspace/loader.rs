@@ -11,9 +11,14 @@ use super::record::Record;
 pub(crate) struct IncompleteRecord(Record);
 
 impl IncompleteRecord {
-    pub(crate) fn add(&mut self, element: Element<'_>) {
+    /// Returns `None` if the element cannot have a deadline.
+    pub(crate) fn add(&mut self, element: Element<'_>, expires: ExpiresAt) -> Option<()> {
         let trees = self.trees();
-        trees.put(SharedElement::new(trees.kind, element));
+        if trees.kind != Kind::Hash && !expires.is_never() {
+            return None;
+        }
+        trees.put(SharedElement::new(trees.kind, element, expires));
+        Some(())
     }
 
     /// Drops the elements so far, but keeps their sums.

@@ -19,6 +19,7 @@ use super::kind::Kind;
 use super::pointer::{self, Pointer, Target, allocated_bytes};
 use super::table::{ENTRY_BYTES, Item, Totals};
 use super::tree;
+use super::unexpired::Unexpired;
 
 /// Maximum length of the key and the value of a short record together.
 pub(crate) const SHORT_BYTES_MAX: usize = 4 << 10;
@@ -167,6 +168,22 @@ impl Record {
             Target::Bytes(bytes) => short_parts(bytes).expires,
             Target::Value(long) => long.expires,
         }
+    }
+
+    /// Returns the fields if this is a hash in which some field has a deadline.
+    pub(crate) fn expiring_hash(&self) -> Option<Collection<'_>> {
+        self.collection(Kind::Hash).ok().filter(|hash| hash.has_deadlines())
+    }
+
+    /// Whether the key or all its fields have expired at the log time `time_ms`.
+    pub(crate) fn has_expired(&self, time_ms: u64, behind_ms: i64) -> bool {
+        let has_passed = |expires: ExpiresAt| expires.has_passed(time_ms, behind_ms);
+        has_passed(self.expires())
+            || self.expiring_hash().is_some_and(|hash| {
+                // The first field mostly saves the searches.
+                hash.deadlines_from(0).next().is_some_and(has_passed)
+                    && Unexpired::new(hash, time_ms, behind_ms).len() == 0
+            })
     }
 
     /// Returns the bytes of the value, or the trees of a large collection.

@@ -175,8 +175,7 @@ impl Keyspace {
             Change::Written { key, length, offset, bytes, form } => {
                 database.table.edit(place, &key, |new| new.write_at(length, offset, &bytes, form));
             }
-            Change::Elements { key, formers } => database.table.edit(place, &key, |new| {
-                let trees = new.trees_mut().expect("all later changes are undone");
+            Change::Elements { key, formers } => database.edit_trees(place, &key, |trees| {
                 for former in formers.into_iter().rev() {
                     match former {
                         Former::Missing(name) => trees.remove(&name),

@@ -1,9 +1,9 @@
 //! One function checks the arguments of a command, executes it, and writes its reply:
 //! ```text
-//! /// `HLEN key`
-//! fn hlen(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
+//! /// `SCARD key`
+//! fn scard(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
 //!     let key = args.word()?;
-//!     reply.count(view.open()?.collection(key, Kind::Hash)?.len());
+//!     reply.count(view.open()?.collection(key, Kind::Set)?.len());
 //!     Ok(())
 //! }
 //! ```

@@ -2,9 +2,11 @@
 //! delay clients, even if a million keys have the same deadline. But it must keep up with the writers.
 //!
 //! So it takes a small share of log time, and each write removes keys in proportion to what it adds.
+//! An expired field of a hash counts like a key. A hash without other fields is removed as a whole.
 
 use super::{Class, Store, StoreFigures};
-use crate::keyspace::DATABASES;
+use crate::budget::Budget;
+use crate::keyspace::{Collection, DATABASES, Kind, Unexpired};
 
 /// So many keys are removed for each millisecond of log time. This takes about a tenth of the time.
 const KEYS_PER_MS: u64 = 200;
@@ -34,7 +36,8 @@ impl Store {
     pub(crate) fn replace_expired(&mut self, before: Option<StoreFigures>) {
         let Some(before) = before else { return };
         let after = self.figures();
-        let added_deadlines = after.expiring.saturating_sub(before.expiring);
+        let added_deadlines = after.expiring.saturating_sub(before.expiring)
+            + after.expiring_fields.saturating_sub(before.expiring_fields);
         let added_bytes = after.memory_bytes.saturating_sub(before.memory_bytes);
         self.remove_expired(added_deadlines + added_bytes / BYTES_PER_KEY);
     }
@@ -54,11 +57,81 @@ impl Store {
                 count_max -= 1;
                 self.note_expired(db, &key);
             }
+            while count_max > 0
+                && self.events.command_bytes < event_bytes_max
+                && let Some(key) =
+                    self.keyspace.database(db).first_due_hash(self.time_ms, self.behind_ms)
+            {
+                let key = key.to_vec();
+                self.remove_if_expired(db, &key);
+                count_max -= self.remove_expired_fields(db, &key, count_max).max(1);
+            }
+        }
+    }
+
+    /// Removes a key if the key or all its fields have expired. Returns whether it has done so.
+    pub(super) fn remove_if_expired(&mut self, db: u8, key: &[u8]) -> bool {
+        let first_ms = self.keyspace.database(db).first_deadline_ms(self.behind_ms);
+        if first_ms.is_none_or(|ms| ms > self.time_ms) {
+            return false;
+        }
+        let record = self.keyspace.find(db, key);
+        let Some(record) = record.filter(|it| it.has_expired(self.time_ms, self.behind_ms)) else {
+            return false;
+        };
+        let has_key_expired = self.has_expired(record.expires());
+        let field_count = record.expiring_hash().map_or(0, Collection::len);
+        self.keyspace.remove(db, key);
+        if has_key_expired {
+            self.note_expired(db, key);
+        } else {
+            self.note_expired_fields(db, key, field_count);
+            self.notify(db, Class::Generic, "del", key);
+        }
+        true
+    }
+
+    /// Whether any expired field of this database is still in memory.
+    pub(super) fn has_expired_fields(&self, db: u8) -> bool {
+        let first_ms = self.keyspace.database(db).field_deadlines.first_ms(self.behind_ms);
+        first_ms.is_some_and(|ms| ms <= self.time_ms)
+    }
+
+    /// Removes some expired fields of a key, and returns their number. Call [`Store::remove_if_expired`] first.
+    pub(super) fn remove_expired_fields(&mut self, db: u8, key: &[u8], count_max: usize) -> usize {
+        /// One call copies about this many bytes of names at most.
+        const NAMES_BYTES_MAX: usize = 256 << 10;
+        let Some(hash) = self.keyspace.find(db, key).and_then(|it| it.expiring_hash()) else {
+            return 0;
+        };
+        let (mut names, mut bytes) = (Vec::new(), 0);
+        for [name, _] in Unexpired::new(hash, self.time_ms, self.behind_ms).expired() {
+            if names.len() == count_max || bytes > NAMES_BYTES_MAX {
+                break;
+            }
+            bytes += size_of::<u64>() + name.len();
+            names.push(name.to_vec());
+        }
+        let edited = self.keyspace.edit((db, key), Kind::Hash, &Budget::unlimited(), |hash| {
+            for name in &names {
+                hash.remove(name).expect("the budget has no limit");
+            }
+        });
+        edited.expect("the key has a hash");
+        self.note_expired_fields(db, key, names.len());
+        names.len()
+    }
+
+    /// Call this after the removal of `count` expired fields.
+    pub(super) fn note_expired_fields(&mut self, db: u8, key: &[u8], count: usize) {
+        if count > 0 {
+            self.expired_field_count += count as u64;
+            self.notify(db, Class::Hash, "hexpired", key);
         }
     }
 
     /// Call this after the removal of an expired key.
-    pub(super) fn note_expired(&mut self, db: u8, key: &[u8]) {
+    fn note_expired(&mut self, db: u8, key: &[u8]) {
         self.expired_count += 1;
         self.notify(db, Class::Expired, "expired", key);
     }

@@ -6,8 +6,8 @@ use rules::rule;
 
 use super::Store;
 use super::execution::{Execution, Outcome, Stop};
-use crate::budget::{Budget, STEP_BYTES};
-use crate::keyspace::{Collection, Database, Kind, Place, Record};
+use crate::budget::{Budget, STEP_BYTES, TREE_STEPS};
+use crate::keyspace::{Collection, Database, ExpiresAt, Field, Kind, Place, Record, Unexpired};
 use crate::rights::Rights;
 
 /// The selected database during one command.
@@ -67,14 +67,17 @@ impl<'a> View<'a> {
         self.store.keyspace.database(self.execution.db.get())
     }
 
+    fn is_live(self, record: &Record) -> bool {
+        !record.has_expired(self.store.time_ms, self.behind_ms())
+    }
+
     /// Returns the record of a key, or `None` if the key does not exist or has expired by log time.
     /// Returns an error if the key has expired only by the leader's clock.
     pub(crate) fn find(self, key: &[u8]) -> Outcome<Option<&'a Record>> {
         self.spend(2 + key.len() / STEP_BYTES)?;
         let record = self.store.keyspace.find(self.execution.db.get(), key);
-        let live = record.filter(|record| !self.store.has_expired(record.expires()));
-        let is_past =
-            |record: &Record| record.expires().has_passed(self.now_ms(), self.behind_ms());
+        let live = record.filter(|record| self.is_live(record));
+        let is_past = |record: &Record| record.has_expired(self.now_ms(), self.behind_ms());
         if rule!(ReadWaitsForTimeMark, live.is_some_and(is_past)) {
             return Err(Stop::PastDeadline);
         }
@@ -91,9 +94,38 @@ impl<'a> View<'a> {
         Ok(self.find(key)?.map(Record::string).transpose()?.map(|parts| parts.value))
     }
 
-    /// The collection is empty if the key does not exist.
+    /// The collection is empty if the key does not exist. A hash includes its expired fields, so read it
+    /// with [`View::field`] or [`View::unexpired`].
     pub(crate) fn collection(self, key: &[u8], kind: Kind) -> Outcome<Collection<'a>> {
         Ok(self.find(key)?.map_or(Ok(Collection::empty(kind)), |it| it.collection(kind))?)
+    }
+
+    /// Whether the deadline of a field has passed. Returns an error if it has passed only by the leader's clock.
+    pub(crate) fn has_passed(self, expires: ExpiresAt) -> Outcome<bool> {
+        let has_passed = self.store.has_expired(expires);
+        if !has_passed && expires.has_passed(self.now_ms(), self.behind_ms()) {
+            return Err(Stop::PastDeadline);
+        }
+        Ok(has_passed)
+    }
+
+    /// Like [`View::find`], for a field of a hash.
+    pub(crate) fn field(self, hash: Collection<'a>, name: &[u8]) -> Outcome<Option<Field<'a>>> {
+        let Some(field) = hash.field(name) else { return Ok(None) };
+        Ok((!self.has_passed(field.expires)?).then_some(field))
+    }
+
+    /// Returns an error if any field has expired only by the leader's clock.
+    pub(crate) fn unexpired(self, hash: Collection<'a>) -> Outcome<Unexpired<'a>> {
+        if !hash.has_deadlines() {
+            return Ok(hash.into());
+        }
+        self.spend(TREE_STEPS)?;
+        let fields = Unexpired::new(hash, self.store.time_ms, self.behind_ms());
+        if Unexpired::new(hash, self.now_ms(), self.behind_ms()).len() < fields.len() {
+            return Err(Stop::PastDeadline);
+        }
+        Ok(fields)
     }
 
     /// Returns the number of keys in one hash slot, or in all.
@@ -106,7 +138,7 @@ impl<'a> View<'a> {
         let ranks = self.ranks(hash_slot)?;
         self.spend(ranks.len())?;
         let records = self.database().table.tree().range(ranks).map(|(_, record)| record);
-        Ok(records.filter(move |it| !self.store.has_expired(it.expires())).map(Record::key))
+        Ok(records.filter(move |it| self.is_live(it)).map(Record::key))
     }
 
     pub(crate) fn random_key(self) -> Outcome<Option<&'a [u8]>> {
@@ -114,7 +146,7 @@ impl<'a> View<'a> {
         let start = self.random_below(count);
         for (_, record) in tree.range(start..count).chain(tree.range(0..start)) {
             self.spend(1)?;
-            if !self.store.has_expired(record.expires()) {
+            if self.is_live(record) {
                 return Ok(Some(record.key()));
             }
         }
@@ -127,7 +159,7 @@ impl<'a> View<'a> {
         self.nothing_past()?;
         let table = &self.database().table;
         let (cursor, mut records) = table.scan(cursor, count, |record| record.key().len());
-        records.retain(|record| !self.store.has_expired(record.expires()));
+        records.retain(|record| self.is_live(record));
         Ok((cursor, records))
     }
 
@@ -138,8 +170,13 @@ impl<'a> View<'a> {
         Ok(hash_slot.map_or(0..table.len(), |number| rank(number)..rank(number + 1)))
     }
 
-    /// Returns an error if any key has expired by the leader's clock, but not by log time.
+    /// Returns an error if any key may have expired by the leader's clock, but not by log time.
     fn nothing_past(self) -> Outcome {
+        // The index does not know when the last field of a hash expires.
+        let field_ms = self.database().field_deadlines.first_ms(self.behind_ms());
+        if self.now_ms() > self.store.time_ms && field_ms.is_some_and(|ms| ms <= self.now_ms()) {
+            return Err(Stop::PastDeadline);
+        }
         let next_ms = self.database().deadlines.next_ms(self.store.time_ms, self.behind_ms());
         if next_ms.is_some_and(|ms| ms <= self.now_ms()) { Err(Stop::PastDeadline) } else { Ok(()) }
     }

@@ -111,8 +111,12 @@ impl Store {
                     COLLECTION,
                     natural(record.key(), &[collection.kind() as u8], record.expires()),
                 )?;
+                let mut deadlines = collection.deadlines_from(0);
                 for [name, value] in collection.iter() {
-                    add(ELEMENT, natural(name, value, ExpiresAt::NEVER))?;
+                    add(
+                        ELEMENT,
+                        natural(name, value, deadlines.next().unwrap_or(ExpiresAt::NEVER)),
+                    )?;
                 }
                 Ok(())
             })?;
@@ -198,7 +202,7 @@ impl Loader {
             (COLLECTION, _, &[kind], _) => {
                 self.incomplete = Some(keyspace.begin_collection(key, expires, kind)?);
             }
-            (ELEMENT, _, _, ExpiresAt::NEVER) => self.incomplete.as_mut()?.add([key, value]),
+            (ELEMENT, ..) => self.incomplete.as_mut()?.add([key, value], expires)?,
             _ => {
                 let form = Form::with_number(kind)?;
                 self.add_record(Record::new(Parts { key, value, form, expires }));

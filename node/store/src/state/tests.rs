@@ -3,6 +3,7 @@
 
 mod collections;
 mod expired;
+mod fields;
 mod limits;
 mod listing;
 mod lists;

@@ -45,6 +45,11 @@ impl<'a> Db<'a> {
         self.find(key).is_some()
     }
 
+    /// Like [`Db::exists`], but also true for an expired key that is not removed yet.
+    pub(crate) fn is_in_memory(&self, key: &[u8]) -> bool {
+        self.store.keyspace.find(self.number(), key).is_some()
+    }
+
     /// Publishes a keyspace event for a key of the selected database.
     pub(crate) fn notify(&mut self, class: Class, event: &str, key: &[u8]) {
         self.store.notify(self.number(), class, event, key);
@@ -138,11 +143,38 @@ impl<'a> Db<'a> {
                 self.notify(Class::New, "new", key);
             }
             self.notify(kind.into(), event, key);
-            if !self.exists(key) {
+            if !self.is_in_memory(key) {
                 self.notify(Class::Generic, "del", key);
             }
         }
         Ok(result)
+    }
+
+    /// Like [`Db::edit`], for a hash. `change` may use only the fields `names`, because other fields may
+    /// have expired.
+    pub(crate) fn edit_fields<'n, T>(
+        &mut self,
+        key: &[u8],
+        names: impl IntoIterator<Item = &'n [u8]>,
+        event: &str,
+        change: impl FnOnce(&mut Editor<'_>) -> Outcome<T>,
+    ) -> Outcome<T> {
+        if self.store.has_expired_fields(self.number()) {
+            let Store { time_ms, behind_ms, .. } = *self.store;
+            let mut count = 0;
+            self.edit_silently(key, Kind::Hash, |hash| {
+                for name in names {
+                    let field = hash.view().field(name);
+                    if field.is_some_and(|field| field.expires.has_passed(time_ms, behind_ms)) {
+                        hash.remove(name)?;
+                        count += 1;
+                    }
+                }
+                Ok(())
+            })?;
+            self.store.note_expired_fields(self.number(), key, count);
+        }
+        self.edit(key, Kind::Hash, event, change)
     }
 
     /// Like [`Db::edit`], but publishes no events except `expired`.
@@ -166,6 +198,7 @@ impl<'a> Db<'a> {
 
     /// Replaces a key of any type by a new collection. Removes the key instead if the collection is empty.
     pub(crate) fn replace(&mut self, key: &[u8], event: &str, new: Editor<'_>) -> Outcome {
+        self.store.remove_if_expired(self.number(), key);
         let existed = self.silently(|db| db.delete(key))?;
         let kind = new.view().kind();
         if let Some(record) = new.into_record(key, ExpiresAt::NEVER) {
@@ -206,23 +239,14 @@ impl<'a> Db<'a> {
 }
 
 impl Store {
-    fn remove_if_expired(&mut self, db: u8, key: &[u8]) {
-        let first = self.keyspace.database(db).deadlines.first(self.behind_ms);
-        if first.is_some_and(|(expires, _)| self.has_expired(expires))
-            && self.keyspace.find(db, key).is_some_and(|it| self.has_expired(it.expires()))
-        {
-            self.keyspace.remove(db, key);
-            self.note_expired(db, key);
-        }
-    }
-
     /// Whether a key was changed after the log slot `slot`. Sometimes also true if another key was
     /// changed (`key_versions.rs`).
     pub(crate) fn was_changed_after(&mut self, db: u8, key: &[u8], slot: u64) -> bool {
-        // The removal of an expired key is a change too. The table shows it only after the request.
-        let expired_before = self.expired_count;
-        self.remove_if_expired(db, key);
-        self.expired_count > expired_before
+        /// With this many removals, the next try of a transaction mostly finds no expired field.
+        const FIELDS_MAX: usize = 128;
+        // The removal of an expired key or field is a change too. The table shows it only after the request.
+        self.remove_if_expired(db, key)
+            || (self.has_expired_fields(db) && self.remove_expired_fields(db, key, FIELDS_MAX) > 0)
             || self.may_have_changed_after(self.keyspace.key_id(db, key), slot)
     }
 }

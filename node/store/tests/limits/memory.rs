@@ -35,6 +35,8 @@ fn create(node: &mut Node, word: &str) {
         "text" => "SETRANGE text 2000 x",
         "list" => "RPUSH list [# gone]",
         "hash" => "HSET hash [# #]",
+        "expiring" => "HSETEX expiring EX 99 FIELDS $count [# #]",
+        "wide" => "HSET wide f $long",
         "set" => "SADD set [#]",
         "zset" => "ZADD zset [# #]",
         "geo" => "GEOADD geo [1.# 2.# #]",

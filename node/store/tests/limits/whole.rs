@@ -26,6 +26,11 @@ const LINES: &[&str] = &[
     "HSET small @ #",
     "HDEL h@ # @",
     "HGETALL h@",
+    "HEXPIRE h@ @ FIELDS 2 # @",
+    "HSETEX h@ EXAT 9000000# FIELDS 2 # $ @ #",
+    "HGETEX small PX # FIELDS 1 @",
+    "HPERSIST h@ FIELDS 2 # @",
+    "HGETDEL h@ FIELDS 1 #",
     "EXPIRE h@ 9",
     "RENAME h@ h@",
     "COPY h@ h@ REPLACE",
@@ -73,6 +78,7 @@ fn filled() -> Node {
     ] {
         node.ask(&format!("{start} {}", numbered(pattern, 300)));
     }
+    node.ask(&format!("HEXPIRE h0 99 FIELDS 100 {}", numbered("#", 100)));
     for line in ["XGROUP CREATE x g 0 MKSTREAM", "SETRANGE big 999999 x"] {
         node.ask(line);
     }
@@ -130,7 +136,9 @@ fn any_limits(random: &mut SmallRng, data_bytes: u64, cost: Cost) -> Limits {
 #[test]
 fn request_under_tiny_limits_has_its_whole_effect_or_none() {
     let first: u64 = std::env::var("PROPTEST_RNG_SEED").map_or(0, |it| it.parse().unwrap());
-    let state = |node: &Node| (node.store.state_hash(), node.store.memory_bytes());
+    let state = |node: &Node| {
+        (node.store.state_hash(), node.store.memory_bytes(), node.store.next_deadline_ms())
+    };
     let (before, mut seen) = (filled(), Vec::new());
     for seed in first..first + 250 {
         let random = &mut SmallRng::seed_from_u64(seed);

@@ -10,7 +10,8 @@ use crate::real::Real;
 
 const OK: &[u8] = b"+OK\r\n";
 const BAD_FORMAT: &[u8] = b"-ERR Bad data format\r\n";
-const KEYS: [&str; 8] = ["text", "number", "list", "set", "integers", "hash", "zset", "stream"];
+const KEYS: [&str; 9] =
+    ["text", "number", "list", "set", "integers", "hash", "fields", "zset", "stream"];
 /// One number for each width of an integer in a listpack.
 const NUMBERS: [i64; 8] = [5, -7, 4000, -30_000, -8_000_000, 8_000_000, -2_000_000_000, 1 << 40];
 
@@ -31,6 +32,7 @@ fn fill(pair: &mut Pair, count: usize, longest: usize) {
         run(format!("SADD set {number} m{index}"));
         run(format!("SADD integers {number}"));
         run(format!("HSET hash {number} {text}"));
+        run(format!("HSETEX fields PXAT 9{index:012} FIELDS 1 {number} {text}"));
         run(format!("ZADD zset {number} m{index} {index}.1 {number} -inf low"));
         run(format!(
             "XADD stream {}-{} f{} {number} g {text}",
@@ -40,6 +42,7 @@ fn fill(pair: &mut Pair, count: usize, longest: usize) {
         ));
     }
     for line in [
+        "HSET fields stays 1",
         "XGROUP CREATE stream idle $",
         "XGROUP CREATE stream busy 0",
         "XREADGROUP GROUP busy ann COUNT 2 STREAMS stream >",
@@ -126,6 +129,31 @@ fn values_of_all_types_move_in_both_directions() {
             pair.check_line("XTRIM k MAXLEN 0");
             check_our_payload(&mut pair);
         }
+    }
+}
+
+#[test]
+fn deadlines_of_fields_move_in_both_directions() {
+    for name in ["redis-8.0", "valkey-9"] {
+        let (Some(source), Some(real)) = (Real::start_named(name), Real::start()) else { return };
+        let (mut source, mut pair) = (Pair::new(&source, Protocol::Resp2), strict_pair(&real));
+        let deadlines = "HPEXPIRETIME k FIELDS 3 a b c";
+        for value in ["1".to_owned(), "v".repeat(5_000)] {
+            source.theirs(&["HSET", "k", "a", &value, "b", "2", "c", "3"]);
+            source.theirs(&words("HPEXPIREAT k 9000000000500 FIELDS 1 b"));
+            source.theirs(&words("HPEXPIREAT k 9000000000000 FIELDS 1 c"));
+            let payload = bulk(&source.theirs(&["DUMP", "k"]));
+            assert_eq!(pair.ours(&restore(&payload)), OK, "{name}");
+            for line in [deadlines, "HMGET k a b c"] {
+                assert_eq!(pair.ours(&words(line)), source.theirs(&words(line)), "{name}");
+            }
+            check_our_payload(&mut pair);
+            pair.check_line(deadlines);
+            pair.check_line("OBJECT ENCODING k");
+        }
+        let expired = sealed(b"\x18\x09\0\0\0\0\0\0\0\x01\x01\x01a\x01b");
+        assert_eq!(pair.ours(&[&b"RESTORE"[..], b"k", b"900", &expired, b"REPLACE"]), OK);
+        assert_eq!(pair.ours(&["EXISTS", "k"]), b":0\r\n");
     }
 }
 

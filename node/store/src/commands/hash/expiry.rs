@@ -1,0 +1,338 @@
+//! The commands that name fields of a hash behind the word `FIELDS`. Most of them set or show the
+//! deadlines of these fields. As in Redis, all but `HSETEX` check the type of the key before their arguments.
+
+use crate::commands::expiry::{Condition, TimeForm, invalid_time};
+use crate::commands::prelude::*;
+use crate::keyspace::{Editor, Field};
+
+const WRITES: &str = "write fast @hash";
+const READS: &str = "readonly fast @hash";
+const WRITTEN: &[Keys] = &[key(1, "RW update")];
+const READ: &[Keys] = &[key(1, "RO access")];
+
+pub(in crate::commands) const COMMANDS: &[Spec] = &[
+    write("hexpire", -6, WRITES, |args, db, reply| hexpire(args, db, reply, TimeForm::SECONDS))
+        .keys_at(WRITTEN),
+    write("hpexpire", -6, WRITES, |args, db, reply| hexpire(args, db, reply, TimeForm::MS))
+        .keys_at(WRITTEN),
+    write("hexpireat", -6, WRITES, |args, db, reply| {
+        hexpire(args, db, reply, TimeForm::UNIX_SECONDS)
+    })
+    .keys_at(WRITTEN),
+    write("hpexpireat", -6, WRITES, |args, db, reply| hexpire(args, db, reply, TimeForm::UNIX_MS))
+        .keys_at(WRITTEN),
+    write("hpersist", -5, WRITES, hpersist).keys_at(WRITTEN),
+    read("httl", -5, READS, |args, view, reply| httl(args, view, reply, TimeForm::SECONDS))
+        .keys_at(READ)
+        .tips("nondeterministic_output"),
+    read("hpttl", -5, READS, |args, view, reply| httl(args, view, reply, TimeForm::MS))
+        .keys_at(READ)
+        .tips("nondeterministic_output"),
+    read("hexpiretime", -5, READS, |args, view, reply| {
+        httl(args, view, reply, TimeForm::UNIX_SECONDS)
+    })
+    .keys_at(READ),
+    read("hpexpiretime", -5, READS, |args, view, reply| httl(args, view, reply, TimeForm::UNIX_MS))
+        .keys_at(READ),
+    write("hgetdel", -5, WRITES, hgetdel).keys_at(&[key(1, "RW access delete")]),
+    write("hgetex", -5, WRITES, hgetex).keys_at(&[Keys {
+        notes: "RW and UPDATE because it changes the TTL",
+        ..key(1, "RW access update")
+    }]),
+    write("hsetex", -6, "write denyoom fast @hash", hsetex).keys_at(WRITTEN),
+];
+
+// The replies for one field.
+const NO_FIELD: i64 = -2;
+const NO_DEADLINE: i64 = -1;
+const UNCHANGED: i64 = 0;
+const CHANGED: i64 = 1;
+const REMOVED: i64 = 2;
+
+/// The latest deadline that Redis accepts for a field. It is in the year 4199.
+pub(super) const DEADLINE_MS_MAX: u64 = (1 << 46) - 1;
+const COUNT_ERROR: &str = "ERR Number of fields must be a positive integer";
+
+/// Reads `key`, and checks its type.
+fn hash_key<'a>(args: &mut Args<'a>, db: &mut Db<'_>) -> Outcome<&'a [u8]> {
+    let key = args.word()?;
+    if let Some(record) = db.find(key) {
+        record.collection(Kind::Hash)?;
+    }
+    Ok(key)
+}
+
+/// Reads `FIELDS count field [field …]`, and pays for the search of each field.
+fn field_names<'a>(
+    mut args: Args<'a>,
+    view: View<'_>,
+    count_error: &'static str,
+) -> Outcome<Args<'a>> {
+    if !args.flag("fields") {
+        return Err(error("ERR Mandatory argument FIELDS is missing or not at the right position"));
+    }
+    let count = args.next().and_then(parse_i64).filter(|count| *count > 0);
+    if count.ok_or(error(count_error))? != args.len() as i64 {
+        return Err(error("ERR The `numfields` parameter must match the number of arguments"));
+    }
+    view.spend(args.len() * TREE_STEPS)?;
+    Ok(args)
+}
+
+/// Reads a time. A duration begins at the log time `now_ms`.
+fn deadline(args: &mut Args<'_>, form: TimeForm, now_ms: u64) -> Outcome<ExpiresAt> {
+    let time = args.integer()?;
+    if time < 0 {
+        return Err(error("ERR invalid expire time, must be >= 0"));
+    }
+    let expires = form.deadline(time, now_ms).filter(|it| it.moment_ms(0) <= DEADLINE_MS_MAX);
+    expires.ok_or_else(|| invalid_time(args.command_name()))
+}
+
+/// Reads `[EX | PX | EXAT | PXAT]`.
+fn time_form(args: &mut Args<'_>) -> Option<TimeForm> {
+    let forms = [
+        ("ex", TimeForm::SECONDS),
+        ("px", TimeForm::MS),
+        ("exat", TimeForm::UNIX_SECONDS),
+        ("pxat", TimeForm::UNIX_MS),
+    ];
+    forms.into_iter().find(|(name, _)| args.flag(name)).map(|(_, form)| form)
+}
+
+/// What a command does to each of its fields.
+#[derive(Clone, Copy, PartialEq)]
+enum Action {
+    Keep,
+    Persist,
+    Expire(ExpiresAt),
+    Remove,
+}
+
+impl Action {
+    fn for_deadline(db: &Db<'_>, expires: ExpiresAt) -> Action {
+        if db.store.has_expired(expires) { Action::Remove } else { Action::Expire(expires) }
+    }
+
+    fn event(self) -> &'static str {
+        match self {
+            Action::Keep => "",
+            Action::Persist => "hpersist",
+            Action::Expire(_) => "hexpire",
+            Action::Remove => "hdel",
+        }
+    }
+
+    /// `old` is the deadline of the field.
+    fn apply(self, hash: &mut Editor<'_>, name: &[u8], old: ExpiresAt) -> Result<(), Limit> {
+        match self {
+            Action::Keep => Ok(()),
+            Action::Persist if old.is_never() => Ok(()),
+            Action::Persist => hash.set_deadline(name, ExpiresAt::NEVER),
+            Action::Expire(expires) => hash.set_deadline(name, expires),
+            Action::Remove => hash.remove(name).map(drop),
+        }
+    }
+}
+
+/// Calls `answer` for each name, and applies the action to the field if `answer` returns true.
+fn change_fields(
+    db: &mut Db<'_>,
+    key: &[u8],
+    names: Args<'_>,
+    action: Action,
+    mut answer: impl FnMut(Option<Field<'_>>) -> bool,
+) -> Outcome {
+    db.edit_fields(key, names.clone(), action.event(), |hash| {
+        for name in names {
+            let field = hash.view().field(name);
+            if answer(field)
+                && let Some(Field { expires, .. }) = field
+            {
+                action.apply(hash, name, expires)?;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// `HEXPIRE key time [NX | XX | GT | LT] FIELDS count field [field …]`, and its relatives
+fn hexpire(
+    mut args: Args<'_>,
+    db: Access<Db<'_>>,
+    reply: &mut ReplyWriter,
+    form: TimeForm,
+) -> Outcome {
+    let mut db = db.open()?;
+    let key = hash_key(&mut args, &mut db)?;
+    let expires = deadline(&mut args, form, db.view().now_ms())?;
+    let condition = Condition::ALL.into_iter().find(|condition| args.flag(condition.name()));
+    let names = field_names(args, db.view(), "ERR Parameter `numFields` should be greater than 0")?;
+    let (action, behind_ms) = (Action::for_deadline(&db, expires), db.view().behind_ms());
+    reply.array(names.len());
+    change_fields(&mut db, key, names, action, |field| {
+        let answer = match field {
+            None => NO_FIELD,
+            Some(old) if condition.is_some_and(|it| !it.holds(old.expires, expires, behind_ms)) => {
+                UNCHANGED
+            }
+            Some(_) if action == Action::Remove => REMOVED,
+            Some(_) => CHANGED,
+        };
+        reply.integer(answer);
+        answer != UNCHANGED
+    })
+}
+
+/// `HPERSIST key FIELDS count field [field …]`
+fn hpersist(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    let mut db = db.open()?;
+    let key = hash_key(&mut args, &mut db)?;
+    let names = field_names(args, db.view(), COUNT_ERROR)?;
+    reply.array(names.len());
+    change_fields(&mut db, key, names, Action::Persist, |field| {
+        reply.integer(match field {
+            None => NO_FIELD,
+            Some(field) if field.expires.is_never() => NO_DEADLINE,
+            Some(_) => CHANGED,
+        });
+        true
+    })
+}
+
+/// `HTTL key FIELDS count field [field …]`, and its relatives. Unlike `TTL`, they round up.
+fn httl(
+    mut args: Args<'_>,
+    view: Access<View<'_>>,
+    reply: &mut ReplyWriter,
+    form: TimeForm,
+) -> Outcome {
+    let view = view.open()?;
+    let hash = view.collection(args.word()?, Kind::Hash)?;
+    let names = field_names(args, view, COUNT_ERROR)?;
+    reply.array(names.len());
+    for name in names {
+        reply.integer(match view.field(hash, name)? {
+            None => NO_FIELD,
+            Some(field) if field.expires.is_never() => NO_DEADLINE,
+            Some(field) => form.shown_ms(view, field.expires).div_ceil(form.unit_ms as u64) as i64,
+        });
+    }
+    Ok(())
+}
+
+/// `HGETDEL key FIELDS count field [field …]`
+fn hgetdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    let mut db = db.open()?;
+    let key = hash_key(&mut args, &mut db)?;
+    get_and_change(&mut db, key, args, Action::Remove, reply)
+}
+
+/// `HGETEX key [EX seconds | PX ms | EXAT seconds | PXAT ms | PERSIST] FIELDS count field [field …]`
+fn hgetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    let mut db = db.open()?;
+    let key = hash_key(&mut args, &mut db)?;
+    let action = match time_form(&mut args) {
+        Some(form) => Action::for_deadline(&db, deadline(&mut args, form, db.view().now_ms())?),
+        None if args.flag("persist") => Action::Persist,
+        None => Action::Keep,
+    };
+    get_and_change(&mut db, key, args, action, reply)
+}
+
+/// Reads `FIELDS count field [field …]`, and replies with the values.
+fn get_and_change(
+    db: &mut Db<'_>,
+    key: &[u8],
+    args: Args<'_>,
+    action: Action,
+    reply: &mut ReplyWriter,
+) -> Outcome {
+    let names = field_names(args, db.view(), COUNT_ERROR)?;
+    reply.array(names.len());
+    change_fields(db, key, names, action, |field| {
+        reply.bulk_or_null(field.map(|field| field.value));
+        true
+    })
+}
+
+/// The options of `HSETEX`.
+#[derive(Default)]
+struct SetOptions {
+    /// True for `FXX`: all fields must exist. False for `FNX`: no field may exist.
+    must_exist: Option<bool>,
+    keeps_deadlines: bool,
+    expires: ExpiresAt,
+}
+
+impl SetOptions {
+    /// Reads all arguments between the key and the first field.
+    fn parse(args: &mut Args<'_>, now_ms: u64) -> Outcome<SetOptions> {
+        let only_one = |names| error(format!("ERR Only one of {names} arguments can be specified"));
+        let mut options = SetOptions::default();
+        while !args.flag("fields") {
+            let form = time_form(args);
+            if form.is_some() || args.flag("keepttl") {
+                if options.keeps_deadlines || !options.expires.is_never() {
+                    return Err(only_one("EX, PX, EXAT, PXAT or KEEPTTL"));
+                }
+                match form {
+                    Some(form) => options.expires = deadline(args, form, now_ms)?,
+                    None => options.keeps_deadlines = true,
+                }
+                continue;
+            }
+            let must_exist = args.flag("fxx");
+            if !must_exist && !args.flag("fnx") {
+                return Err(error(format!("ERR unknown argument: {}", shown(args.word()?))));
+            }
+            if options.must_exist.replace(must_exist).is_some() {
+                return Err(only_one("FXX or FNX"));
+            }
+        }
+        if args.len() < 3 {
+            return Err(wrong_number_of_arguments(args));
+        }
+        let count = args.next().and_then(parse_i64).filter(|it| (1..=i32::MAX.into()).contains(it));
+        if 2 * count.ok_or(error("ERR invalid number of fields"))? != args.len() as i64 {
+            return Err(wrong_number_of_arguments(args));
+        }
+        Ok(options)
+    }
+}
+
+/// `HSETEX key [FNX | FXX] [EX seconds | PX ms | EXAT seconds | PXAT ms | KEEPTTL]
+/// FIELDS count field value [field value …]`
+fn hsetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
+    let key = args.word()?;
+    // The first call only validates, because the time is known only with the store.
+    SetOptions::parse(&mut args.clone(), 0)?;
+    let mut db = db.open()?;
+    let options = SetOptions::parse(&mut args, db.view().now_ms())?;
+    db.view().spend(args.len() / 2 * TREE_STEPS)?;
+    let fields = pairs(args)?;
+    let names = || fields.clone().map(|[name, _]| name);
+    let has_passed = db.store.has_expired(options.expires);
+    let expires = if has_passed { ExpiresAt::NEVER } else { options.expires };
+    let is_set = db.edit_fields(key, names(), "hset", |hash| {
+        if let Some(must_exist) = options.must_exist
+            && names().any(|name| hash.view().field(name).is_some() != must_exist)
+        {
+            return Ok(false);
+        }
+        for [name, value] in fields.clone() {
+            let kept = if options.keeps_deadlines { hash.view().field(name) } else { None };
+            hash.set_field(name, Field { value, expires: kept.map_or(expires, |it| it.expires) })?;
+        }
+        Ok(true)
+    })?;
+    if is_set && has_passed {
+        db.edit_fields(key, names(), "hdel", |hash| {
+            Ok(count_changes(names(), |name| hash.remove(name))?)
+        })?;
+    } else if is_set && !expires.is_never() {
+        db.notify(Class::Hash, "hexpire", key);
+    }
+    reply.integer(is_set.into());
+    Ok(())
+}

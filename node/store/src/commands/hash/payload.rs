@@ -1,0 +1,92 @@
+//! A hash with deadlines in the payloads of `DUMP` and `RESTORE`. A payload has all deadlines in wall time.
+
+use super::expiry::DEADLINE_MS_MAX;
+use crate::commands::prelude::*;
+use crate::commands::rdb::listpack::Items;
+use crate::commands::rdb::{Reader, Writer, bad_format, require};
+use crate::keyspace::{Editor, Field, Unexpired};
+
+/// The forms of such a hash.
+#[derive(Clone, Copy)]
+pub(in crate::commands) enum Layout {
+    /// The earliest deadline as a u64, and the number of fields. Each field has a number, its name and its
+    /// value. The number is 0 without a deadline. Otherwise it is 1 plus the distance to the earliest one.
+    Plain,
+    /// The earliest deadline as a u64, and a listpack. Each field has its name, its value, and its deadline or 0.
+    Listpack,
+    /// The number of fields. Each field has its name, its value, and its deadline or -1 as an i64.
+    Valkey,
+}
+
+/// Writes [`Layout::Plain`].
+pub(in crate::commands) fn dump(
+    view: View<'_>,
+    hash: &Unexpired<'_>,
+    out: &mut Writer<'_>,
+) -> Outcome {
+    view.spend(hash.len())?;
+    let moments_ms = || hash.deadlines().map(|expires| expires.moment_ms(view.behind_ms()));
+    let earliest_ms = moments_ms().min().unwrap_or(0);
+    out.bytes(&earliest_ms.to_le_bytes())?;
+    out.count(hash.len());
+    let mut moments_ms = moments_ms();
+    for [name, value] in hash.iter() {
+        view.budget().hold(size_of::<u64>())?;
+        out.number(moments_ms.next().map_or(0, |ms| ms - earliest_ms + 1));
+        out.string(name)?;
+        out.string(value)?;
+    }
+    Ok(())
+}
+
+pub(in crate::commands) fn restore(
+    db: &mut Db<'_>,
+    key: &[u8],
+    layout: Layout,
+    input: &mut Reader<'_>,
+) -> Outcome {
+    let mut hash = db.new_collection(Kind::Hash);
+    match layout {
+        Layout::Plain => {
+            let earliest_ms = u64::from_le_bytes(input.bytes()?);
+            for _ in 0..input.number()? {
+                let distance_ms = input.number()?.checked_sub(1);
+                let moment_ms = distance_ms.map(|ms| earliest_ms.saturating_add(ms));
+                add(db, &mut hash, [&input.string()?, &input.string()?], moment_ms)?;
+            }
+        }
+        Layout::Listpack => {
+            input.bytes::<8>()?;
+            let listpack = input.string()?;
+            let mut items = Items::of(&listpack).ok_or_else(bad_format)?;
+            while let Some(name) = items.string() {
+                let value = items.string().ok_or_else(bad_format)?;
+                let ms = items.integer().ok_or_else(bad_format)?;
+                add(db, &mut hash, [&name, &value], (ms != 0).then_some(ms as u64))?;
+            }
+        }
+        Layout::Valkey => {
+            for _ in 0..input.number()? {
+                let (name, value) = (input.string()?, input.string()?);
+                let ms = i64::from_le_bytes(input.bytes()?);
+                add(db, &mut hash, [&name, &value], (ms != -1).then_some(ms as u64))?;
+            }
+        }
+    }
+    db.replace(key, "restore", hash)
+}
+
+fn add(
+    db: &Db<'_>,
+    hash: &mut Editor<'_>,
+    [name, value]: Element<'_>,
+    moment_ms: Option<u64>,
+) -> Outcome {
+    db.store.check_length(name.len().max(value.len()))?;
+    require(moment_ms.is_none_or(|ms| i64::try_from(ms).is_ok()))?;
+    // Valkey allows later deadlines than Redis.
+    let moment_ms = moment_ms.map(|ms| ms.min(DEADLINE_MS_MAX));
+    let expires = moment_ms.map_or(ExpiresAt::NEVER, ExpiresAt::at_wall_ms);
+    // `set_field` returns false for a name that occurs twice.
+    require(hash.set_field(name, Field { value, expires })?)
+}

@@ -1,0 +1,52 @@
+//! The fields of a large hash that have deadlines. They are apart from the other fields, so the first
+//! deadline in a hash moves only one field.
+
+use super::element::SharedElement;
+use super::table::{ENTRY_BYTES, Item, Place, Table, Totals};
+use super::tree::Tree;
+
+/// About the memory of [`ExpiringFields`] without any field.
+const EMPTY_BYTES: usize = 192;
+
+#[derive(Clone, Default)]
+pub(super) struct ExpiringFields {
+    by_name: Table<SharedElement>,
+    /// The same fields. The place of each is its deadline.
+    by_deadline: Tree<Place, SharedElement>,
+}
+
+impl ExpiringFields {
+    pub(super) fn by_name(&self) -> &Table<SharedElement> {
+        &self.by_name
+    }
+
+    pub(super) fn by_deadline(&self) -> &Tree<Place, SharedElement> {
+        &self.by_deadline
+    }
+
+    /// The caller has removed the field with the same name.
+    pub(super) fn insert(&mut self, place: Place, field: SharedElement) {
+        self.by_name.put(place, field.clone());
+        let deadline = Place(field.expires().0);
+        self.by_deadline.insert(deadline, field, |old, new| old.key().cmp(new.key()));
+    }
+
+    pub(super) fn remove(&mut self, place: Place, name: &[u8]) -> Option<SharedElement> {
+        let deadline = Place(self.by_name.remove(place, name)?.expires().0);
+        let old = self.by_deadline.remove(deadline, |other| other.key().cmp(name));
+        Some(old.expect("both trees have the same fields"))
+    }
+
+    /// See [`Table::keep_only_sums`].
+    pub(super) fn keep_only_sums(&mut self) {
+        self.by_name.keep_only_sums();
+        self.by_deadline = Tree::default();
+    }
+
+    pub(super) fn add_to(&self, totals: &mut Totals) {
+        let own = self.by_name.totals();
+        totals.state_hash = totals.state_hash.wrapping_add(own.state_hash);
+        totals.memory_bytes += EMPTY_BYTES + own.memory_bytes + own.entry_count * ENTRY_BYTES;
+        totals.entry_count += 2 * own.entry_count;
+    }
+}

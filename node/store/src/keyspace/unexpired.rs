@@ -1,0 +1,67 @@
+//! Hides the expired fields of a hash while they are still in memory. The fields have this order:
+//! ```text
+//! | deadlines in log time | deadlines in wall time | no deadline |
+//! | expired |  unexpired  | expired |         unexpired          |
+//! ```
+//! So three searches find all unexpired fields, even among a million expired ones.
+
+use std::ops::Range;
+
+use super::collection::Collection;
+use super::expires::ExpiresAt;
+use super::kind::Element;
+
+/// The elements of a collection that have not expired at some time.
+#[derive(Clone)]
+pub(crate) struct Unexpired<'a> {
+    all: Collection<'a>,
+    /// The ranks of the unexpired elements with deadlines in log time.
+    front: Range<usize>,
+    /// The ranks of the other unexpired elements.
+    back: Range<usize>,
+}
+
+/// For a collection without deadlines.
+impl<'a> From<Collection<'a>> for Unexpired<'a> {
+    fn from(all: Collection<'a>) -> Self {
+        Unexpired { all, front: 0..0, back: 0..all.len() }
+    }
+}
+
+impl<'a> Unexpired<'a> {
+    /// `time_ms` is a log time, and `behind_ms` is wall time minus log time.
+    pub(crate) fn new(all: Collection<'a>, time_ms: u64, behind_ms: i64) -> Self {
+        if !all.has_deadlines() {
+            return all.into();
+        }
+        let has_passed = |expires: ExpiresAt| expires.has_passed(time_ms, behind_ms);
+        let front_start = all.count_deadlines(|it| !it.is_in_wall_time() && has_passed(it));
+        let front_end = all.count_deadlines(|it| !it.is_in_wall_time());
+        let back_start = all.count_deadlines(|it| !it.is_in_wall_time() || has_passed(it));
+        Unexpired { all, front: front_start..front_end, back: back_start..all.len() }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.front.len() + self.back.len()
+    }
+
+    /// `rank` counts only unexpired elements.
+    pub(crate) fn at(&self, rank: usize) -> Option<Element<'a>> {
+        self.all.at(self.front.clone().chain(self.back.clone()).nth(rank)?)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Element<'a>> + use<'a> {
+        self.all.range(self.front.clone()).chain(self.all.range(self.back.clone()))
+    }
+
+    /// Returns the deadlines in the order of [`Self::iter`]. The elements behind them have none.
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = ExpiresAt> + use<'a> {
+        let front = self.all.deadlines_from(self.front.start).take(self.front.len());
+        front.chain(self.all.deadlines_from(self.back.start))
+    }
+
+    /// Returns the hidden elements.
+    pub(crate) fn expired(&self) -> impl Iterator<Item = Element<'a>> + use<'a> {
+        self.all.range(0..self.front.start).chain(self.all.range(self.front.end..self.back.start))
+    }
+}
