@@ -32,7 +32,7 @@ export CARGO_INCREMENTAL := 0
 
 .PHONY: help compile compile-dev compile-dist dist clean run soak up gen down kill show ssh_up ssh_down ssh_show test bench greedy sim \
         lab_up lab_down monitor_up monitor_down check style docs test-setup mutants model measures fuzz nemesis \
-        compat failover test-hosts test-dist test-long
+        compat failover move test-hosts test-dist test-long
 
 help: ## list all targets
 	@sed -n 's/^\([a-z_-]*\):.*## \(.*\)/  \1|\2/p' $(MAKEFILE_LIST) | column -t -s '|' 2>/dev/null \
@@ -187,6 +187,9 @@ compat: compile ## run the tests of Redis 8.0, redis-py and Python libraries aga
 failover: compile ## run job queues through faults, here and at Redis with Sentinel (needs root); ONLY='redis kill celery' selects, CHECK=1 tests our promises with FAULTS=30 faults, STRICT=1 also the gateway's pauses
 	@$(SCRIPTS)/failover '$(BIN)' $(if $(CHECK),--check) $(if $(STRICT),--strict) $(if $(FAULTS),--faults '$(FAULTS)') $(ONLY)
 
+move: compile ## move job queues in from Redis and Valkey and out again, under faults, with a backlog of JOBS=50000; ONLY='redis-8.8 speed' selects, and speed measures a move of KEYS=1000000
+	@$(SCRIPTS)/move '$(BIN)' $(if $(JOBS),--jobs '$(JOBS)') $(if $(KEYS),--keys '$(KEYS)') $(if $(BASE_PORT),--base-port '$(BASE_PORT)') $(ONLY)
+
 style: ## check the format of the code
 	cargo fmt --all --check
 
@@ -223,5 +226,6 @@ test-long: ## run all tests, also those that take hours: the optimised build, 10
 	$(MAKE) compat
 	$(MAKE) compat GATEWAY=1
 	$(MAKE) failover CHECK=1
+	$(MAKE) move
 	$(MAKE) soak
 	$(MAKE) measures

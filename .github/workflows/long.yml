@@ -29,6 +29,7 @@ jobs:
           - compat
           - compat GATEWAY=1
           - failover CHECK=1
+          - move
           - soak
           - measures
     steps:

@@ -13,7 +13,7 @@ const FOLDERS: [&str; 5] = ["", "deploy", "monitoring", "node", "node/paxos"];
 
 /// Targets of `make` that no test runs, because they compile or take long. The tests
 /// only check that `make` knows them.
-const NOT_RUN: [&str; 13] = [
+const NOT_RUN: [&str; 14] = [
     "compile",
     "sim",
     "test-dist",
@@ -27,6 +27,7 @@ const NOT_RUN: [&str; 13] = [
     "fuzz",
     "compat",
     "failover",
+    "move",
 ];
 
 struct Guide {

@@ -9,7 +9,6 @@ import argparse
 import math
 import os
 import shutil
-import signal
 import sys
 from pathlib import Path
 
@@ -23,7 +22,7 @@ from clients import LIBRARIES
 from cluster import Cluster
 from gateway import ClusterWithGateway
 from network import VOTERS
-from processes import Failure
+from processes import Failure, exit_on_signals
 from sentinel import RedisWithSentinel
 
 STORES = {
@@ -139,8 +138,7 @@ def main():
     if os.getpid() != 1:
         sys.exit("error: this program changes the network, so it needs its own namespaces; run `make failover`")
     # The first process of a namespace would ignore a signal without a handler.
-    for number in [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]:
-        signal.signal(number, lambda number, _frame: sys.exit(128 + number))
+    exit_on_signals()
     shutil.rmtree(arguments.folder, ignore_errors=True)
     arguments.folder.mkdir()
     try:

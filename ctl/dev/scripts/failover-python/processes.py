@@ -3,12 +3,19 @@
 import os
 import signal
 import subprocess
+import sys
 import time
 from contextlib import suppress
 
 
 class Failure(Exception):
     """The run cannot continue, or its figures would mean nothing."""
+
+
+def exit_on_signals():
+    """Lets the usual signals raise SystemExit, so that the program cleans up."""
+    for number in [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]:
+        signal.signal(number, lambda number, _frame: sys.exit(128 + number))
 
 
 def run(*command):
@@ -42,9 +49,8 @@ class Process(subprocess.Popen):
 
     def __init__(self, command, log, **options):
         with log.open("a") as output:
-            super().__init__(
-                command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True, **options
-            )
+            streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
+            super().__init__(command, start_new_session=True, **(streams | options))
 
     def has_ended(self):
         return self.poll() is not None

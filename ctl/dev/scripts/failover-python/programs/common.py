@@ -8,6 +8,7 @@ unfinished jobs sooner.
 import json
 import logging
 import os
+import signal
 import time
 
 import redis
@@ -17,7 +18,7 @@ from redis.retry import Retry
 GATEWAY = os.environ.get("GATEWAY")
 HOST = os.environ.get("HOST")
 SENTINELS = [(host, int(port)) for host, port in (a.split(":") for a in os.environ.get("SENTINELS", "").split())]
-PASSWORD = os.environ["PASSWORD"]
+PASSWORD = os.environ.get("PASSWORD")
 
 # A producer sleeps this long after each job.
 INTERVAL_SECONDS = 0.1
@@ -63,13 +64,15 @@ def connect(package=redis, retry_class=Retry, **options):
     return package.Sentinel(SENTINELS, sentinel_kwargs={"socket_timeout": 1}, **options).master_for("mymaster")
 
 
-def produce(send):
-    """Calls `send` with a new number, again and again. After an error, this number is not sent again."""
-    while True:
+def produce(send, interval_seconds=INTERVAL_SECONDS):
+    """Calls `send` with a new number, until SIGTERM. After an error, this number is not sent again."""
+    signals = []
+    signal.signal(signal.SIGTERM, lambda number, _frame: signals.append(number))
+    while not signals:
         number = time.monotonic_ns() // 1000
         try:
             send(number)
             witness("acknowledged", number)
         except Exception as error:
             witness_error(error)
-        time.sleep(INTERVAL_SECONDS)
+        time.sleep(interval_seconds)
