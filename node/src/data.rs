@@ -266,7 +266,7 @@ impl Data {
             || self.blocking.has_delays()
             || (self.has_listeners() && !self.standing.service.serves());
         let tick_us = self.last_tick_us + if waits { TICK_US } else { IDLE_TICK_US };
-        self.blocking.first_deadline_us().map_or(tick_us, |deadline_us| tick_us.min(deadline_us))
+        tick_us.min(self.blocking.next_due_us())
     }
 
     /// Runs one iteration. Both `now` and `news` must be taken after the last call of

@@ -16,6 +16,7 @@ pub(crate) mod moves;
 pub(crate) mod order;
 pub(crate) mod pace;
 pub(crate) mod resuming;
+mod streams;
 pub(crate) mod time;
 pub(crate) mod tracking;
 pub(crate) mod users;

@@ -38,6 +38,7 @@ impl Data {
             self.store.set_limits(head.limits);
             self.choose_recording();
             self.store.mark_time(applying);
+            self.blocking.learn_time(now.mono_us, time_ms);
             self.pass_on_changes(None);
             for (batch, is_awaited) in batches {
                 let requests = if is_awaited { self.finish_batch(now) } else { Vec::new() };

@@ -10,7 +10,10 @@
 //!    command begins again. If another client was faster, it sleeps again with its old place and deadline.
 //! 4. Only a sleeping command can time out, so no element is taken for a client that gets no reply.
 //! 5. If clients of several nodes wait for a key, these nodes take turns (`turns.rs`).
+//! 6. A consumer of a stream may have to log an [announcement](Store::announcement) before it sleeps.
+//!    With `CLAIM`, the time can wake it too (`alarms.rs`).
 
+mod alarms;
 mod turns;
 mod waiters;
 
@@ -22,6 +25,7 @@ use store::commands::{BlockingCall, Spec};
 use store::resp::{Command, Reply, ReplyWriter};
 use store::{KeyId, KeyList, Store};
 
+use self::alarms::Alarms;
 use self::turns::{Origin, Turns};
 use self::waiters::Waiters;
 use super::clients::{
@@ -57,6 +61,7 @@ pub(super) struct Blocking {
     waiters: Waiters,
     /// The keys whose queues must be looked at, each with the client whose write has changed it.
     touched_keys: BTreeMap<KeyId, Option<ClientId>>,
+    alarms: Alarms,
     turns: Turns,
     /// Until when this node keeps track of turns. `None` if no client has waited for long.
     turns_until_us: Option<u64>,
@@ -81,8 +86,15 @@ impl Blocking {
         self.waiters.is_cause(id)
     }
 
-    pub(super) fn first_deadline_us(&self) -> Option<u64> {
-        self.waiters.first_deadline().map(|(deadline_us, _)| deadline_us)
+    /// Returns the time of the next timeout or alarm.
+    pub(super) fn next_due_us(&self) -> u64 {
+        let deadline_us = self.waiters.first_deadline().map_or(u64::MAX, |(at_us, _)| at_us);
+        deadline_us.min(self.alarms.next_due_us().unwrap_or(u64::MAX))
+    }
+
+    /// Call this with the time of each log entry, and of each confirmed look.
+    pub(super) fn learn_time(&mut self, now_us: u64, log_ms: u64) {
+        self.alarms.learn_time(now_us, log_ms);
     }
 
     pub(super) fn sleeping_ids(&self) -> impl Iterator<Item = RequestId> {
@@ -128,9 +140,18 @@ impl Blocking {
         Some(id)
     }
 
-    pub(super) fn next_attempt(&self, store: &Store, id: RequestId) -> Attempt {
+    pub(super) fn next_attempt(
+        &self,
+        store: &Store,
+        id: RequestId,
+        call: Call<'_>,
+        now_us: u64,
+    ) -> Attempt {
         let waiter = self.waiters.get(id).expect("a blocking command has a waiter until its reply");
-        match (store.would_wait(waiter.call()), waiter.is_in_queues()) {
+        let log_ms = self.alarms.log_ms(now_us);
+        let is_announcement = || BlockingCall::timeout_ms(call.spec, call.command).is_none();
+        match (store.would_wait(waiter.call(), log_ms), waiter.is_in_queues()) {
+            (true, true) if is_announcement() => Attempt::Execute,
             (true, true) => Attempt::Sleep,
             (true, false) => Attempt::Look,
             (false, _) if waiter.command.spec.is_read() => Attempt::Look,
@@ -138,7 +159,7 @@ impl Blocking {
             (false, _)
                 if rule!(
                     NewPopYieldsToOlderWaiters,
-                    self.waiters.would_overtake(waiter, store)
+                    self.waiters.would_overtake(waiter, store, log_ms)
                 ) =>
             {
                 Attempt::Yield
@@ -157,13 +178,25 @@ impl Blocking {
     }
 
     /// Continues a pop after a confirmed read has looked at its keys.
-    pub(super) fn end_look(&mut self, clients: &mut Clients, store: &Store, id: RequestId) {
+    pub(super) fn end_look(
+        &mut self,
+        clients: &mut Clients,
+        store: &Store,
+        id: RequestId,
+        disks_are_full: bool,
+    ) {
         let Some(waiter) = self.waiters.get(id) else { return };
-        if store.would_wait(waiter.call()) {
-            return self.sleep(clients, store, id);
+        let (call, log_ms) = (waiter.call(), self.alarms.log_ms(clients.now_us));
+        if !store.would_wait(call, log_ms) {
+            return clients.restart(id, ClientRequest::Command(waiter.command.clone()));
         }
-        let request = ClientRequest::Command(waiter.command.clone());
-        clients.restart(id, request);
+        match store.announcement(call, log_ms) {
+            // Idle consumers must not use up the reserve of the journal.
+            Some(command) if !disks_are_full => {
+                clients.restart(id, ClientRequest::Command(OwnedCommand::new(call.spec, command)));
+            }
+            _ => self.sleep(clients, store, id),
+        }
     }
 
     /// Lets a woken command sleep again if it finds no leader. Returns false for any other request.
@@ -285,13 +318,18 @@ impl Blocking {
         write_us: u64,
     ) -> bool {
         self.forget_answered_waiters(clients);
+        while let Some(key) = self.alarms.take_due(clients.now_us) {
+            self.touched_keys.entry(key).or_default();
+        }
         let mut has_woken = false;
         while let Some(store) = store
             && let Some((key, cause)) = self.touched_keys.pop_first()
         {
             let now_us = clients.now_us;
             let is_delayed = |awaited| self.turns.delays_wake_up(awaited, now_us, write_us);
-            for (id, error) in self.waiters.woken_by(key, store, is_delayed) {
+            let woken = self.waiters.woken_by(key, store, self.alarms.log_ms(now_us), is_delayed);
+            self.alarms.set(key, woken.alarm_ms);
+            for (id, error) in woken.clients {
                 match error {
                     Some(error) => self.unblock(clients, id, &error),
                     None => has_woken |= self.wake(clients, id, cause),

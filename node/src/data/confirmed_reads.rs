@@ -147,7 +147,9 @@ impl Data {
         }
         // A blocking pop has only looked.
         if call.spec.is_write() {
-            self.blocking.end_look(&mut self.clients, &self.store, read.id);
+            self.blocking.learn_time(self.clients.now_us, reading.clock_ms);
+            let disks_are_full = self.standing.disks_are_full;
+            self.blocking.end_look(&mut self.clients, &self.store, read.id, disks_are_full);
             return Ok(command.len());
         }
         let bytes_max = if self.clients.is_at_limit() {

@@ -180,7 +180,7 @@ impl Data {
 
     fn route_blocking<'a>(&self, id: RequestId, client: &Client, call: Call<'a>) -> Routed<'a> {
         self.check_alone(id, client, call.len_bytes())?;
-        match self.blocking.next_attempt(&self.store, id) {
+        match self.blocking.next_attempt(&self.store, id, call, self.clients.now_us) {
             Attempt::Execute => Ok(self.route_write(id, client, call)),
             Attempt::Look => Ok(Route::Read(Some(call))),
             Attempt::Sleep => Ok(Route::Sleep),

@@ -211,6 +211,26 @@ pub(crate) fn reader_gets_the_entry_that_was_added_during_its_move() {
 }
 
 #[test]
+fn moved_reader_of_the_last_entry_gets_only_the_last_one() {
+    let mut rig = Rig::new();
+    assert_eq!(rig.ask("XREAD BLOCK 0 STREAMS s +"), "");
+    rig.stalled = Some(rig.leader);
+    rig.tell("XADD s 1-0 f a; XADD s 2-0 f b");
+    assert_eq!(rig.replies(), "*1 *2 $s *1 *2 $2-0 *2 $f $b");
+}
+
+#[test]
+fn moved_consumer_claims_an_entry_once_when_it_is_idle() {
+    let mut rig = Rig::new();
+    rig.tell("XADD s 1 f v; XGROUP CREATE s g 0; XREADGROUP GROUP g dead STREAMS s >");
+    assert_eq!(rig.ask("XREADGROUP GROUP g c BLOCK 0 CLAIM 2500 STREAMS s >"), "");
+    rig.stalled = Some(rig.leader);
+    assert_eq!(rig.replies(), "");
+    assert!(rig.replies().starts_with("*1 *2 $s *1 *4 $1-0 *2 $f $v :25"));
+    assert!(rig.tell("XPENDING s g - + 1 c").ends_with(" :2"));
+}
+
+#[test]
 pub(crate) fn moved_subscriber_gets_each_message_once() {
     let mut rig = Rig::new();
     rig.ask("SUBSCRIBE a");

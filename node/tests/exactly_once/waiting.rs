@@ -242,7 +242,7 @@ fn each_kind_of_waiter_on_one_key_is_woken_by_its_own_kind() {
         assert_eq!(cluster.replies(follower, reader), "*1 *2 $k *1 *2 $2-0 *2 $f $w");
     }
     tell(&mut cluster, leader, "DEL k");
-    assert_eq!(cluster.replies(follower, late), "-UNBLOCKED the stream key no longer exists");
+    assert!(cluster.replies(follower, late).starts_with("-NOGROUP No such key 'k'"));
 
     let list = blocked(&mut cluster, follower, "BLPOP k 0");
     let sorted = blocked(&mut cluster, follower, "BZPOPMIN k 0");

@@ -39,6 +39,14 @@ pub(super) struct Waiters {
     last_ticket: u64,
 }
 
+#[derive(Default)]
+pub(super) struct Woken {
+    /// A client that comes with an error gets this error.
+    pub(super) clients: Vec<(ClientId, Option<Reply>)>,
+    /// The log time at which the key may wake further clients without a write.
+    pub(super) alarm_ms: Option<u64>,
+}
+
 impl Waiter {
     pub(super) fn call(&self) -> BlockingCall<'_> {
         BlockingCall { spec: self.command.spec, db: self.db, command: self.command.call().command }
@@ -152,14 +160,14 @@ impl Waiters {
 
     /// Whether older waiters need all elements of a key of this new pop. A woken pop has had its turn in
     /// [`Waiters::woken_by`].
-    pub(super) fn would_overtake(&self, waiter: &Waiter, store: &Store) -> bool {
+    pub(super) fn would_overtake(&self, waiter: &Waiter, store: &Store, log_ms: u64) -> bool {
         if waiter.has_slept || !self.has_queues() {
             return false;
         }
         store.awaited(waiter.call()).into_iter().any(|awaited| {
             let mut older = self.queues.range((awaited, 0)..(awaited, waiter.ticket));
             let Some((_, (first, position))) = older.clone().next() else { return false };
-            match store.readiness(self.by_client[first].call(), *position) {
+            match store.readiness(self.by_client[first].call(), *position, log_ms) {
                 Readiness::For(count @ 1..) => older.nth(count - 1).is_some(),
                 _ => false,
             }
@@ -172,15 +180,15 @@ impl Waiters {
     }
 
     /// Returns the sleeping waiters that a key wakes: the oldest ones, and at most one for each element.
-    /// A waiter that comes with an error gets this error. `is_delayed` is asked for each queue that has
-    /// elements for sleepers.
+    /// `is_delayed` is asked for each queue that has elements for sleepers.
     pub(super) fn woken_by(
         &self,
         key: KeyId,
         store: &Store,
+        log_ms: u64,
         mut is_delayed: impl FnMut(Awaited) -> bool,
-    ) -> Vec<(ClientId, Option<Reply>)> {
-        let mut woken = Vec::new();
+    ) -> Woken {
+        let mut woken = Woken::default();
         let mut next_pool = Some(0);
         while let Some(pool) = next_pool
             && let Some((&(awaited, _), &(first, position))) =
@@ -188,11 +196,16 @@ impl Waiters {
             && awaited.key == key
         {
             next_pool = awaited.pool.checked_add(1);
-            let (count, error) = match store.readiness(self.by_client[&first].call(), position) {
-                Readiness::For(count) => (count, None),
-                Readiness::WrongType => (0, None),
-                Readiness::Gone(error) => (usize::MAX, Some(error)),
-            };
+            let (count, error) =
+                match store.readiness(self.by_client[&first].call(), position, log_ms) {
+                    Readiness::For(count) => (count, None),
+                    Readiness::At(time_ms) => {
+                        woken.alarm_ms = Some(time_ms.min(woken.alarm_ms.unwrap_or(u64::MAX)));
+                        continue;
+                    }
+                    Readiness::WrongType => (0, None),
+                    Readiness::Gone(error) => (usize::MAX, Some(error)),
+                };
             // A waiter that is awake will take one of the elements.
             let queue = self.queues.range((awaited, 0)..=(awaited, u64::MAX)).take(count);
             let mut asleep =
@@ -200,7 +213,7 @@ impl Waiters {
             if error.is_none() && asleep.peek().is_some() && is_delayed(awaited) {
                 continue;
             }
-            woken.extend(asleep.map(|id| (id, error.clone())));
+            woken.clients.extend(asleep.map(|id| (id, error.clone())));
         }
         woken
     }

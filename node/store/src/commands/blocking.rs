@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::prelude::*;
 use super::stream::reading as streams;
+use super::stream::waiting::{self, Supply};
 use super::timeout::timeout_ms;
 use crate::activity::CallLog;
 use crate::keyspace::KeyId;
@@ -35,6 +36,8 @@ pub struct Awaited {
 pub enum Readiness {
     /// At most this many commands would get something. It may be 0.
     For(usize),
+    /// Without further writes, a command gets something only from this later log time on.
+    At(u64),
     /// The command would fail, but this does not wake a client that already waits.
     WrongType,
     /// The command would fail, and a client that already waits gets this error.
@@ -75,14 +78,17 @@ impl Store {
             }
             _ => {
                 let Some(request) = call.stream_request() else { return Vec::new() };
-                let pool = |id| if call.spec.is_write() { request.group } else { id };
+                let claim = request.idle_ms_min.unwrap_or(-1).to_le_bytes();
+                let group = [&claim, request.group].concat();
+                let pool = |id| if call.spec.is_write() { &group[..] } else { id };
                 request.streams().map(|(key, id)| awaited(key, Kind::Stream, pool(id))).collect()
             }
         }
     }
 
-    /// Looks at the key with this position in [`BlockingCall::keys`].
-    pub fn readiness(&self, call: BlockingCall<'_>, position: usize) -> Readiness {
+    /// Looks at the key with this position in [`BlockingCall::keys`]. Idle times count up to the log
+    /// time `now_ms`, which may be later than the last log entry.
+    pub fn readiness(&self, call: BlockingCall<'_>, position: usize, now_ms: u64) -> Readiness {
         let readiness = self.look(call.db, |view| match call.spec.blocks {
             Some(Blocks::TimeoutLast(kind) | Blocks::TimeoutFirst(kind)) => {
                 let collection = view.collection(call.keys().nth(position)?, kind);
@@ -90,9 +96,10 @@ impl Store {
             }
             _ => {
                 let request = call.stream_request()?;
-                let (key, id) = request.streams().nth(position)?;
-                Some(match streams::ready_count(view, &request, key, id) {
-                    Ok(count) => Readiness::For(count),
+                let stream = request.streams().nth(position)?;
+                Some(match waiting::supply(view, &request, stream, now_ms.max(self.time_ms())) {
+                    Ok(Supply::Now(count)) => Readiness::For(count),
+                    Ok(Supply::At(time_ms)) => Readiness::At(time_ms),
                     Err(Stop::Error(error)) if call.spec.is_write() => Readiness::Gone(error),
                     Err(_) => Readiness::WrongType,
                 })
@@ -102,14 +109,27 @@ impl Store {
     }
 
     /// Whether the command would have a null reply now.
-    pub fn would_wait(&self, call: BlockingCall<'_>) -> bool {
-        (0..call.keys().count()).all(|position| self.readiness(call, position) == Readiness::For(0))
+    pub fn would_wait(&self, call: BlockingCall<'_>, now_ms: u64) -> bool {
+        (0..call.keys().count()).all(|position| {
+            matches!(self.readiness(call, position, now_ms), Readiness::For(0) | Readiness::At(_))
+        })
+    }
+
+    /// Returns the write that must be executed before this command waits, if there is one. Such an
+    /// *announcement* creates the consumer of a stream, or shows that it is alive. It is the command
+    /// without its timeout, so that no node counts it as a lost turn.
+    pub fn announcement(&self, call: BlockingCall<'_>, now_ms: u64) -> Option<CommandBuf> {
+        let Some(Blocks::Streams) = call.spec.blocks else { return None };
+        let request = call.stream_request()?;
+        let is_due =
+            self.look(call.db, |view| waiting::has_unseen_consumer(view, &request, now_ms));
+        is_due.ok()?.then(|| waiting::without_block(call.command))
     }
 
     /// Returns an `XREAD` in which each `$` is replaced by the last ID of its stream. Otherwise each
     /// repetition would skip the entries for which it has waited.
     pub fn pinned(&self, call: BlockingCall<'_>) -> CommandBuf {
-        let pinned = |view: View<'_>| streams::pinned(view, call.command, &call.stream_request()?);
+        let pinned = |view: View<'_>| waiting::pinned(view, call.command, &call.stream_request()?);
         self.look(call.db, pinned).unwrap_or_else(|| call.command.to_buf())
     }
 

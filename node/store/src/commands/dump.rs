@@ -1,4 +1,5 @@
 //! `DUMP` and `RESTORE` (`rdb.rs`). `DUMP` writes the plainest form of each type that Redis 7.0 reads.
+//! Only streams and hashes whose fields expire need a later form.
 //! `RESTORE` reads all forms that `DUMP` writes in Redis 2.6 to 7.2. Later releases still use
 //! most of them. `paxosctl import` knows the highest form and the versions too.
 
@@ -38,9 +39,9 @@ const STREAM_OF_REDIS_5: u8 = 15;
 const HASH_IN_LISTPACK: u8 = 16;
 const SORTED_SET_IN_LISTPACK: u8 = 17;
 const LIST_OF_NODES: u8 = 18;
-const STREAM: u8 = 19;
+const STREAM_OF_REDIS_7: u8 = 19;
 const SET_IN_LISTPACK: u8 = 20;
-const STREAM_OF_REDIS_7_2: u8 = 21;
+const STREAM: u8 = 21;
 const EXPIRING_HASH_OF_VALKEY: u8 = 22;
 const EXPIRING_HASH: u8 = 24;
 const EXPIRING_HASH_IN_LISTPACK: u8 = 25;
@@ -172,8 +173,8 @@ fn read_value(db: &mut Db<'_>, key: &[u8], input: &mut Reader<'_>) -> Outcome {
             return Ok(());
         }
         STREAM_OF_REDIS_5 => return stream::restore(db, key, Release::Redis5, input),
-        STREAM => return stream::restore(db, key, Release::Redis7, input),
-        STREAM_OF_REDIS_7_2 => return stream::restore(db, key, Release::Redis7_2, input),
+        STREAM_OF_REDIS_7 => return stream::restore(db, key, Release::Redis7, input),
+        STREAM => return stream::restore(db, key, Release::Redis7_2, input),
         EXPIRING_HASH => return hash::restore(db, key, Layout::Plain, input),
         EXPIRING_HASH_IN_LISTPACK => return hash::restore(db, key, Layout::Listpack, input),
         EXPIRING_HASH_OF_VALKEY if input.is_from_valkey => {

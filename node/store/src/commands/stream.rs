@@ -2,6 +2,7 @@
 
 mod block;
 mod claim;
+mod deletion;
 mod editor;
 mod entries;
 mod groups;
@@ -11,6 +12,9 @@ mod layout;
 pub(super) mod payload;
 mod pending;
 pub(super) mod reading;
+mod references;
+mod trim;
+pub(super) mod waiting;
 
 use super::prelude::*;
 use crate::resp::Command;
@@ -28,6 +32,9 @@ const ADD_KEY: Keys = Keys {
 
 pub(super) const COMMANDS: &[Spec] = &[
     write("xack", -4, FAST_WRITE, pending::xack).keys_at(&[key(1, "RW update")]).acknowledging(),
+    write("xackdel", -6, FAST_WRITE, deletion::xackdel)
+        .keys_at(&[key(1, "RW update delete")])
+        .acknowledging(),
     write("xadd", -5, GROWS, entries::xadd).keys_at(&[ADD_KEY]).tips(VARIES),
     write("xautoclaim", -6, FAST_WRITE, claim::xautoclaim)
         .keys_at(&[key(1, "RW delete")])
@@ -37,7 +44,8 @@ pub(super) const COMMANDS: &[Spec] = &[
         .keys_at(&[key(1, "RW update")])
         .for_consumers()
         .tips(VARIES),
-    write("xdel", -3, FAST_WRITE, entries::xdel).keys_at(&[key(1, "RW delete")]),
+    write("xdel", -3, FAST_WRITE, deletion::xdel).keys_at(&[key(1, "RW delete")]),
+    write("xdelex", -5, FAST_WRITE, deletion::xdelex).keys_at(&[key(1, "RW delete")]),
     container("xgroup", XGROUP),
     container("xinfo", XINFO),
     read("xlen", 2, "readonly fast @stream", entries::xlen).keys_at(&[key(1, "RO")]),

@@ -6,6 +6,7 @@
 mod allocator;
 mod heavy;
 mod memory;
+mod streams;
 mod whole;
 
 use store::activity::CallLog;

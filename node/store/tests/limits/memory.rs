@@ -44,6 +44,7 @@ fn create(node: &mut Node, word: &str) {
         "keys" => "MSET [{k}# #]",
         "stream" => "MULTI 0 [5 XADD stream # f v]; XGROUP CREATE stream g 0",
         "pending" => "XREADGROUP GROUP g c STREAMS stream >",
+        "acknowledged" => "XACK stream g [#]",
         "consumers" => "MULTI 0 [5 XGROUP CREATECONSUMER stream g #]",
         "groups" => "MULTI 0 [5 XGROUP CREATE stream # 0]",
         "library" => "FUNCTION LOAD $library",

@@ -45,10 +45,13 @@ const ROUNDS: [&str; 8] = ["KEAn", "KAn", "Eg$ls", "Ehztn", "Kg$hz", "Klstn", "E
 /// `COMMAND INFO` of each command.
 pub(crate) fn compare(grammar: &Grammar) {
     let Some(real) = Real::start() else { return };
+    compare_with(&real, grammar);
+}
+
+pub(crate) fn compare_with(real: &Real, grammar: &Grammar) {
     let _hint = RepeatHint::default();
     for (seed, flags) in ROUNDS.into_iter().enumerate() {
-        let mut pair =
-            Pair::with_events(&real, [Protocol::Resp2, Protocol::Resp3][seed % 2], flags);
+        let mut pair = Pair::with_events(real, [Protocol::Resp2, Protocol::Resp3][seed % 2], flags);
         let mut random = SmallRng::seed_from_u64(seed as u64);
         // In the long rounds, collections grow beyond their packed form.
         for count in 0..if seed < 2 { 6_000 } else { 1_000 } {
@@ -59,7 +62,7 @@ pub(crate) fn compare(grammar: &Grammar) {
             pair.check_events();
         }
     }
-    let mut pair = Pair::new(&real, Protocol::Resp3);
+    let mut pair = Pair::new(real, Protocol::Resp3);
     for line in grammar.lines {
         let words = ["COMMAND", "INFO", line.split(' ').next().unwrap()];
         pair.check(&words.map(str::to_owned), with_sorted_subcommands);

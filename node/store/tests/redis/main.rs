@@ -30,4 +30,5 @@ mod set;
 mod sort;
 mod sorted_set;
 mod stream;
+mod stream_queues;
 mod string;

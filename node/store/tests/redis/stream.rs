@@ -49,7 +49,7 @@ pub(crate) const STREAMS: Grammar = Grammar {
         ("$new", &["$id", "0-*", "1-*", "2-*", "x-*"]),
         ("$bound", &["-", "-", "+", "+", "$id", "$id", "$excluded"]),
         ("$excluded", &["(0-2", "(0-0", "(0", "(1", "(", "(-", "(18446744073709551615"]),
-        ("$after", &[">", "$", "0", "0", "$id", "$id"]),
+        ("$after", &[">", "$", "+", "0", "0", "$id", "$id"]),
         ("$number", &["#4", "#4", "#30", "1000", "-1", "x"]),
         ("$count", &["", "COUNT $number", "COUNT 2"]),
         ("$add", &["", "", "NOMKSTREAM"]),
@@ -98,10 +98,10 @@ fn without_idle_time(mut row: Reply) -> Reply {
 }
 
 fn without_times_and_tree(reply: Reply) -> Reply {
-    let varying = ["idle", "radix-tree-keys", "radix-tree-nodes"].map(Reply::bulk);
+    let varying = ["idle", "inactive", "radix-tree-keys", "radix-tree-nodes"].map(Reply::bulk);
     let clean = |mut items: Vec<Reply>| {
         for at in 1..items.len() {
-            if varying.contains(&items[at - 1]) {
+            if varying.contains(&items[at - 1]) && items[at] != Reply::Integer(-1) {
                 items[at] = Reply::Null;
             }
         }
@@ -202,6 +202,26 @@ fn streams_take_ids_and_idle_times_from_the_log_time() {
     assert_eq!(reply, "*3 $3 0-0 *2 $6 1000-0 $6 1001-0 *0");
     let reply = apply(store, 2600, "XREADGROUP GROUP g one BLOCK 5 STREAMS s >");
     assert_eq!(reply, "*-1", "only a node lets a client wait");
+}
+
+#[test]
+fn consumer_is_seen_at_each_attempt_and_active_only_with_a_new_pending_entry() {
+    let store = &mut Store::new();
+    apply(store, 1, "XADD s 1 a 1");
+    apply(store, 1, "XGROUP CREATE s g 0");
+    for (time_ms, line, inactive_ms) in [
+        (100, "XAUTOCLAIM s g c 0 0", -1),
+        (200, "XREADGROUP GROUP g c STREAMS s >", 5),
+        (300, "XREADGROUP GROUP g c STREAMS s 0", 105),
+        (400, "XREADGROUP GROUP g c CLAIM 101 STREAMS s >", 205),
+        (500, "XREADGROUP GROUP g c CLAIM 200 STREAMS s >", 5),
+        (600, "XCLAIM s g c 101 1", 105),
+        (700, "XCLAIM s g c 0 1 TIME 1", 5),
+    ] {
+        apply(store, time_ms, line);
+        let reply = apply(store, time_ms + 5, "XINFO CONSUMERS s g");
+        assert!(reply.ends_with(&format!("idle :5 $8 inactive :{inactive_ms}")), "{line}: {reply}");
+    }
 }
 
 #[test]
@@ -317,6 +337,10 @@ fn consumers_that_never_acknowledge_stop_at_the_reserve() {
         store.set_limits(Limits { data_bytes_max: 1, ..Limits::default() });
         assert_eq!(apply(store, 2, "XCLAIM s g c 0 1-0 JUSTID"), "*1 $3 1-0");
         assert!(apply(store, 2, "XREADGROUP GROUP g c NOACK COUNT 1 STREAMS s >").starts_with('*'));
+        let reply = apply(store, 3, "XREADGROUP GROUP g c CLAIM 0 COUNT 1 STREAMS s >");
+        assert!(reply.starts_with("*1 "), "{reply}");
+        assert_eq!(apply(store, 3, "XACKDEL s g ACKED IDS 1 1-0"), "*1 :1");
+        assert_eq!(apply(store, 3, "XDELEX s DELREF IDS 1 1-1"), "*1 :1");
     }
 }
 

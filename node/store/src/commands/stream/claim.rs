@@ -80,7 +80,7 @@ impl Claim<'_> {
         };
         let new_count = old_count.wrapping_add((!self.just_ids).into());
         let pending = Pending {
-            owner: editor.see_consumer(group, self.consumer)?.number,
+            owner: editor.activate_consumer(group, self.consumer)?,
             delivered_ms: clock.now_ms.saturating_sub(self.new_idle_ms),
             delivery_count: self.retry_count.unwrap_or(new_count),
         };
@@ -121,6 +121,7 @@ pub(super) fn xclaim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
         if claim.last_id > group.last_id {
             editor.set_group(name, Group { last_id: claim.last_id, ..group })?;
         }
+        editor.see_consumer(group, consumer)?;
         let mut claimed = Vec::new();
         for id in ids {
             if let Attempt::Claimed = claim.attempt(editor, group, id)? {
@@ -153,6 +154,7 @@ pub(super) fn xautoclaim(
     }
     edit_as_consumer(&mut db.open()?, key, |editor| {
         let group = key_and_group(editor.view(), key, name, "")?;
+        editor.see_consumer(group, consumer)?;
         claim_from(editor, group, &claim, start, count, reply)
     })
 }

@@ -4,7 +4,7 @@ use borsh::BorshSerialize;
 
 use super::block::BlockBuf;
 use super::id::Id;
-use super::layout::{Clock, Consumer, Group, Header, Name, Pending, Section, Stream};
+use super::layout::{Clock, Consumer, Group, Header, NEVER, Name, Pending, Section, Stream};
 use crate::commands::prelude::*;
 use crate::keyspace::Editor;
 use crate::resp::Command;
@@ -76,7 +76,7 @@ impl<'a> StreamEditor<'a, '_> {
         self.set(name, &bytes)
     }
 
-    fn remove(&mut self, name: &Name) -> Outcome<bool> {
+    pub(super) fn remove(&mut self, name: &Name) -> Outcome<bool> {
         self.execution.spend(1 + name.bytes().len() / STEP_BYTES)?;
         Ok(self.elements.remove(name.bytes())?)
     }
@@ -153,21 +153,39 @@ impl<'a> StreamEditor<'a, '_> {
         Ok(())
     }
 
-    /// Records that a consumer is active now. Creates it if it is new.
+    pub(super) fn set_consumer(
+        &mut self,
+        group: Group,
+        name: &[u8],
+        consumer: Consumer,
+    ) -> Outcome {
+        self.encode(&group.consumers().and(name), consumer)
+    }
+
+    /// Records that a consumer tries to read or claim now. Creates it if it is new.
     pub(super) fn see_consumer(&mut self, group: Group, name: &[u8]) -> Outcome<Consumer> {
-        let number = match self.view().consumer(group, name)? {
-            Some(consumer) if consumer.seen_ms == self.clock.now_ms => return Ok(consumer),
-            Some(consumer) => consumer.number,
+        let seen_ms = self.clock.now_ms;
+        let consumer = match self.view().consumer(group, name)? {
+            Some(consumer) if consumer.seen_ms == seen_ms => return Ok(consumer),
+            Some(consumer) => Consumer { seen_ms, ..consumer },
             None => {
                 self.has_new_consumer = true;
                 let number = self.new_number()?;
                 self.set(&Section::ConsumerNames.of(number), name)?;
-                number
+                Consumer { number, seen_ms, active_ms: NEVER }
             }
         };
-        let consumer = Consumer { number, seen_ms: self.clock.now_ms };
-        self.encode(&group.consumers().and(name), consumer)?;
+        self.set_consumer(group, name, consumer)?;
         Ok(consumer)
+    }
+
+    /// Like [`Self::see_consumer`], for a consumer that gets a pending entry. Returns its number.
+    pub(super) fn activate_consumer(&mut self, group: Group, name: &[u8]) -> Outcome<u64> {
+        let (consumer, active_ms) = (self.see_consumer(group, name)?, self.clock.now_ms);
+        if consumer.active_ms != active_ms {
+            self.set_consumer(group, name, Consumer { active_ms, ..consumer })?;
+        }
+        Ok(consumer.number)
     }
 
     /// Removes a consumer and its pending entries. Returns their number.
@@ -185,17 +203,27 @@ impl<'a> StreamEditor<'a, '_> {
 
     /// Makes an entry pending, and takes it away from its former owner.
     pub(super) fn set_pending(&mut self, group: Group, id: Id, pending: Pending) -> Outcome {
-        if self.view().pending(group, id)?.is_none_or(|old| old.owner != pending.owner) {
-            self.remove_pending(group, id)?;
-            self.set(&Section::PendingOfConsumer.of(pending.owner).and_id(id), &[])?;
+        if let Some(old) = self.view().pending(group, id)? {
+            self.remove_from_indexes(group, id, old)?;
         }
+        self.set(&Section::PendingOfConsumer.of(pending.owner).and_id(id), &[])?;
+        self.set(&group.delivered_at(pending.delivered_ms).and_id(id), &[])?;
         self.encode(&group.pending().and_id(id), pending)
     }
 
     /// Returns false if the entry was not pending.
     pub(super) fn remove_pending(&mut self, group: Group, id: Id) -> Outcome<bool> {
         let Some(pending) = self.view().pending(group, id)? else { return Ok(false) };
-        self.remove(&Section::PendingOfConsumer.of(pending.owner).and_id(id))?;
+        self.remove_from_indexes(group, id, pending)?;
+        if id <= self.view().header()?.checked_id {
+            self.set(&Section::Released.name().and_id(id), &[])?;
+        }
         self.remove(&group.pending().and_id(id))
+    }
+
+    fn remove_from_indexes(&mut self, group: Group, id: Id, pending: Pending) -> Outcome {
+        self.remove(&Section::PendingOfConsumer.of(pending.owner).and_id(id))?;
+        self.remove(&group.delivered_at(pending.delivered_ms).and_id(id))?;
+        Ok(())
     }
 }

@@ -32,6 +32,10 @@ impl Id {
         self.0.checked_add(1).map(Id)
     }
 
+    pub(super) fn previous(self) -> Option<Id> {
+        self.0.checked_sub(1).map(Id)
+    }
+
     /// The bytes have the same order as the IDs.
     pub(super) fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
@@ -71,8 +75,8 @@ impl Id {
         let Some(excluded) = text.strip_prefix(b"(") else {
             return Id::parse_bound(text, u64::MAX);
         };
-        let previous = parse_with_default(excluded, u64::MAX)?.0.checked_sub(1);
-        previous.map(Id).ok_or(error("ERR invalid end ID for the interval"))
+        let previous = parse_with_default(excluded, u64::MAX)?.previous();
+        previous.ok_or(error("ERR invalid end ID for the interval"))
     }
 }
 

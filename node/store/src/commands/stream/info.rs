@@ -31,10 +31,11 @@ pub(super) fn consumers(
     let consumers = stream.named::<Consumer>(&group_of_key(stream, key, name)?.consumers())?;
     reply.array(consumers.len());
     for (name, consumer) in consumers {
-        reply.map(3);
+        reply.map(4);
         field(reply, "name").bulk(name);
         field(reply, "pending").count(stream.ranks(&consumer.pending()).len());
         field(reply, "idle").integer(Clock::of(view).idle_ms(consumer.seen_ms));
+        field(reply, "inactive").integer(consumer.inactive_ms(Clock::of(view)));
     }
     Ok(())
 }
@@ -84,7 +85,7 @@ pub(super) fn stream(
         return Full { stream, counters, clock: Clock::of(view), count }.write(reply);
     }
     field(reply, "groups").count(stream.ranks(&Section::Groups.name()).len());
-    let last_id = stream.entries(Id::ZERO..=Id::MAX)?.next_back().map(|entry| entry.id);
+    let last_id = stream.last_entry()?.map(|entry| entry.id);
     let first_id = last_id.and(Some(counters.first_id));
     for (name, id) in [("first-entry", first_id), ("last-entry", last_id)] {
         match id {
@@ -149,9 +150,10 @@ impl Full<'_> {
         let consumers = self.stream.named::<Consumer>(&group.consumers())?;
         field(reply, "consumers").array(consumers.len());
         for (name, consumer) in consumers {
-            reply.map(4);
+            reply.map(5);
             field(reply, "name").bulk(name);
             field(reply, "seen-time").integer(self.clock.unix_ms(consumer.seen_ms));
+            field(reply, "active-time").integer(consumer.active_unix_ms(self.clock));
             self.write_pending(group, &consumer.pending(), false, reply)?;
         }
         Ok(())

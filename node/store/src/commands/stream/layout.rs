@@ -10,10 +10,15 @@
 //! | `ConsumerNames` | number of the consumer | name of the consumer |
 //! | `PendingOfGroup` | number of the group, ID | [`Pending`] |
 //! | `PendingOfConsumer` | number of the consumer, ID | nothing |
+//! | `PendingByTime` | number of the group, time of the delivery, ID | nothing |
+//! | `Released` | ID | nothing |
 //!
 //! The header keeps a stream without entries alive. Groups and consumers have numbers, so that a
 //! pending entry is short even if their names are long. A *pending* entry was delivered to a
 //! consumer, and is not yet acknowledged.
+//!
+//! The last two sections only avoid long searches. `PendingByTime` is for `XREADGROUP … CLAIM`, and
+//! may lack deleted entries. `trim.rs` explains `Released`.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -27,8 +32,9 @@ use crate::state::Execution;
 
 /// The steps for finding a block, and for reading the IDs in it.
 pub(super) const BLOCK_STEPS: usize = 16;
-/// Redis writes this number for an unknown [`Group::entries_read`].
+/// Redis writes this number for an unknown [`Group::entries_read`], and for [`NEVER`].
 pub(super) const UNKNOWN: i64 = -1;
+pub(super) const NEVER: i64 = i64::MIN;
 
 /// Snapshots store these numbers.
 #[derive(Clone, Copy)]
@@ -40,11 +46,13 @@ pub(super) enum Section {
     ConsumerNames = 4,
     PendingOfGroup = 5,
     PendingOfConsumer = 6,
+    PendingByTime = 7,
+    Released = 8,
 }
 
 /// The name of an element, or the common beginning of several names.
 #[derive(Clone)]
-pub(super) struct Name(SmallVec<[u8; 32]>);
+pub(super) struct Name(SmallVec<[u8; 36]>);
 
 #[derive(Clone, Copy, Default, BorshSerialize, BorshDeserialize)]
 pub(super) struct Header {
@@ -58,6 +66,8 @@ pub(super) struct Header {
     pub(super) entries_added: i64,
     /// The number of the newest group or consumer.
     pub(super) last_number: u64,
+    /// Each entry up to this ID is pending in some group, or is listed in [`Section::Released`].
+    pub(super) checked_id: Id,
 }
 
 #[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
@@ -72,8 +82,11 @@ pub(super) struct Group {
 #[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
 pub(super) struct Consumer {
     pub(super) number: u64,
-    /// The log time of the last read or claim.
+    /// The log time of the last attempt to read or claim.
     pub(super) seen_ms: i64,
+    /// The log time at which it last got a pending entry, or [`NEVER`]. An `Option` would grow, and a
+    /// full store would refuse that.
+    pub(super) active_ms: i64,
 }
 
 #[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
@@ -141,11 +154,25 @@ impl Group {
     pub(super) fn pending(self) -> Name {
         Section::PendingOfGroup.of(self.number)
     }
+
+    /// Returns the beginning of the names of the pending entries that were delivered at this time.
+    pub(super) fn delivered_at(self, time_ms: i64) -> Name {
+        // With the sign inverted, the bytes have the same order as the times.
+        Section::PendingByTime.of(self.number).and(&(time_ms ^ i64::MIN).to_be_bytes())
+    }
 }
 
 impl Consumer {
     pub(super) fn pending(self) -> Name {
         Section::PendingOfConsumer.of(self.number)
+    }
+
+    pub(super) fn active_unix_ms(self, clock: Clock) -> i64 {
+        if self.active_ms == NEVER { UNKNOWN } else { clock.unix_ms(self.active_ms) }
+    }
+
+    pub(super) fn inactive_ms(self, clock: Clock) -> i64 {
+        if self.active_ms == NEVER { UNKNOWN } else { clock.idle_ms(self.active_ms) }
     }
 }
 
@@ -237,7 +264,11 @@ impl<'a> Stream<'a> {
         Ok(self.entries(id..=Id::MAX)?.filter(move |entry| entry.id > id))
     }
 
-    fn entry(self, id: Id) -> Outcome<Option<Entry<'a>>> {
+    pub(super) fn last_entry(self) -> Outcome<Option<Entry<'a>>> {
+        Ok(self.block_of(Id::MAX)?.and_then(|block| block.entries().last()))
+    }
+
+    pub(super) fn entry(self, id: Id) -> Outcome<Option<Entry<'a>>> {
         Ok(self.block_of(id)?.and_then(|block| block.entries().find(|entry| entry.id == id)))
     }
 
@@ -278,6 +309,14 @@ impl<'a> Stream<'a> {
         id.next().map_or(0..0, |next| self.ranks_of(prefix, next..=Id::MAX))
     }
 
+    /// Returns the ranks of the pending entries that were delivered up to this time, the oldest first.
+    pub(super) fn ranks_delivered_until(self, group: Group, time_ms: i64) -> Range<usize> {
+        self.ranks_between(
+            group.delivered_at(i64::MIN).bytes(),
+            group.delivered_at(time_ms).bytes(),
+        )
+    }
+
     fn ranks_between(self, first: &[u8], last: &[u8]) -> Range<usize> {
         let start = self.elements.partition_point(|[name, _]| name < first);
         let end = self.elements.partition_point(|[name, _]| name < last || name.starts_with(last));
@@ -315,6 +354,7 @@ impl<'a> Stream<'a> {
 
     /// Writes the ID and the fields of an entry. The fields of a deleted entry are null.
     pub(super) fn write_entry(self, id: Id, reply: &mut ReplyWriter) -> Outcome {
+        reply.array(2);
         self.write_fields(id, self.entry(id)?, reply)
     }
 
@@ -326,6 +366,7 @@ impl<'a> Stream<'a> {
     ) -> Outcome {
         let (position, mut count) = (reply.len_bytes(), 0);
         for entry in entries {
+            reply.array(2);
             self.write_fields(entry.id, Some(entry), reply)?;
             count += 1;
         }
@@ -333,8 +374,13 @@ impl<'a> Stream<'a> {
         Ok(())
     }
 
-    fn write_fields(self, id: Id, entry: Option<Entry<'_>>, reply: &mut ReplyWriter) -> Outcome {
-        reply.array(2);
+    /// Writes two items of an array: the ID and the fields.
+    pub(super) fn write_fields(
+        self,
+        id: Id,
+        entry: Option<Entry<'_>>,
+        reply: &mut ReplyWriter,
+    ) -> Outcome {
         id.write(reply);
         let Some(entry) = entry else {
             reply.null_array();
@@ -352,18 +398,24 @@ impl<'a> Stream<'a> {
 
 // Clients can set these counters to any value. So the arithmetic wraps, as in Redis.
 impl Counters {
-    /// Whether `XDEL` has left a gap between the entries, at `id` or later.
+    /// Whether `XDEL` has removed an entry with this ID or a higher one.
     fn has_gap_from(&self, id: Id) -> bool {
-        self.header.len > 0 && self.header.max_deleted_id >= id.max(self.first_id)
+        self.header.max_deleted_id != Id::ZERO && self.header.max_deleted_id >= id
     }
 
     /// Returns how many entries were ever added up to `id`. This is known only at the two ends.
     pub(super) fn added_up_to(&self, id: Id) -> Option<i64> {
         let Header { last_id, entries_added, .. } = self.header;
-        if entries_added == 0 || id == last_id || (self.header.len == 0 && id < last_id) {
+        if entries_added == 0 || (self.header.len == 0 && id <= last_id) {
             return Some(entries_added);
         }
-        if id > last_id || id > self.first_id || self.has_gap_from(Id::ZERO) {
+        if id != Id::ZERO && id < self.header.max_deleted_id {
+            return None;
+        }
+        if id == last_id {
+            return Some(entries_added);
+        }
+        if id > last_id || id > self.first_id || self.has_gap_from(self.first_id) {
             return None;
         }
         let removed = entries_added.wrapping_sub(self.header.len as i64);
@@ -372,18 +424,22 @@ impl Counters {
 
     /// Moves a group to the next entry, which has this ID.
     pub(super) fn advance(&self, group: &mut Group, id: Id) {
-        group.last_id = id;
+        let may_skip = group.last_id < self.first_id || self.has_gap_from(group.last_id);
         let entries_read = match group.entries_read {
-            Some(count) if !self.has_gap_from(id) => Some(count.wrapping_add(1)),
+            Some(count) if !may_skip => Some(count.wrapping_add(1)),
             _ => self.added_up_to(id),
         };
+        group.last_id = id;
         group.entries_read = entries_read.filter(|count| *count != UNKNOWN);
     }
 
     /// Returns the number of entries that the group has not yet read, if it is known.
     pub(super) fn lag(&self, group: Group) -> Option<i64> {
-        let added = self.header.entries_added;
-        let read = group.entries_read.filter(|_| added != 0 && !self.has_gap_from(group.last_id));
+        let Header { len, entries_added: added, .. } = self.header;
+        if len == 0 || (group.last_id < self.first_id && !self.has_gap_from(self.first_id)) {
+            return Some(len as i64);
+        }
+        let read = group.entries_read.filter(|_| !self.has_gap_from(group.last_id));
         Some(added.wrapping_sub(read.or_else(|| self.added_up_to(group.last_id))?))
     }
 }

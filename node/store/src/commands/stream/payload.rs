@@ -10,7 +10,9 @@ use std::collections::BTreeMap;
 use super::block::{Block, BlockBuf};
 use super::editor::{StreamEditor, edit_silently};
 use super::id::Id;
-use super::layout::{Clock, Consumer, Group, Header, Pending, Section, Stream, UNKNOWN, damaged};
+use super::layout::{
+    Clock, Consumer, Group, Header, NEVER, Pending, Section, Stream, UNKNOWN, damaged,
+};
 use crate::commands::prelude::*;
 use crate::commands::rdb::listpack::{Items, Listpack};
 use crate::commands::rdb::{BYTES_PER_STEP, Reader, Writer, bad_format, require};
@@ -108,6 +110,7 @@ fn write_group(stream: Stream<'_>, group: Group, clock: Clock, out: &mut Writer<
     for (name, consumer) in consumers {
         out.string(name)?;
         out.bytes(&clock.unix_ms(consumer.seen_ms).to_le_bytes())?;
+        out.bytes(&consumer.active_unix_ms(clock).to_le_bytes())?;
         let ranks = stream.ranks(&consumer.pending());
         out.count(ranks.len());
         for id in stream.ids(ranks) {
@@ -266,14 +269,19 @@ impl Builder<'_, '_> {
         }
         for _ in 0..input.number()? {
             let (name, seen_ms) = (input.string()?, self.read_time(input)?);
-            if self.release >= Release::Redis7_2 {
-                let _active_ms = self.read_time(input)?;
-            }
+            let active_ms = if self.release >= Release::Redis7_2 {
+                self.read_active_time(input)?
+            } else {
+                seen_ms
+            };
             self.edit(|editor| {
                 require(editor.view().consumer(group, &name)?.is_none())?;
-                // A new consumer gets the time of this clock.
-                editor.clock.now_ms = seen_ms;
                 let owner = editor.see_consumer(group, &name)?.number;
+                editor.set_consumer(
+                    group,
+                    &name,
+                    Consumer { number: owner, seen_ms, active_ms },
+                )?;
                 for _ in 0..input.number()? {
                     let id = read_raw_id(input)?;
                     let pending = unowned.remove(&id).ok_or_else(bad_format)?;
@@ -283,6 +291,11 @@ impl Builder<'_, '_> {
             })?;
         }
         require(unowned.is_empty())
+    }
+
+    fn read_active_time(&self, input: &mut Reader<'_>) -> Outcome<i64> {
+        let time_ms = self.read_time(input)?;
+        Ok(if Clock::of(self.db.view()).unix_ms(time_ms) == UNKNOWN { NEVER } else { time_ms })
     }
 
     /// Reads a wall time, and returns it as log time.

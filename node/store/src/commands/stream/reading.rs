@@ -1,22 +1,27 @@
 //! `XREAD` and `XREADGROUP`, which read several streams at once.
 
+use super::block::Entry;
 use super::editor::{StreamEditor, edit_as_consumer};
 use super::groups::key_and_group;
 use super::id::Id;
 use super::layout::{Group, Pending, Stream, damaged};
 use crate::commands::prelude::*;
-use crate::resp::{Command, CommandBuf};
+
+/// `CLAIM` stops after this many pending entries that were deleted. The next call continues behind them.
+const DELETED_MAX: usize = 10_000;
 
 pub(in crate::commands) struct Request<'a> {
     /// The most entries from each stream.
     count: usize,
     /// The option `BLOCK`.
     pub(in crate::commands) timeout_ms: Option<u64>,
-    /// False with `NOACK`: delivered entries then do not become pending.
+    /// The option `CLAIM`: pending entries with at least this idle time come before the new ones.
+    pub(in crate::commands) idle_ms_min: Option<i64>,
+    /// False with `NOACK`: new entries then do not become pending.
     needs_ack: bool,
-    has_group: bool,
+    pub(super) has_group: bool,
     pub(in crate::commands) group: &'a [u8],
-    consumer: &'a [u8],
+    pub(super) consumer: &'a [u8],
     /// The keys, and then as many IDs.
     keys_and_ids: Args<'a>,
 }
@@ -30,6 +35,7 @@ struct Served {
 impl<'a> Request<'a> {
     pub(in crate::commands) fn read(mut args: Args<'a>, has_group: bool) -> Outcome<Request<'a>> {
         let (mut count, mut timeout_ms, mut needs_ack, mut names) = (0, None, true, None);
+        let mut idle_ms_min = None;
         loop {
             match &args.keyword().ok_or_else(syntax_error)?[..] {
                 b"count" => count = args.integer()?.try_into().unwrap_or(0),
@@ -37,6 +43,11 @@ impl<'a> Request<'a> {
                 b"group" => {
                     names = Some(args.words()?);
                     check_group_option("GROUP", has_group)?;
+                }
+                b"claim" => {
+                    let text = args.word()?;
+                    check_group_option("CLAIM", has_group)?;
+                    idle_ms_min = Some(parse_idle_ms(text)?);
                 }
                 b"noack" => {
                     check_group_option("NOACK", has_group)?;
@@ -47,17 +58,32 @@ impl<'a> Request<'a> {
             }
         }
         if !args.len().is_multiple_of(2) {
-            return Err(error(
-                "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be \
-                 specified.",
-            ));
+            let (name, ids) =
+                if has_group { ("xreadgroup", "ID or '>'") } else { ("xread", "ID, '+', or '$'") };
+            return Err(error(format!(
+                "ERR Unbalanced '{name}' list of streams: for each stream key an {ids} must be \
+                 specified."
+            )));
         }
         if has_group && names.is_none() {
             return Err(error("ERR Missing GROUP option for XREADGROUP"));
         }
         let [group, consumer] = names.unwrap_or_default();
         let count = if count == 0 { usize::MAX } else { count };
-        Ok(Request { count, timeout_ms, needs_ack, has_group, group, consumer, keys_and_ids: args })
+        Ok(Request {
+            count,
+            timeout_ms,
+            idle_ms_min,
+            needs_ack,
+            has_group,
+            group,
+            consumer,
+            keys_and_ids: args,
+        })
+    }
+
+    pub(super) fn group_of(&self, stream: Stream<'_>, key: &[u8]) -> Outcome<Group> {
+        key_and_group(stream, key, self.group, " in XREADGROUP with GROUP option")
     }
 
     /// Returns each key with its ID.
@@ -74,6 +100,14 @@ fn parse_timeout_ms(text: &[u8]) -> Outcome<u64> {
         None => Err(error("ERR timeout is not an integer or out of range")),
         Some(..0) => Err(error("ERR timeout is negative")),
         Some(ms) => Ok(ms as u64),
+    }
+}
+
+fn parse_idle_ms(text: &[u8]) -> Outcome<i64> {
+    match parse_i64(text) {
+        None => Err(error("ERR min-idle-time is not an integer or out of range")),
+        Some(..0) => Err(error("ERR min-idle-time must be a positive integer")),
+        Some(ms) => Ok(ms),
     }
 }
 
@@ -112,22 +146,13 @@ impl Served {
     }
 }
 
-/// `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key …] id|$ [id|$ …]`
+/// `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key …] id|$|+ [id|$|+ …]`
 pub(super) fn xread(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let request = Request::read(args, false)?;
     let (view, mut served) = (view.open()?, Served::new(reply));
     for (key, id) in request.streams() {
         let stream = Stream::open(view, key)?;
-        let after = match id {
-            b"$" => stream.header()?.last_id,
-            b">" => {
-                return Err(error(
-                    "ERR The > ID can be specified only when calling XREADGROUP using the GROUP \
-                     <group> <consumer> option.",
-                ));
-            }
-            _ => Id::parse(id)?,
-        };
+        let after = read_start(stream, id)?;
         let mut entries = stream.entries_after(after)?.take(request.count).peekable();
         if entries.peek().is_some() {
             stream.write_entries(entries, served.begin(key))?;
@@ -136,112 +161,159 @@ pub(super) fn xread(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWri
     served.finish(reply)
 }
 
-/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK]
+/// Returns the ID after which `XREAD` begins.
+pub(super) fn read_start(stream: Stream<'_>, text: &[u8]) -> Outcome<Id> {
+    match text {
+        b"$" => Ok(stream.header()?.last_id),
+        b"+" => Ok(stream.last_entry()?.and_then(|last| last.id.previous()).unwrap_or(Id::ZERO)),
+        b">" => Err(error(
+            "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
+             <consumer> option.",
+        )),
+        _ => Id::parse(text),
+    }
+}
+
+/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK]
 /// STREAMS key [key …] id|> [id|> …]`
 pub(super) fn xreadgroup(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let request = Request::read(args, true)?;
     let (mut db, mut served) = (db.open()?, Served::new(reply));
     for (key, id) in request.streams() {
-        let stream = Stream::open(db.view(), key)?;
-        let suffix = " in XREADGROUP with GROUP option";
-        let mut group = key_and_group(stream, key, request.group, suffix)?;
-        if let Some(after) = history_start(id)? {
-            edit_as_consumer(&mut db, key, |editor| {
-                deliver_again(editor, &request, group, after, served.begin(key))
-            })?;
-            continue;
-        }
-        let entries = stream.entries_after(group.last_id)?.take(request.count);
-        let ids = db.view().gather(entries.map(|entry| entry.id))?;
-        if ids.is_empty() {
-            continue;
-        }
-        stream.write_entries(
-            stream.entries_after(group.last_id)?.take(ids.len()),
-            served.begin(key),
-        )?;
         edit_as_consumer(&mut db, key, |editor| {
-            record_delivery(editor, &request, &mut group, &ids)
+            let group = request.group_of(editor.view(), key)?;
+            match history_start(id)? {
+                Some(after) => deliver_again(editor, &request, group, after, served.begin(key)),
+                None => deliver(editor, &request, group, key, &mut served),
+            }
         })?;
     }
     served.finish(reply)
 }
 
-/// Returns how many requests like this one would get something from one stream. The errors are those
-/// for a client that already waits.
-pub(in crate::commands) fn ready_count(
-    view: View<'_>,
-    request: &Request<'_>,
-    key: &[u8],
-    id: &[u8],
-) -> Outcome<usize> {
-    /// More consumers are woken after these have taken their entries.
-    const CONSUMERS_MAX: usize = 64;
-    if !request.has_group {
-        let has_entry = Stream::open(view, key)?.entries_after(Id::parse(id)?)?.next().is_some();
-        return Ok(if has_entry { usize::MAX } else { 0 });
-    }
-    let stream = Stream::open(view, key).ok().filter(|stream| stream.exists());
-    let stream = stream.ok_or(error("UNBLOCKED the stream key no longer exists"))?;
-    let group = stream.group(request.group)?;
-    let group = group
-        .ok_or(error("NOGROUP the consumer group this client was blocked on no longer exists"))?;
-    match history_start(id)? {
-        Some(_) => Ok(usize::MAX),
-        None => Ok(stream.entries_after(group.last_id)?.take(CONSUMERS_MAX).count()),
-    }
-}
-
-/// Returns the `XREAD` with the last ID of each stream in the place of `$`. `None` if it would fail.
-pub(in crate::commands) fn pinned(
-    view: View<'_>,
-    command: Command<'_>,
-    request: &Request<'_>,
-) -> Option<CommandBuf> {
-    let id_count = request.keys_and_ids.len() / 2;
-    let mut pinned = CommandBuf::of(command.words().take(command.len() - id_count));
-    for (key, id) in request.streams() {
-        if id == b"$" {
-            let last = Stream::open(view, key).ok()?.header().ok()?.last_id;
-            pinned.push(format!("{}-{}", last.ms(), last.sequence()).as_bytes());
-        } else {
-            pinned.push(id);
-        }
-    }
-    Some(pinned)
-}
-
 /// Returns the ID after which a consumer wants its pending entries. `None` if it wants new entries.
-fn history_start(text: &[u8]) -> Outcome<Option<Id>> {
+pub(super) fn history_start(text: &[u8]) -> Outcome<Option<Id>> {
     match text {
         b">" => Ok(None),
-        b"$" => Err(error(
-            "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the \
+        b"$" | b"+" => Err(error(format!(
+            "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the \
              history of this consumer by specifying a proper ID, or use the > ID to get new \
-             messages. The $ ID would just return an empty result set.",
-        )),
+             messages. The {id} ID would just return an empty result set.",
+            id = shown(text)
+        ))),
         // Redis treats the highest ID like `>`.
         _ => Ok(Some(Id::parse(text)?).filter(|id| *id != Id::MAX)),
     }
+}
+
+/// Gives the consumer the entries that it claims, and then new ones.
+fn deliver(
+    editor: &mut StreamEditor<'_, '_>,
+    request: &Request<'_>,
+    group: Group,
+    key: &[u8],
+    served: &mut Served,
+) -> Outcome {
+    let idle_ids = idle_ids(editor, request, group)?;
+    let mut new_ids = Vec::new();
+    for entry in editor.view().entries_after(group.last_id)?.take(request.count - idle_ids.len()) {
+        editor.budget().spend(1)?;
+        editor.budget().push(&mut new_ids, entry.id)?;
+    }
+    if idle_ids.is_empty() && new_ids.is_empty() {
+        editor.see_consumer(group, request.consumer)?;
+        return Ok(());
+    }
+    let reply = served.begin(key);
+    reply.array(idle_ids.len() + new_ids.len());
+    for id in idle_ids {
+        claim(editor, request, group, id, reply)?;
+    }
+    for entry in editor.view().entries_after(group.last_id)?.take(new_ids.len()) {
+        write_delivery(editor, request, entry, None, reply)?;
+    }
+    record_delivery(editor, request, group, &new_ids)
+}
+
+/// Returns the entries that `CLAIM` takes, with the longest idle time first. Deleted entries stay
+/// pending, but leave the index. So no later call passes them, and they wake no waiting client.
+fn idle_ids(
+    editor: &mut StreamEditor<'_, '_>,
+    request: &Request<'_>,
+    group: Group,
+) -> Outcome<Vec<Id>> {
+    let Some(idle_ms_min) = request.idle_ms_min else { return Ok(Vec::new()) };
+    let (stream, until_ms) = (editor.view(), editor.clock.now_ms.saturating_sub(idle_ms_min));
+    let (mut idle, mut deleted) = (Vec::new(), Vec::new());
+    for id in stream.ids(stream.ranks_delivered_until(group, until_ms)) {
+        editor.budget().push(if stream.has_entry(id)? { &mut idle } else { &mut deleted }, id)?;
+        if idle.len() == request.count || deleted.len() == DELETED_MAX {
+            break;
+        }
+    }
+    for id in deleted {
+        let pending = editor.view().pending(group, id)?.ok_or_else(damaged)?;
+        editor.remove(&group.delivered_at(pending.delivered_ms).and_id(id))?;
+    }
+    Ok(idle)
+}
+
+fn claim(
+    editor: &mut StreamEditor<'_, '_>,
+    request: &Request<'_>,
+    group: Group,
+    id: Id,
+    reply: &mut ReplyWriter,
+) -> Outcome {
+    let old = editor.view().pending(group, id)?.ok_or_else(damaged)?;
+    let entry = editor.view().entry(id)?.ok_or_else(damaged)?;
+    write_delivery(editor, request, entry, Some(old), reply)?;
+    let pending = Pending {
+        owner: editor.activate_consumer(group, request.consumer)?,
+        delivered_ms: editor.clock.now_ms,
+        delivery_count: old.delivery_count.wrapping_add(1),
+    };
+    editor.set_pending(group, id, pending)
+}
+
+/// Writes an entry. With `CLAIM`, its idle time and the number of its earlier deliveries follow.
+fn write_delivery(
+    editor: &StreamEditor<'_, '_>,
+    request: &Request<'_>,
+    entry: Entry<'_>,
+    earlier: Option<Pending>,
+    reply: &mut ReplyWriter,
+) -> Outcome {
+    let claims = request.idle_ms_min.is_some();
+    reply.array(if claims { 4 } else { 2 });
+    editor.view().write_fields(entry.id, Some(entry), reply)?;
+    if claims {
+        reply.integer(earlier.map_or(0, |it| editor.clock.idle_ms(it.delivered_ms)));
+        reply.integer(earlier.map_or(0, |it| it.delivery_count));
+    }
+    Ok(())
 }
 
 /// Moves the group behind these new entries, and makes them pending.
 fn record_delivery(
     editor: &mut StreamEditor<'_, '_>,
     request: &Request<'_>,
-    group: &mut Group,
+    mut group: Group,
     ids: &[Id],
 ) -> Outcome {
-    let owner = editor.see_consumer(*group, request.consumer)?.number;
+    let owner = match request.needs_ack {
+        true => editor.activate_consumer(group, request.consumer)?,
+        false => editor.see_consumer(group, request.consumer)?.number,
+    };
     let pending = Pending { owner, delivered_ms: editor.clock.now_ms, delivery_count: 1 };
     let counters = editor.view().counters()?;
     for &id in ids {
-        counters.advance(group, id);
+        counters.advance(&mut group, id);
         if request.needs_ack {
-            editor.set_pending(*group, id, pending)?;
+            editor.set_pending(group, id, pending)?;
         }
     }
-    editor.set_group(request.group, *group)
+    editor.set_group(request.group, group)
 }
 
 /// Writes the pending entries of the consumer that follow `after`.

@@ -1,0 +1,58 @@
+//! Some keys become ready without a write: `XREADGROUP … CLAIM` waits until a pending entry is idle
+//! enough. Such a key has an *alarm*, which is a log time.
+//!
+//! An idle log has no new time stamps, so the node estimates the log time with its own clock. If the
+//! estimate is ahead, the woken command finds nothing, and its log entry corrects the estimate.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use store::KeyId;
+
+#[derive(Debug, Default)]
+pub(super) struct Alarms {
+    by_key: BTreeMap<KeyId, u64>,
+    by_time: BTreeSet<(u64, KeyId)>,
+    /// The log time that this node has learned last.
+    learned_ms: u64,
+    /// When it has learned that time, by its monotonic clock.
+    learned_at_us: u64,
+}
+
+impl Alarms {
+    pub(super) fn learn_time(&mut self, now_us: u64, log_ms: u64) {
+        self.learned_ms = log_ms;
+        self.learned_at_us = now_us;
+    }
+
+    /// Returns the estimate of the log time.
+    pub(super) fn log_ms(&self, now_us: u64) -> u64 {
+        self.learned_ms.saturating_add(now_us.saturating_sub(self.learned_at_us) / 1_000)
+    }
+
+    /// Replaces or removes the alarm of a key.
+    pub(super) fn set(&mut self, key: KeyId, alarm_ms: Option<u64>) {
+        if let Some(old_ms) = self.by_key.remove(&key) {
+            self.by_time.remove(&(old_ms, key));
+        }
+        if let Some(alarm_ms) = alarm_ms {
+            self.by_key.insert(key, alarm_ms);
+            self.by_time.insert((alarm_ms, key));
+        }
+    }
+
+    /// Returns when the first alarm is due, by the monotonic clock.
+    pub(super) fn next_due_us(&self) -> Option<u64> {
+        let left_ms = self.by_time.first()?.0.saturating_sub(self.learned_ms);
+        Some(self.learned_at_us.saturating_add(left_ms.saturating_mul(1_000)))
+    }
+
+    /// Removes an alarm that is due, and returns its key.
+    pub(super) fn take_due(&mut self, now_us: u64) -> Option<KeyId> {
+        let &(alarm_ms, key) = self.by_time.first()?;
+        if alarm_ms > self.log_ms(now_us) {
+            return None;
+        }
+        self.set(key, None);
+        Some(key)
+    }
+}

@@ -1,0 +1,99 @@
+//! A group has a *reference* to an entry if the entry is pending there. The options `KEEPREF`, `DELREF`
+//! and `ACKED` say what a deletion does about references.
+
+use super::editor::StreamEditor;
+use super::id::Id;
+use super::layout::{Group, Section, Stream};
+use crate::commands::prelude::*;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Policy {
+    #[default]
+    KeepReferences,
+    DeleteReferences,
+    /// An entry stays until all groups have read and acknowledged it.
+    OnlyAcknowledged,
+}
+
+/// The groups that a deletion must look at.
+pub(super) struct Groups(Vec<Group>);
+
+impl Policy {
+    /// Reads the next argument if it names a policy.
+    pub(super) fn read(args: &mut Args<'_>) -> Option<Policy> {
+        if args.flag("keepref") {
+            Some(Policy::KeepReferences)
+        } else if args.flag("delref") {
+            Some(Policy::DeleteReferences)
+        } else {
+            args.flag("acked").then_some(Policy::OnlyAcknowledged)
+        }
+    }
+}
+
+impl Groups {
+    pub(super) fn for_policy(stream: Stream<'_>, policy: Policy) -> Outcome<Groups> {
+        let mut groups = Vec::new();
+        if policy != Policy::KeepReferences {
+            for (_, group) in stream.named(&Section::Groups.name())? {
+                stream.execution.budget().push(&mut groups, group)?;
+            }
+        }
+        Ok(Groups(groups))
+    }
+
+    /// Returns the ID up to which all groups have read.
+    pub(super) fn read_id(&self) -> Id {
+        self.0.iter().map(|group| group.last_id).min().unwrap_or(Id::MAX)
+    }
+
+    /// Whether some group has not yet read or acknowledged this ID.
+    pub(super) fn need(&self, stream: Stream<'_>, id: Id) -> Outcome<bool> {
+        for &group in &self.0 {
+            if id > group.last_id || stream.pending(group, id)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns those of the sorted IDs that are pending in no group.
+    pub(super) fn without_pending(&self, stream: Stream<'_>, mut ids: Vec<Id>) -> Outcome<Vec<Id>> {
+        for &group in &self.0 {
+            if ids.is_empty() {
+                break;
+            }
+            let pending = pending_among(stream, group, &ids)?;
+            ids.retain(|id| pending.binary_search(id).is_err());
+        }
+        Ok(ids)
+    }
+
+    /// Removes all references to these sorted IDs.
+    pub(super) fn remove_pending(&self, editor: &mut StreamEditor<'_, '_>, ids: &[Id]) -> Outcome {
+        for &group in &self.0 {
+            for id in pending_among(editor.view(), group, ids)? {
+                editor.remove_pending(group, id)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns those of the sorted IDs that are pending. The memory is not counted, so pass only few IDs.
+fn pending_among(stream: Stream<'_>, group: Group, ids: &[Id]) -> Outcome<Vec<Id>> {
+    let mut pending = Vec::new();
+    stream.execution.spend(2 * TREE_STEPS)?;
+    // Most old blocks have no pending entry at all.
+    if let [first, .., last] = *ids
+        && stream.ranks_of(&group.pending(), first..=last).is_empty()
+    {
+        return Ok(pending);
+    }
+    for &id in ids {
+        if stream.pending(group, id)?.is_some() {
+            pending.push(id);
+        }
+    }
+    Ok(pending)
+}

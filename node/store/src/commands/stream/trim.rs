@@ -1,0 +1,212 @@
+//! Removes the oldest entries of a stream, for `XTRIM` and `XADD`.
+//!
+//! With `ACKED`, pending entries stay. Each `XADD` would have to pass all of them again. So the header
+//! remembers how far the entries were checked. If a group acknowledges such an entry later, its ID is
+//! listed as *released*. The next trim checks only the released entries and the unchecked ones.
+
+use super::block::{Block, ENTRIES_MAX};
+use super::editor::StreamEditor;
+use super::id::Id;
+use super::layout::{BLOCK_STEPS, Header, Section, damaged};
+use super::references::{Groups, Policy};
+use crate::commands::prelude::*;
+
+/// The most entries that one command with `~` removes if it has no `LIMIT`, as in Redis.
+const DEFAULT_LIMIT: usize = 10_000;
+
+/// Which entries remain after trimming.
+#[derive(Clone, Copy)]
+enum Threshold {
+    MaxLen(usize),
+    MinId(Id),
+}
+
+impl Threshold {
+    /// Returns how many entries at the beginning of the first block are beyond the threshold.
+    fn surplus(self, first: Block<'_>, stream_len: usize) -> usize {
+        match self {
+            Threshold::MaxLen(len) => stream_len.saturating_sub(len).min(first.len()),
+            Threshold::MinId(id) => first.entries().take_while(|entry| entry.id < id).count(),
+        }
+    }
+}
+
+/// The options `MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]`.
+#[derive(Default)]
+pub(super) struct Trim {
+    threshold: Option<Threshold>,
+    is_approximate: bool,
+    /// 0 means no limit.
+    limit: Option<usize>,
+    policy: Option<Policy>,
+}
+
+impl Trim {
+    /// Reads the next option. Returns false, and reads nothing, if it is not about trimming.
+    pub(super) fn read_option(&mut self, args: &mut Args<'_>) -> Outcome<bool> {
+        if self.policy.is_none()
+            && let Some(policy) = Policy::read(args)
+        {
+            self.policy = Some(policy);
+            return Ok(true);
+        }
+        if args.len() < 2 {
+            return Ok(false);
+        }
+        if args.flag("maxlen") {
+            self.read_precision(args)?;
+            self.threshold = Some(Threshold::MaxLen(not_negative(args, "MAXLEN")?));
+        } else if args.flag("minid") {
+            self.read_precision(args)?;
+            self.threshold = Some(Threshold::MinId(Id::parse(args.word()?)?));
+        } else if args.flag("limit") {
+            self.limit = Some(not_negative(args, "LIMIT")?);
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn read_precision(&mut self, args: &mut Args<'_>) -> Outcome {
+        if self.threshold.is_some() {
+            return Err(error(
+                "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
+            ));
+        }
+        if args.len() >= 2 && !args.flag("=") {
+            self.is_approximate = args.flag("~");
+        }
+        Ok(())
+    }
+
+    pub(super) fn check(&self, needs_threshold: bool) -> Outcome {
+        let fault = match (self.threshold, self.limit) {
+            (None, Some(1..)) => "LIMIT cannot be used without specifying a trimming strategy",
+            (None, _) if needs_threshold => "XTRIM must be called with a trimming strategy",
+            (_, Some(_)) if !self.is_approximate => {
+                "LIMIT cannot be used without the special ~ option"
+            }
+            _ => return Ok(()),
+        };
+        Err(error(format!("ERR syntax error, {fault}")))
+    }
+
+    /// The most entries that the command may remove.
+    fn count_max(&self) -> usize {
+        match self.limit {
+            Some(limit @ 1..) => limit,
+            None if self.is_approximate => DEFAULT_LIMIT,
+            _ => usize::MAX,
+        }
+    }
+
+    /// Returns the number of removed entries.
+    pub(super) fn apply(&self, editor: &mut StreamEditor<'_, '_>) -> Outcome<usize> {
+        let Some(threshold) = self.threshold else { return Ok(0) };
+        let old = editor.view().header()?;
+        let mut header = old;
+        let count = match self.policy {
+            Some(Policy::OnlyAcknowledged) => {
+                self.remove_acknowledged(editor, threshold, &mut header)?
+            }
+            _ => self.remove_oldest(editor, threshold, header.len)?,
+        };
+        if count > 0 || header.checked_id != old.checked_id {
+            editor.set_header(Header { len: header.len.saturating_sub(count), ..header })?;
+        }
+        Ok(count)
+    }
+
+    fn remove_oldest(
+        &self,
+        editor: &mut StreamEditor<'_, '_>,
+        threshold: Threshold,
+        stream_len: usize,
+    ) -> Outcome<usize> {
+        let policy = self.policy.unwrap_or_default();
+        let groups = Groups::for_policy(editor.view(), policy)?;
+        let needs_whole_blocks = self.is_approximate && policy == Policy::KeepReferences;
+        let mut removed = 0;
+        loop {
+            editor.view().execution.spend(BLOCK_STEPS)?;
+            let Some(block) = editor.view().blocks().next() else { break };
+            let (base, len) = (block.base, block.len());
+            let surplus = threshold.surplus(block, stream_len.saturating_sub(removed));
+            if surplus == 0
+                || removed + len > self.count_max()
+                || (surplus < len && needs_whole_blocks)
+            {
+                break;
+            }
+            let ids = match policy {
+                Policy::DeleteReferences => block.entries().take(surplus).map(|it| it.id).collect(),
+                _ => Vec::new(),
+            };
+            if surplus == len {
+                editor.remove_block(base)?;
+            } else {
+                let first_kept = block.entries().nth(surplus).ok_or_else(damaged)?.id;
+                editor.set_block(&block.filtered(|id| id >= first_kept))?;
+            }
+            groups.remove_pending(editor, &ids)?;
+            removed += surplus;
+        }
+        Ok(removed)
+    }
+
+    /// Advances [`Header::checked_id`] in `header`.
+    fn remove_acknowledged(
+        &self,
+        editor: &mut StreamEditor<'_, '_>,
+        threshold: Threshold,
+        header: &mut Header,
+    ) -> Outcome<usize> {
+        let groups = Groups::for_policy(editor.view(), Policy::OnlyAcknowledged)?;
+        let (surplus, highest_id) = match threshold {
+            Threshold::MaxLen(len) => (header.len.saturating_sub(len), Id::MAX),
+            Threshold::MinId(id) => (header.len, id.previous().unwrap_or(Id::ZERO)),
+        };
+        let (count_max, highest_id) =
+            (surplus.min(self.count_max()), highest_id.min(groups.read_id()));
+        let mut removed = 0;
+        while removed < count_max {
+            let count = ENTRIES_MAX.min(count_max - removed);
+            let ids = take_unchecked(editor, header, highest_id, count)?;
+            if ids.is_empty() {
+                break;
+            }
+            let acknowledged = groups.without_pending(editor.view(), ids)?;
+            removed += editor.remove_entries(&acknowledged)?.len();
+        }
+        Ok(removed)
+    }
+}
+
+/// Returns at most `count` of the lowest IDs that are released or unchecked. They are checked from now on.
+fn take_unchecked(
+    editor: &mut StreamEditor<'_, '_>,
+    header: &mut Header,
+    highest_id: Id,
+    count: usize,
+) -> Outcome<Vec<Id>> {
+    let (stream, released) = (editor.view(), Section::Released.name());
+    // After `XSETID`, a released ID can be higher than the checked one.
+    let ranks = stream.ranks_of(&released, Id::ZERO..=highest_id.min(header.checked_id));
+    stream.execution.spend(2 * TREE_STEPS + count)?;
+    if ranks.is_empty() {
+        let unchecked = stream.entries_after(header.checked_id)?.map(|entry| entry.id);
+        let ids = Vec::from_iter(unchecked.take_while(|id| *id <= highest_id).take(count));
+        header.checked_id = ids.last().copied().unwrap_or(header.checked_id);
+        return Ok(ids);
+    }
+    let ids = Vec::from_iter(stream.ids(ranks).take(count));
+    for &id in &ids {
+        editor.remove(&released.and_id(id))?;
+    }
+    Ok(ids)
+}
+
+fn not_negative(args: &mut Args<'_>, option: &str) -> Outcome<usize> {
+    usize::try_from(args.integer()?)
+        .map_err(|_| error(format!("ERR The {option} argument must be >= 0.")))
+}

@@ -1,0 +1,100 @@
+//! What a node needs to know about an `XREAD` or `XREADGROUP` that waits.
+
+use super::layout::{Stream, damaged};
+use super::reading::{Request, history_start, read_start};
+use crate::commands::prelude::*;
+use crate::resp::{Command, CommandBuf};
+
+/// More consumers are woken after these have taken their entries.
+const CONSUMERS_MAX: usize = 64;
+/// A consumer that only waits causes at most one write in this time.
+const SEEN_INTERVAL_MS: i64 = 5_000;
+
+/// What one stream has for requests of the same kind.
+pub(in crate::commands) enum Supply {
+    /// At most this many requests would get something. It may be 0.
+    Now(usize),
+    /// There is nothing before this log time. Then a pending entry is idle enough for `CLAIM`.
+    At(u64),
+}
+
+/// Looks at one stream at the log time `now_ms`.
+pub(in crate::commands) fn supply(
+    view: View<'_>,
+    request: &Request<'_>,
+    (key, id): (&[u8], &[u8]),
+    now_ms: u64,
+) -> Outcome<Supply> {
+    let stream = Stream::open(view, key)?;
+    if !request.has_group {
+        let has_entry = stream.entries_after(read_start(stream, id)?)?.next().is_some();
+        return Ok(Supply::Now(if has_entry { usize::MAX } else { 0 }));
+    }
+    let group = request.group_of(stream, key)?;
+    if history_start(id)?.is_some() {
+        return Ok(Supply::Now(usize::MAX));
+    }
+    let new_count = stream.entries_after(group.last_id)?.take(CONSUMERS_MAX).count();
+    let Some(idle_ms_min) = request.idle_ms_min else { return Ok(Supply::Now(new_count)) };
+    let until_ms = (-idle_ms_min).saturating_add_unsigned(now_ms);
+    let count = new_count + stream.ranks_delivered_until(group, until_ms).len();
+    if count == 0
+        && let Some(id) = stream.ids(stream.ranks_delivered_until(group, i64::MAX)).next()
+    {
+        let oldest = stream.pending(group, id)?.ok_or_else(damaged)?;
+        return Ok(Supply::At(
+            idle_ms_min.unsigned_abs().saturating_add_signed(oldest.delivered_ms),
+        ));
+    }
+    Ok(Supply::Now(count.min(CONSUMERS_MAX)))
+}
+
+/// Whether one of the streams does not know the consumer, or has not seen it for some time.
+pub(in crate::commands) fn has_unseen_consumer(
+    view: View<'_>,
+    request: &Request<'_>,
+    now_ms: u64,
+) -> Outcome<bool> {
+    let old_ms = (-SEEN_INTERVAL_MS).saturating_add_unsigned(now_ms);
+    for (key, _) in request.streams() {
+        let stream = Stream::open(view, key)?;
+        let consumer = stream.consumer(request.group_of(stream, key)?, request.consumer)?;
+        if consumer.is_none_or(|consumer| consumer.seen_ms <= old_ms) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns a valid `XREADGROUP` without its option `BLOCK`.
+pub(in crate::commands) fn without_block(command: Command<'_>) -> CommandBuf {
+    let (mut args, mut words) = (command.words(), Vec::new());
+    while let Some(option) = args.clone().keyword() {
+        match &option[..] {
+            b"block" => _ = args.nth(1),
+            b"group" => words.extend(args.by_ref().take(3)),
+            b"streams" => words.extend(args.by_ref()),
+            _ => words.extend(args.next()),
+        }
+    }
+    CommandBuf::of(words)
+}
+
+/// Returns the `XREAD` with the last ID of each stream in the place of `$`. `None` if it would fail.
+pub(in crate::commands) fn pinned(
+    view: View<'_>,
+    command: Command<'_>,
+    request: &Request<'_>,
+) -> Option<CommandBuf> {
+    let id_count = request.streams().count();
+    let mut pinned = CommandBuf::of(command.words().take(command.len() - id_count));
+    for (key, id) in request.streams() {
+        if id == b"$" {
+            let last = Stream::open(view, key).ok()?.header().ok()?.last_id;
+            pinned.push(format!("{}-{}", last.ms(), last.sequence()).as_bytes());
+        } else {
+            pinned.push(id);
+        }
+    }
+    Some(pinned)
+}
