@@ -102,7 +102,23 @@ const BY_NAME: Grammar = Grammar {
 };
 
 fn comparable(words: &[String], reply: Reply) -> Reply {
-    if words[0] == "ZRANDMEMBER" { shape(reply) } else { without_negative_zero(reply) }
+    match words[0].as_str() {
+        "ZRANDMEMBER" => shape(reply),
+        "ZSCAN" => without_negative_zero(with_parsed_numbers(reply)),
+        _ => without_negative_zero(reply),
+    }
+}
+
+/// In a large set, the `ZSCAN` of Redis shows 17 digits of each score.
+fn with_parsed_numbers(reply: Reply) -> Reply {
+    match reply {
+        Reply::Array(items) => Reply::Array(items.into_iter().map(with_parsed_numbers).collect()),
+        Reply::Bulk(text) => match String::from_utf8_lossy(&text).parse() {
+            Ok(number) => Reply::Double(number),
+            Err(_) => Reply::Bulk(text),
+        },
+        other => other,
+    }
 }
 
 /// Redis keeps the sign of a zero only in large sets.
