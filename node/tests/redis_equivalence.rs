@@ -420,7 +420,7 @@ fn missing_features_are_named_in_errors_and_are_not_listed() {
 #[test]
 fn refused_commands_have_the_flag_unsupported() {
     let is_local = |spec: &&Spec| matches!(spec.handler, Handler::Answer(_));
-    for spec in specs().filter(is_local) {
+    for spec in specs().filter(is_local).filter(|spec| spec.name != "quit") {
         let mut command = words(&spec.name.replace('|', " "));
         command.resize(spec.arity.unsigned_abs() as usize, b"1".to_vec());
         let reply = String::from_utf8(Ours::new().run(&command)).unwrap();
