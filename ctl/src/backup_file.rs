@@ -1,6 +1,7 @@
 //! Backup files on this machine: their names, and how they are written and checked.
 
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -16,6 +17,9 @@ use tokio::fs::File;
 use crate::common::{self, internal};
 use crate::error::{Error, Kind, Result};
 
+pub const RDB_HINT: &str = "load it into a server of the same version: `redis-server --bind 127.0.0.1 \
+                            --port 6390 --save '' --dir FOLDER --dbfilename NAME`. Then run \
+                            `paxosctl import redis://127.0.0.1:6390`";
 const ENDING: &str = ".paxos";
 /// Number of characters of a [`stamp`].
 const STAMP_LEN: usize = "20261221T140211.042Z".len();
@@ -111,6 +115,7 @@ pub async fn check_for_restore(
     releases: &BTreeMap<String, Release>,
     path: &Path,
 ) -> Result<Option<CheckedBackup>> {
+    refuse_rdb(path)?;
     let Some(found) = check(releases, path).await? else { return Ok(None) };
     let needed = found.facts.store_version;
     match found.store_version_newest.filter(|newest| *newest < needed) {
@@ -121,6 +126,18 @@ pub async fn check_for_restore(
             ))
             .hint("use the release that the former cluster ran, or a newer one")),
     }
+}
+
+fn refuse_rdb(path: &Path) -> Result<()> {
+    let mut magic = [0; 6];
+    // The check of the backup reports a file that cannot be read.
+    let _ = std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut magic));
+    if !matches!(&magic, b"REDIS0" | b"VALKEY") {
+        return Ok(());
+    }
+    Err(Error::usage(format!("{} is no backup of a cluster", path.display()))
+        .because("it is an RDB file of Redis or Valkey")
+        .hint(RDB_HINT))
 }
 
 /// Reads a backup, and returns facts such as its state hash. Returns `None` if `releases` has no

@@ -13,12 +13,14 @@ pub mod completions;
 pub mod debug;
 pub mod destroy;
 pub mod exec;
+pub mod export;
 pub mod gateway;
 pub mod import;
 pub mod init;
 pub mod logs;
 pub mod man;
 pub mod member;
+pub mod migrate;
 pub mod monitor;
 pub mod recover;
 pub mod restore;
@@ -123,6 +125,7 @@ pub enum Save {
     Recover(recover::Args),
     Skip(skip::Args),
     Import(import::Args),
+    Export(export::Args),
     #[command(subcommand)]
     Debug(debug::What),
 }
@@ -136,6 +139,7 @@ impl Verb {
             Verb::Watch(Watch::Status(_) | Watch::Logs(_) | Watch::Call(_) | Watch::Bench(_))
                 | Verb::Run(Run::Start(_))
                 | Verb::SetUp(SetUp::User(_))
+                | Verb::Save(Save::Import(_) | Save::Export(_))
         )
     }
 
@@ -176,7 +180,8 @@ impl Verb {
                 Save::Restore(args) =>    Job::new(Accepted, AfterStep, restore::run(args, context)),
                 Save::Recover(args) =>    Job::new(Accepted, AfterStep, recover::run(args, context)),
                 Save::Skip(args) =>       Job::new(Accepted, AfterStep, skip::run(args, context)),
-                Save::Import(args) =>     Job::new(Refused, AtOnce, import::run(args, context)),
+                Save::Import(args) =>     Job::new(Accepted, ByItself, import::run(args, context)),
+                Save::Export(args) =>     Job::new(Accepted, ByItself, export::run(args, context)),
                 Save::Debug(what) =>      what.job(context),
             },
             Verb::Completions(args) =>    Job::new(Accepted, AtOnce, completions::run(args, context)),

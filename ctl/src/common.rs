@@ -19,6 +19,9 @@ use crate::cli::{Format, Global, Source};
 use crate::error::{self, Error, Kind, Result};
 use crate::ui::{Cell, Interrupt, Style, Ui, Unit};
 
+const COMMANDS_FOR_RUN: &str =
+    "`status`, `logs`, `call`, `bench`, `user`, `start`, `import` and `export`";
+
 #[derive(Debug)]
 pub struct Context {
     pub global: Global,
@@ -135,17 +138,16 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
     if is_folder_of_run(&context.global) {
         return Err(Error::usage("this command cannot work with a cluster of `paxosctl run`")
             .because("it needs hosts with sshd, and an inventory of them")
-            .hint("only `status`, `logs`, `call`, `user` and `start` work with this cluster"));
+            .hint(format!("only {COMMANDS_FOR_RUN} work with this cluster")));
     }
     let path = &context.global.inventory;
     if context.global.source == Source::Default && matches!(path.try_exists(), Ok(false)) {
         return Err(Error::usage("no cluster is selected")
             .because(format!("the default inventory {} does not exist", path.display()))
-            .hint(
+            .hint(format!(
                 "name an inventory with -i or PAXOS_INVENTORY; `paxosctl init HOST… > mine.toml` \
-                 writes one. Only `status`, `logs`, `call`, `user` and `start` also find a running \
-                 `paxosctl run`",
-            ));
+                 writes one. Only {COMMANDS_FOR_RUN} also find a running `paxosctl run`",
+            )));
     }
     if path.starts_with("ssh:") {
         return Err(Error::usage("cannot use an inventory on a host")

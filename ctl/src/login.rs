@@ -1,6 +1,5 @@
 //! How a command logs in to a node as a Redis client.
 
-use std::io::Read;
 use std::time::Duration;
 
 use deploy::certificates::{Trust, explain_io};
@@ -51,7 +50,7 @@ impl Login {
     pub fn credentials(&self) -> Result<Option<(String, String)>> {
         let password = if self.password_stdin {
             let mut text = String::new();
-            std::io::stdin().read_to_string(&mut text).map_err(|cause| {
+            std::io::stdin().read_line(&mut text).map_err(|cause| {
                 Error::usage("cannot read the password from stdin").because(cause)
             })?;
             Some(text.lines().next().unwrap_or_default().to_owned())

@@ -10,7 +10,7 @@ mod view;
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, mpsc};
 
 use anstream::AutoStream;
 use anstyle::AnsiColor;
@@ -241,6 +241,24 @@ impl Ui {
             "y" | "yes" => Ok(()),
             _ => Err(Error::usage("you did not confirm, so nothing was changed")),
         }
+    }
+
+    /// Asks whether the user wants something optional. Without a terminal, or with `--yes`, the answer is no.
+    pub fn offer(&self, question: &str) -> bool {
+        self.can_ask && !self.yes && self.confirm(question).is_ok()
+    }
+
+    /// Returns a channel that gets a message for the next line of stdin. At the end of stdin, it only closes.
+    pub fn next_line(&self) -> mpsc::Receiver<()> {
+        // A key that the user has pressed before the question is no answer. This fails without a terminal.
+        let _ = rustix::termios::tcflush(io::stdin(), rustix::termios::QueueSelector::IFlush);
+        let (sender, receiver) = mpsc::channel();
+        std::thread::spawn(move || {
+            if let Ok(1..) = io::stdin().read_line(&mut String::new()) {
+                let _ = sender.send(());
+            }
+        });
+        receiver
     }
 
     /// Confirms an action that cannot be undone. `--yes` is not sufficient; scripts use `flag`.

@@ -5,10 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const CRATES: [(&str, &str, &[&str]); 22] = [
-    ("ctl", "ctl", &["deploy", "gateway", "monitoring", "hosts", "config", "proof"]),
+const CRATES: [(&str, &str, &[&str]); 23] = [
+    ("ctl", "ctl", &["deploy", "gateway", "migration", "monitoring", "hosts", "config", "proof"]),
     ("ctl/gateway", "gateway", &["gateway-core", "certificate", "monitoring"]),
     ("ctl/gateway/core", "gateway-core", &["resp", "rules"]),
+    ("ctl/migration", "migration", &["proof", "resp"]),
     ("ctl/proof", "proof", &[]),
     (
         "ctl/dev",

@@ -166,7 +166,7 @@ pub(crate) async fn start_patient() -> TestCluster {
 
 /// Returns an address in 127/8 for one cluster. Concurrent tests have different addresses, so their
 /// ports never conflict.
-fn own_address() -> IpAddr {
+pub(crate) fn own_address() -> IpAddr {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     loop {
         let count = COUNT.fetch_add(1, Ordering::SeqCst);

@@ -28,6 +28,7 @@ mod measures;
 mod membership;
 mod memory;
 mod mixed_presets;
+mod moving;
 mod no_doubt;
 mod node_program;
 mod other_nodes;

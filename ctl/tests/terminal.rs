@@ -6,6 +6,7 @@ use std::path::Path;
 
 use crate::lab_site::{Site, TABLE};
 use crate::make_target::free_base_port;
+use crate::moving::servers::{INSTALLED, Redis};
 use crate::node_program::{host_binary, node_binary, paxosctl_binary};
 use tmux::Tmux;
 use wait::blocking::eventually;
@@ -198,9 +199,11 @@ fn each_host_has_a_bar_that_fits_and_ends_with_its_copy() {
     eventually("a key", || {
         (site.ctl(&site.open_inventory(), &["call", "SET", "k", "v"]).code == 0).then_some(())
     });
-    let import = format!("import --replace redis://{}", site.address("n1"));
+    let Some(redis) = Redis::start(INSTALLED, "") else { return };
+    redis.call("SET k v");
+    let import = format!("import --replace {}", redis.url);
     for (command, name, result) in
-        [("backup .", "n", "backup of n"), (&import, "import", "imported 1")]
+        [("backup .", "n", "backup of n"), (&import, "import", "imported and")]
     {
         let terminal = open(site.folder.path(), 60).unwrap();
         terminal.enter(&format!("{paxosctl} {command}"));

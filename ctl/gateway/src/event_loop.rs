@@ -113,7 +113,7 @@ impl EventLoop {
             entries: FxHashMap::default(),
             queue: VecDeque::new(),
             unresolved: FxHashMap::default(),
-            names: Names::default(),
+            names: Names::new(options.routes),
             new_links: NewLinks::default(),
             tls: options.tls,
             buffers: Buffers::default(),

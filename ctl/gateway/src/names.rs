@@ -12,8 +12,11 @@ use std::time::{Duration, Instant};
 /// Minimum time between two lookups of one name.
 const LOOKUP_PAUSE: Duration = Duration::from_secs(1);
 
-#[derive(Default)]
-pub(crate) struct Names(BTreeMap<String, Name>);
+pub(crate) struct Names {
+    names: BTreeMap<String, Name>,
+    /// See [`Options::routes`](crate::Options::routes).
+    routes: Option<BTreeMap<String, String>>,
+}
 
 #[derive(Default)]
 struct Name {
@@ -26,12 +29,22 @@ struct Name {
 }
 
 impl Names {
+    pub(crate) fn new(routes: Option<BTreeMap<String, String>>) -> Names {
+        Names { names: BTreeMap::new(), routes }
+    }
+
     /// Chooses the next address of a name. Returns `None` until its first lookup has ended.
     pub(crate) fn choose(&mut self, address: &str) -> io::Result<Option<SocketAddr>> {
-        let name = self.0.entry(address.to_owned()).or_default();
-        match address.parse() {
+        let route = match &self.routes {
+            Some(routes) => {
+                routes.get(address).ok_or(io::Error::other("it is not in the inventory"))?
+            }
+            None => address,
+        };
+        let name = self.names.entry(address.to_owned()).or_default();
+        match route.parse() {
             Ok(literal) => name.found = vec![literal],
-            Err(_) => name.refresh(address),
+            Err(_) => name.refresh(route),
         }
         let later = name.found.iter().filter(|found| Some(**found) > name.chosen).min();
         name.chosen = later.or(name.found.iter().min()).copied();
@@ -42,11 +55,11 @@ impl Names {
     }
 
     pub(crate) fn chosen(&self, address: &str) -> Option<SocketAddr> {
-        self.0.get(address)?.chosen
+        self.names.get(address)?.chosen
     }
 
     pub(crate) fn retain(&mut self, is_in_use: impl Fn(&str) -> bool) {
-        self.0.retain(|address, _| is_in_use(address));
+        self.names.retain(|address, _| is_in_use(address));
     }
 }
 
@@ -78,18 +91,27 @@ mod tests {
     use super::*;
 
     #[test]
+    fn member_without_a_route_is_not_used() {
+        let mut names =
+            Names::new(Some([("10.0.0.1:1".to_owned(), "127.0.0.1:1".to_owned())].into()));
+        assert_eq!(names.choose("10.0.0.1:1").unwrap(), "127.0.0.1:1".parse().ok());
+        assert!(names.choose("10.0.0.2:1").is_err());
+        assert_eq!(names.chosen("10.0.0.2:1"), None);
+    }
+
+    #[test]
     fn heartbeats_try_each_known_address_while_lookups_fail_and_links_follow_them() {
         // The lookup of a name without a port fails, and sends no packet.
         let found = ["[::1]:1", "127.0.0.2:1", "127.0.0.1:1"].map(|it| it.parse().unwrap());
         let name = Name { found: found.to_vec(), ..Name::default() };
-        let mut names = Names([("db".to_owned(), name)].into());
+        let mut names = Names { names: [("db".to_owned(), name)].into(), routes: None };
         for index in [2, 1, 0, 2] {
             assert_eq!(names.choose("db").unwrap(), Some(found[index]));
             assert_eq!(names.chosen("db"), Some(found[index]));
-            while names.0["db"].lookup.as_ref().is_some_and(|lookup| !lookup.is_finished()) {
+            while names.names["db"].lookup.as_ref().is_some_and(|lookup| !lookup.is_finished()) {
                 thread::yield_now();
             }
         }
-        assert!(names.0["db"].last_error.is_some());
+        assert!(names.names["db"].last_error.is_some());
     }
 }

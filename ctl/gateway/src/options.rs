@@ -1,5 +1,6 @@
 //! The settings of a gateway.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +9,8 @@ use std::time::Duration;
 pub struct Options {
     /// The `host:port` of some nodes. They name the other members.
     pub seeds: Vec<String>,
+    /// For the `host:port` of each node: where this machine reaches it. Other members are then not used.
+    pub routes: Option<BTreeMap<String, String>>,
     /// The address for clients. With port 0, the system chooses a port.
     pub listen: SocketAddr,
     /// The address for `/metrics`, `/readyz` and `/healthz`.
@@ -24,6 +27,14 @@ impl Options {
     /// Returns the defaults of `paxosctl gateway`.
     pub fn new(seeds: Vec<String>, listen: SocketAddr) -> Options {
         let hold = Duration::from_secs(15);
-        Options { seeds, listen, http: None, tls: None, hold, memory_bytes_max: 1 << 30 }
+        Options {
+            seeds,
+            routes: None,
+            listen,
+            http: None,
+            tls: None,
+            hold,
+            memory_bytes_max: 1 << 30,
+        }
     }
 }

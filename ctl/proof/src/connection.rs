@@ -110,6 +110,12 @@ impl Connection {
         Connection { patience, ..self }
     }
 
+    /// Reads up to this many bytes at once, which is faster for long replies.
+    pub fn with_buffer(mut self, bytes: usize) -> Connection {
+        self.input.reserve(bytes);
+        self
+    }
+
     /// Refuses longer replies. This limits the memory that a hostile node can take.
     pub fn with_replies_up_to(self, reply_bytes_max: usize) -> Connection {
         Connection { reply_bytes_max, ..self }

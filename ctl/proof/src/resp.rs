@@ -38,7 +38,7 @@ impl Reply {
         }
     }
 
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         size_of::<Reply>()
             + match self {
                 Reply::Simple(text) | Reply::Error(text) => text.len(),

@@ -36,7 +36,7 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(2);
 const REPLY_WITHIN: Duration = Duration::from_secs(15);
 /// Enough for the longest value, and for a million keys. An attacker may control the node.
 const REPLY_BYTES_MAX: usize = 16 << 20;
-pub(super) const TLS_HINT: &str =
+const TLS_HINT: &str =
     "`paxosctl up --dry-run` shows whether the nodes have the certificates of the inventory";
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
@@ -130,7 +130,7 @@ impl Cluster {
 
 /// Corrects the error "unavailable" after failed connections. If this machine does not reach the client
 /// ports of `target`, no node was asked, and the cluster may be healthy.
-pub(super) async fn unless_blocked(error: Error, target: &Target) -> Error {
+async fn unless_blocked(error: Error, target: &Target) -> Error {
     let addresses = target.nodes.iter().map(|address| target.route(address).to_owned());
     if !deploy::preflight::are_blocked(addresses.collect()).await {
         return error;

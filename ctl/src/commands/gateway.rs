@@ -77,7 +77,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         if tls || ca.is_some() { Some(Trust::of(ca.as_deref())?.client_config()) } else { None };
     // With `-v`, the trace runs already.
     let _trace = (context.global.verbose == 0).then(ui::start_service_tracing);
-    let options = Options { seeds, listen, http, tls, hold, memory_bytes_max: memory };
+    let options =
+        Options { seeds, routes: None, listen, http, tls, hold, memory_bytes_max: memory };
     let running = gateway::start(options).map_err(explain_start)?;
     let mut returns = tokio::time::interval(RETURN_MEMORY_EVERY);
     while !running.has_ended() {

@@ -1,12 +1,8 @@
-//! Tests of backup, restore, recovery after the loss of a majority, and import from Redis, on lab
-//! hosts.
+//! Tests of backup, restore, and recovery after the loss of a majority, on lab hosts.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
 use crate::lab_site::{Said, Site};
 use crate::node_program::node_that_can_break_rules;
@@ -25,69 +21,6 @@ fn backup(site: &Site, inventory: &Path, name: &str) -> Value {
     let said = site.ctl(inventory, &["backup", name, "-o", "json"]).expect(0).json();
     assert_eq!(said["checked"], true, "{said}");
     said
-}
-
-/// A Redis server with keys of all types, two databases, a function, and a string that is too long
-/// for one command. It is killed when this value is dropped.
-struct Redis {
-    server: Child,
-    url: String,
-}
-
-impl Redis {
-    /// Starts the server and writes the data. Returns `None` if this machine has no `redis-server`.
-    fn start() -> Option<Redis> {
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let mut server = Command::new("redis-server");
-        server.args(["--port", &port.to_string(), "--save", "", "--bind", "127.0.0.1"]);
-        let server = server.stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()?;
-        let redis = Redis { server, url: format!("redis://127.0.0.1:{port}") };
-        let mut stream =
-            eventually("Redis answers", || TcpStream::connect(("127.0.0.1", port)).ok());
-        let commands = "SET city Gouda\r\nSET short lived PX 600000\r\nRPUSH queue a b\r\n\
-                        HSET user name Ann age 7\r\nSADD tags x\r\nZADD rank 1.5 a 2 b\r\n\
-                        XADD events 1-1 f v\r\nPEXPIRE events 600000\r\n\
-                        FUNCTION LOAD \"#!lua name=lib\\n\
-                        redis.register_function('answer', function() return 42 end)\"\r\n\
-                        SETRANGE huge 70000000 x\r\nSELECT 5\r\nSET other 5\r\nQUIT\r\n";
-        stream.write_all(commands.as_bytes()).unwrap();
-        let mut replies = String::new();
-        stream.read_to_string(&mut replies).unwrap();
-        let expected = "+OK +OK :2 :2 :1 :2 $3 1-1 :1 $3 lib :70000001 +OK +OK +OK ";
-        assert_eq!(replies.replace("\r\n", " "), expected);
-        Some(redis)
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.server.kill();
-        let _ = self.server.wait();
-    }
-}
-
-fn import(site: &Site, inventory: &Path) {
-    let Some(redis) = Redis::start() else {
-        return crate::skipped("import, because there is no redis-server");
-    };
-    let url = &redis.url;
-    site.ctl(inventory, &["import", url]).expect(7).says("--replace");
-    let said = site.ctl(inventory, &["import", url, "--replace"]).expect(2);
-    said.says("a string must fit into one command").says("`huge`").says("nothing was imported");
-    let said = site.ctl(inventory, &["import", url, "--replace", "--skip-unsupported"]).expect(0);
-    said.says("imported 8 keys").says("2 of them with an expiry time").says("1 unsupported");
-    assert_eq!(call(site, inventory, &["FCALL", "answer", "0"]), "42");
-    assert_eq!(call(site, inventory, &["LINDEX", "queue", "1"]), "b");
-    assert_eq!(call(site, inventory, &["SISMEMBER", "tags", "x"]), "1");
-    assert_eq!(call(site, inventory, &["ZSCORE", "rank", "a"]), "1.5");
-    assert_eq!(call(site, inventory, &["XLEN", "events"]), "1");
-    assert_eq!(call(site, inventory, &["EXISTS", "huge", "other"]), "0");
-    // `COPY` refuses, because the key `other` exists in database 5.
-    assert_eq!(call(site, inventory, &["COPY", "city", "other", "DB", "5"]), "0");
-    assert_eq!(call(site, inventory, &["GET", "city"]), "Gouda");
-    assert_eq!(call(site, inventory, &["HGET", "user", "name"]), "Ann");
-    let left_ms: u64 = call(site, inventory, &["PTTL", "short"]).parse().unwrap();
-    assert!((1..=600_000).contains(&left_ms), "{left_ms}");
 }
 
 /// A shell script that runs on a host. It asks the node for a snapshot of everything that the
@@ -293,5 +226,4 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     for secret in ["private_key", "Leiden", "visits"] {
         assert!(!archive.contains(secret), "the bundle contains `{secret}`");
     }
-    import(&site, inventory);
 }

@@ -2,7 +2,7 @@
 //! of the operator, and must notice a changed node program.
 
 use std::fs;
-use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpListener;
 use std::process::Command;
 
@@ -210,46 +210,8 @@ fn long_reply_of_a_node_is_refused() {
         let (_folder, path) = node_that_answers("client_port", answer);
         let said = paxosctl(&["-i", &path, "call", "GET", "k"]);
         assert!(said.stderr.contains("needs too much memory"), "{}", said.stderr);
-        paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("GARBLED");
+        paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("needs too much memory");
     }
-}
-
-/// The source has a hash with a long name, one long field, and many empty ones. `import` copies the name
-/// for each field, so it must send its commands before it has made all of them.
-#[test]
-fn hostile_source_of_an_import_takes_little_memory() {
-    let (name, field) = ("k".repeat(30_000), "f".repeat(40_000));
-    let keys = format!("*2\r\n$1\r\n0\r\n*1\r\n$30000\r\n{name}\r\n");
-    let empty = "$0\r\n\r\n".repeat(199_999);
-    let fields = format!("*2\r\n$1\r\n0\r\n*200000\r\n$40000\r\n{field}\r\n{empty}");
-    // One server is the source and the cluster.
-    let server = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = server.local_addr().unwrap();
-    let answer = move |command: &str| match command {
-        "SCAN" => keys.clone(),
-        "HSCAN" => fields.clone(),
-        "INFO" => "$10\r\ndb0:keys=1\r\n".to_owned(),
-        "SELECT" | "CONFIG" => "+OK\r\n".to_owned(),
-        "FUNCTION" => "-ERR unknown command\r\n".to_owned(),
-        "TYPE" => "+hash\r\n".to_owned(),
-        "HSET" => "-OOM full\r\n".to_owned(),
-        "DBSIZE" | "DEL" => ":0\r\n".to_owned(),
-        _ => String::new(),
-    };
-    std::thread::spawn(move || {
-        for (client, answer) in server.incoming().flatten().zip(std::iter::repeat_n(answer, 20)) {
-            std::thread::spawn(move || {
-                let mut lines = BufReader::new(&client).lines().map_while(Result::ok);
-                lines.try_for_each(|line| (&client).write_all(answer(&line).as_bytes()))
-            });
-        }
-    });
-    let (_folder, path) = inventory_with("client_port", address.port());
-    let line =
-        format!("ulimit -d 1000000; {} -i {path} import redis://{address}", paxosctl_binary());
-    Said::of(Command::new("sh").args(["-c", &line]).output().unwrap())
-        .says("the error OOM")
-        .never_says(&"k".repeat(201));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::ssh_logins::with_home;
 use crate::lab_site::{HEALTHY, Said, Site};
 use crate::make_target::free_base_port;
+use crate::moving::servers::{INSTALLED, Redis};
 use crate::skipped;
 use wait::blocking::eventually;
 
@@ -36,8 +37,12 @@ fn commands_reach_nodes_at_their_public_addresses() {
     cloud.ctl("bench --yes --clients 1 --keys 10 --duration 200ms").expect(0);
     // Like any other client, `import` expects the public address in the certificate of its source.
     let ca = cloud.inventory.with_file_name("ca.pem");
-    let import = format!("import -n n2 --replace rediss://{n1}/0 --source-ca {}", ca.display());
-    cloud.ctl(&import).expect(0).says("imported 1 keys");
+    let import = format!("import --replace rediss://{n1}/0 --redis-ca {}", ca.display());
+    cloud.ctl(&import).expect(2).says("are the same");
+    if let Some(redis) = Redis::start(INSTALLED, "") {
+        redis.call("SET town Edam");
+        cloud.ctl(&format!("import --replace {}", redis.url)).expect(0).says("compared 1 key");
+    }
 
     cloud.private_prometheus_keeps_the_private_addresses();
     cloud.own_prometheus_reads_all_nodes();

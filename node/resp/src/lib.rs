@@ -3,7 +3,9 @@
 mod command;
 mod double;
 pub mod gateway;
+pub mod glob;
 pub mod inline;
+mod key_hash_slot;
 pub mod number;
 mod reply;
 mod request;
@@ -11,6 +13,7 @@ mod writer;
 
 pub use command::{Args, Command, CommandBuf, put_word};
 pub use double::DoubleText;
+pub use key_hash_slot::{HASH_SLOTS, hash_slot};
 pub use reply::Reply;
 pub use request::{
     ParsedRequest, ProtocolError, RequestLimits, RequestParser, longer_than, whole_bytes_max,

@@ -11,7 +11,6 @@ mod effects;
 mod element;
 mod expires;
 mod expiring;
-mod key_hash_slot;
 mod key_versions;
 mod kind;
 mod loader;
@@ -23,6 +22,7 @@ mod tree;
 mod undo;
 mod unexpired;
 
+pub use resp::{HASH_SLOTS, hash_slot};
 use rules::rule;
 
 pub(crate) use self::collection::Collection;
@@ -31,7 +31,6 @@ pub(crate) use self::editor::Editor;
 use self::effects::Effects;
 pub use self::effects::{KeyId, KeyList, Publication, Recording, Topic};
 pub(crate) use self::expires::ExpiresAt;
-pub use self::key_hash_slot::{HASH_SLOTS, hash_slot};
 use self::key_versions::KeyVersions;
 pub(crate) use self::kind::{Element, Field, Kind, score};
 pub(crate) use self::loader::IncompleteRecord;

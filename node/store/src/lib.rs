@@ -13,7 +13,6 @@
 pub mod activity;
 mod budget;
 pub mod commands;
-mod glob;
 mod keyspace;
 mod rights;
 #[cfg(feature = "mutants")]

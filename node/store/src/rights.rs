@@ -6,7 +6,7 @@ mod categories;
 
 pub use self::categories::Categories;
 use crate::budget::{Budget, Limit};
-use crate::glob;
+use crate::resp::glob;
 
 const RULES_BYTES_MAX: usize = 4 << 10;
 /// This many comparisons of bytes or rules cost one step of the request.

@@ -3,7 +3,7 @@
 //! There is no `COMMAND DOCS`. If `redis-cli` gets an error for it, it shows its own help texts.
 
 use super::{PATTERN_STEPS, find};
-use crate::glob;
+use crate::resp::glob;
 use crate::resp::{Command, CommandBuf, Reply};
 use crate::rights::Categories;
 use crate::spec::{Begin, CommandContext, Find, Keys, Spec, answer, help, shown, syntax_error};

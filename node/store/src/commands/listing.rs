@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::items::signed_count;
 use super::prelude::*;
-use crate::glob;
 use crate::keyspace::Unexpired;
+use crate::resp::glob;
 
 /// Maximum number of keys or elements that one call of a scan looks at.
 const SCAN_COUNT_MAX: usize = 10_000;

@@ -3,7 +3,7 @@
 use super::PATTERN_STEPS;
 use super::connection::REDIS_VERSION;
 use crate::activity::{SlowLog, Totals};
-use crate::glob;
+use crate::resp::glob;
 use crate::resp::number::{integer, parse_i64};
 use crate::resp::{Args, Reply, ReplyWriter};
 use crate::spec::{

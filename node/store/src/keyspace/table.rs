@@ -5,8 +5,8 @@
 
 use std::hash::Hasher;
 
-use super::key_hash_slot::hash_slot;
 use super::tree::{Key, Tree, Value};
+use crate::resp::hash_slot;
 
 /// The position of a record, which is computed from its key. A hash has 53 bits, because some client
 /// languages have no exact numbers with more bits.

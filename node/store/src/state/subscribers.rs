@@ -15,8 +15,8 @@ use super::Store;
 use super::execution::Outcome;
 use super::read::View;
 use crate::budget::STEP_BYTES;
-use crate::glob;
 use crate::keyspace::{Collection, Kind, Publication, Record, SUBSCRIBERS, Topic};
+use crate::resp::glob;
 
 /// A pattern that needs more comparisons for a channel does not match it. So one subscriber cannot make
 /// all messages fail.

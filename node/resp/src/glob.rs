@@ -2,11 +2,11 @@
 //! results as Redis. The time is at most proportional to the length of the pattern multiplied by
 //! the length of the text.
 
-use crate::resp::Reply;
+use crate::reply::Reply;
 
 /// Whether `pattern` matches `text`. Each comparison of two bytes uses up one of `steps`. Returns
 /// the error for the client if no steps are left.
-pub(crate) fn matches(pattern: &[u8], text: &[u8], steps: &mut usize) -> Result<bool, Reply> {
+pub fn matches(pattern: &[u8], text: &[u8], steps: &mut usize) -> Result<bool, Reply> {
     const TOO_LONG: &str = "ERR the pattern takes too long: use fewer `*`, or a longer prefix";
     // As in Redis, a pattern such as `**` does not match an empty text.
     if text.is_empty() {
@@ -77,7 +77,6 @@ fn class(pattern: &[u8], byte: u8) -> (bool, &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::thread_time;
 
     #[test]
     fn patterns() {
@@ -117,13 +116,11 @@ mod tests {
         assert_eq!(matches(&[&pattern[..], b"b"].concat(), &[b'a'; 500], &mut 10_000), Ok(false));
     }
 
-    /// A step for a star must not look at the following stars. It would take minutes here.
+    /// A step for a star must not look at the following stars. This test would then run for hours.
     #[test]
     fn long_row_of_stars_is_fast() {
-        let pattern = [&b"*".repeat(500_000)[..], b"b"].concat();
-        let began = thread_time();
-        assert_eq!(matches(&pattern, b"a", &mut 1_000_000), Ok(false));
-        assert!((thread_time() - began).as_secs() < 5);
+        let pattern = [&b"*".repeat(10_000_000)[..], b"b"].concat();
+        assert_eq!(matches(&pattern, b"a", &mut 20_000_000), Ok(false));
     }
 
     /// The number of comparisons is at most the product of the two lengths. If the caller allows

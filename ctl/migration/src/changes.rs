@@ -1,0 +1,173 @@
+//! Collects the names of the keys that change at the source. A task for each master reads them all the time.
+//!
+//! They come from `CLIENT TRACKING … BCAST`, or from keyspace events where a provider forbids it. Neither
+//! reports all changes of consumer groups, or `SWAPDB`. Events also miss a flush.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use proof::connection::{Connection, Lost, command};
+use proof::resp::Reply;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::error::{Error, Result, Side};
+use crate::replies;
+use crate::server::Server;
+
+/// Redis can close idle clients (its setting `timeout`), and a dead connection must not look quiet.
+const PROBE_AFTER: Duration = Duration::from_secs(1);
+const COMMANDS_ON_ALL_KEYS: [&str; 3] = ["swapdb", "flushall", "flushdb"];
+
+#[derive(Default)]
+pub(crate) struct Changes {
+    /// A name stands for the keys of all databases. Keys that have expired are among them.
+    pub(crate) names: HashSet<Bytes>,
+    /// Whether any key may have changed.
+    pub(crate) are_all: bool,
+}
+
+type Request = oneshot::Sender<Result<Changes, Lost>>;
+
+pub(crate) struct Feed {
+    listeners: Vec<mpsc::Sender<Request>>,
+    /// The calls of [`COMMANDS_ON_ALL_KEYS`] at the last look.
+    call_count: u64,
+}
+
+impl Feed {
+    /// Fails with [`Error::CannotFollow`] if the source reports no changes.
+    pub(crate) async fn open(source: &mut Server<'_>) -> Result<Feed> {
+        let call_count = calls_on_all_keys(source).await?;
+        let (server, probe) = match track(source).await {
+            // Unlike `PING`, a read makes a lagging node of ours catch up.
+            Ok(server) => (server, "DBSIZE"),
+            Err(Error::Refused(_, said)) => match subscribe(source).await? {
+                Some(server) => (server, "PING"),
+                None => return Err(Error::CannotFollow(said)),
+            },
+            Err(other) => return Err(other),
+        };
+        let mut listeners = Vec::new();
+        for connection in server.into_connections() {
+            let (sender, requests) = mpsc::channel(1);
+            tokio::spawn(Listener { connection, probe, changes: Changes::default() }.run(requests));
+            listeners.push(sender);
+        }
+        Ok(Feed { listeners, call_count })
+    }
+
+    /// Returns the changes since the last call. They include each write that was answered before this call.
+    pub(crate) async fn take(&mut self, source: &mut Server<'_>) -> Result<Changes> {
+        let mut all = Changes::default();
+        for listener in &self.listeners {
+            let (request, answer) = oneshot::channel();
+            let _ = listener.send(request).await;
+            let answer = answer.await.unwrap_or(Err(Lost::Closed));
+            let changes = answer.map_err(|lost| Error::Lost(Side::Source, lost))?;
+            all.names.extend(changes.names);
+            all.are_all |= changes.are_all;
+        }
+        let call_count = calls_on_all_keys(source).await?;
+        all.are_all |= call_count != self.call_count;
+        self.call_count = call_count;
+        Ok(all)
+    }
+}
+
+async fn track<'a>(source: &Server<'a>) -> Result<Server<'a>> {
+    let mut server = source.open_another().await?;
+    server.tell_all(&[b"HELLO", b"3"]).await?;
+    server.tell_all(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]).await?;
+    Ok(server)
+}
+
+/// Returns `None` unless each master publishes all events.
+async fn subscribe<'a>(source: &Server<'a>) -> Result<Option<Server<'a>>> {
+    let mut server = source.open_another().await?;
+    for master in 0..server.facts.masters.len() {
+        let flags = server.setting(master, "notify-keyspace-events").await?.unwrap_or_default();
+        if !flags.contains('E') || !flags.contains('A') {
+            return Ok(None);
+        }
+        if let Reply::Error(_) = server.ask(master, &[b"PSUBSCRIBE", b"__keyevent@*"]).await? {
+            return Ok(None);
+        }
+    }
+    Ok(Some(server))
+}
+
+async fn calls_on_all_keys(source: &mut Server<'_>) -> Result<u64> {
+    let info = source.info("commandstats").await?;
+    let calls = info.calls().filter(|(name, _)| COMMANDS_ON_ALL_KEYS.contains(name));
+    Ok(calls.map(|(_, count)| count).fold(0, u64::wrapping_add))
+}
+
+struct Listener {
+    connection: Connection,
+    /// A command without effect that this connection may send.
+    probe: &'static str,
+    changes: Changes,
+}
+
+impl Listener {
+    async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
+        let mut probes = tokio::time::interval(PROBE_AFTER);
+        let lost = loop {
+            let result = tokio::select! {
+                reply = self.connection.receive() => reply.map(|reply| _ = self.note(reply)),
+                _ = probes.tick() => self.round_trip().await,
+                request = requests.recv() => {
+                    let Some(request) = request else { return };
+                    let _ = request.send(self.take().await);
+                    Ok(())
+                }
+            };
+            if let Err(lost) = result {
+                break lost;
+            }
+        };
+        if let Some(request) = requests.recv().await {
+            let _ = request.send(Err(lost));
+        }
+    }
+
+    async fn take(&mut self) -> Result<Changes, Lost> {
+        // Redis sends invalidations at the end of an iteration, so they can follow the first reply.
+        self.round_trip().await?;
+        self.round_trip().await?;
+        Ok(std::mem::take(&mut self.changes))
+    }
+
+    async fn round_trip(&mut self) -> Result<(), Lost> {
+        self.connection.send_all([&command(&[self.probe.as_bytes()])]).await?;
+        loop {
+            let reply = self.connection.receive().await?;
+            if self.note(reply) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns true for the reply to the probe.
+    fn note(&mut self, reply: Reply) -> bool {
+        let Reply::Array(mut message) = reply else {
+            // After an error, the probe does not prove that all changes have arrived.
+            self.changes.are_all |= reply.error_word().is_some();
+            return true;
+        };
+        let (Some(last), Some(Reply::Bulk(kind))) = (message.pop(), message.first()) else {
+            return false;
+        };
+        let names = match &kind[..] {
+            b"invalidate" => replies::strings(last),
+            b"pmessage" => replies::string(last).map(|name| vec![name]),
+            other => return other == b"pong",
+        };
+        match names {
+            Ok(names) => self.changes.names.extend(names),
+            Err(_) => self.changes.are_all = true,
+        }
+        false
+    }
+}

@@ -1,0 +1,187 @@
+//! Finds the keys that need a task, and runs rounds with several workers.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeSet, HashSet};
+use std::time::Instant;
+
+use bytes::Bytes;
+use futures_util::future::{try_join, try_join_all};
+
+use crate::error::{Error, Result, Side};
+use crate::ledger::{Key, Ledger, Task};
+use crate::mark::is_mark;
+use crate::plan::{Event, Operator, Plan};
+use crate::reading;
+use crate::server::Server;
+use crate::value::{Content, Scanned, is_due};
+use crate::worker::Worker;
+
+/// While one worker waits for the disks of the target, the others read.
+const WORKERS: usize = 4;
+const BATCH_KEYS_MAX: usize = 1_000;
+
+pub(crate) struct Copier<'a> {
+    plan: &'a Plan,
+    operator: &'a dyn Operator,
+    workers: Vec<Worker<'a>>,
+    pub(crate) ledger: Ledger,
+    /// The databases in which either side has had keys.
+    databases: BTreeSet<u32>,
+}
+
+/// The keys of both sides, as far as the plan concerns them.
+#[derive(Default)]
+pub(crate) struct Listing {
+    /// It can have a key twice.
+    pub(crate) source: Vec<Key>,
+    pub(crate) target: HashSet<Key>,
+}
+
+impl<'a> Copier<'a> {
+    pub(crate) async fn connect(plan: &'a Plan, operator: &'a dyn Operator) -> Result<Copier<'a>> {
+        let source = Server::discover(Side::Source, &plan.source).await?;
+        let target = Server::discover(Side::Target, &plan.target).await?;
+        if !target.facts.has_expire_time {
+            let why = "it is older than Redis 7.0; use a newer one".to_owned();
+            return Err(Error::Unfit(Side::Target, why));
+        }
+        let mut workers = Vec::new();
+        for _ in 0..WORKERS {
+            let (source, target) = try_join(source.open_another(), target.open_another()).await?;
+            workers.push(Worker { source, target });
+        }
+        Ok(Copier {
+            plan,
+            operator,
+            workers,
+            ledger: Ledger::default(),
+            databases: BTreeSet::new(),
+        })
+    }
+
+    /// The connections for single commands between the rounds.
+    pub(crate) fn sides(&mut self) -> &mut Worker<'a> {
+        &mut self.workers[0]
+    }
+
+    async fn find_databases(&mut self, side: Side) -> Result<()> {
+        let used = match (self.plan.source.database, side) {
+            (Some(only), _) => BTreeSet::from([only]),
+            (None, Side::Source) => self.sides().source.used_databases().await?,
+            (None, Side::Target) => self.sides().target.used_databases().await?,
+        };
+        self.databases.extend(used);
+        Ok(())
+    }
+
+    pub(crate) async fn list(&mut self) -> Result<Listing> {
+        self.find_databases(Side::Source).await?;
+        self.find_databases(Side::Target).await?;
+        let pattern = self.plan.pattern.as_deref().unwrap_or("*");
+        let Worker { source, target } = &mut self.workers[0];
+        let mut listing = Listing::default();
+        for &db in &self.databases {
+            let key = |name: &[u8]| (!is_mark(name)).then(|| Key { db, name: name.into() });
+            try_join(source.select(db), target.select(db)).await?;
+            let mut at_source = |name: &[u8]| listing.source.extend(key(name));
+            let mut at_target = |name: &[u8]| listing.target.extend(key(name));
+            try_join(source.scan(pattern, &mut at_source), target.scan(pattern, &mut at_target))
+                .await?;
+        }
+        Ok(listing)
+    }
+
+    /// Returns the names that the plan concerns.
+    fn concerned<'n>(&self, names: &'n HashSet<Bytes>) -> Vec<&'n [u8]> {
+        let matches = |name: &&[u8]| match self.plan.pattern.as_deref() {
+            None | Some("*") => true,
+            Some(pattern) => {
+                let mut unlimited_steps = usize::MAX;
+                resp::glob::matches(pattern.as_bytes(), name, &mut unlimited_steps) == Ok(true)
+            }
+        };
+        names.iter().map(|name| &name[..]).filter(|name| !is_mark(name)).filter(matches).collect()
+    }
+
+    /// Gives a task to the keys with these names in each database.
+    pub(crate) async fn note_changes(&mut self, names: &HashSet<Bytes>) -> Result<()> {
+        self.find_databases(Side::Source).await?;
+        let now = Instant::now();
+        for name in self.concerned(names) {
+            for &db in &self.databases {
+                self.ledger.note_change(Key { db, name: name.into() }, now);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a key among the reported ones that a program has written. The others have only expired.
+    pub(crate) async fn find_write(&mut self, names: &HashSet<Bytes>) -> Result<Option<Key>> {
+        self.find_databases(Side::Source).await?;
+        let names = self.concerned(names);
+        let source = &mut self.workers[0].source;
+        let mut expired = HashSet::new();
+        let mut suspects = Vec::new();
+        for &db in &self.databases {
+            source.select(db).await?;
+            for reader in reading::begin(source, &names).await? {
+                let key = Key { db, name: reader.key.into() };
+                match (self.ledger.seen(&key), reader.value.map(|value| value.content)) {
+                    (None, Ok(Content::Absent)) => {}
+                    (Some(seen), Ok(Content::Absent | Content::Scanned(Scanned::Hash, _)))
+                        if is_due(seen.deadline, source.facts.now_ms()) =>
+                    {
+                        expired.insert(key.name);
+                    }
+                    _ => suspects.push(key),
+                }
+            }
+        }
+        Ok(suspects.into_iter().find(|key| !expired.contains(&key.name)))
+    }
+
+    /// Does all tasks that are due, and returns their number. With `doing`, it shows the progress.
+    pub(crate) async fn round(&mut self, doing: Option<&'static str>) -> Result<usize> {
+        let mut tasks = self.ledger.take_tasks(Instant::now());
+        let kind = |(task, key): &(Task, Key)| (key.db, *task);
+        tasks.sort_by_key(kind);
+        let batch_len = tasks.len().div_ceil(WORKERS).clamp(1, BATCH_KEYS_MAX);
+        let batches = tasks.chunk_by(|one, other| kind(one) == kind(other));
+        let batches = RefCell::new(batches.flat_map(|same_kind| same_kind.chunks(batch_len)));
+        let next_batch = || batches.borrow_mut().next();
+        let ledger = RefCell::new(&mut self.ledger);
+        let done = Cell::new(0);
+        let advance = |count| {
+            done.set(done.get() + count);
+            if let Some(doing) = doing {
+                self.operator.tell(Event::Progress { doing, done: done.get(), total: tasks.len() });
+            }
+        };
+        advance(0);
+        let work = async |worker: &mut Worker<'a>| {
+            // Redis can close idle clients (its setting `timeout`).
+            try_join(worker.source.tell_all(&[b"PING"]), worker.target.tell_all(&[b"PING"]))
+                .await?;
+            while let Some(batch) = next_batch() {
+                let (db, task) = kind(&batch[0]);
+                let names: Vec<&[u8]> = batch.iter().map(|(_, key)| &*key.name).collect();
+                let outcomes = worker.work(task, db, &names).await?;
+                for ((_, key), (outcome, took)) in batch.iter().zip(outcomes) {
+                    ledger.borrow_mut().record(task, key, outcome, took);
+                }
+                advance(batch.len());
+            }
+            Ok::<(), Error>(())
+        };
+        try_join_all(self.workers.iter_mut().map(|worker| work(worker))).await?;
+        Ok(tasks.len())
+    }
+
+    /// Runs rounds until each key is done or given up. No key may be postponed.
+    pub(crate) async fn drain(&mut self) -> Result<()> {
+        while self.ledger.task_count() > 0 {
+            self.round(None).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,73 @@
+//! Copies the libraries of `FUNCTION LOAD`. They belong to no database, and their changes are not reported.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use proof::resp::Reply;
+
+use crate::error::{Error, Result, Side, Unsupported};
+use crate::replies::{self, Parsed, field};
+use crate::server::Server;
+
+/// The code of each library, by its name.
+pub(crate) type Libraries = BTreeMap<String, Bytes>;
+
+/// The inner error says why the server does not show its libraries.
+async fn read(server: &mut Server<'_>) -> Result<Parsed<Libraries>> {
+    let library = |reply| {
+        let pairs = replies::array(reply)?;
+        let code = replies::string(field(&pairs, "library_code"))?;
+        Ok((replies::text(field(&pairs, "library_name"))?, code))
+    };
+    Ok(match server.ask(0, &[b"FUNCTION", b"LIST", b"WITHCODE"]).await? {
+        // Redis 6 has no functions.
+        Reply::Error(said) if said.starts_with("ERR unknown command") => Ok(Libraries::new()),
+        reply => replies::array(reply).and_then(|all| all.into_iter().map(library).collect()),
+    })
+}
+
+pub(crate) async fn read_source(
+    source: &mut Server<'_>,
+    unsupported: &mut Unsupported,
+) -> Result<Libraries> {
+    Ok(read(source).await?.unwrap_or_else(|said| {
+        unsupported.add(&format!("the source answers: {said}"), "the functions");
+        Libraries::new()
+    }))
+}
+
+/// Gives the target the libraries of the source, and compares them. `copied` has the result of the last call.
+/// Libraries that only the target has stay, unless that call has copied them.
+pub(crate) async fn copy(
+    source: &mut Server<'_>,
+    target: &mut Server<'_>,
+    copied: &mut Libraries,
+    unsupported: &mut Unsupported,
+) -> Result<()> {
+    let wanted = read_source(source, unsupported).await?;
+    for name in copied.keys().filter(|name| !wanted.contains_key(*name)) {
+        target.tell_all(&[b"FUNCTION", b"DELETE", name.as_bytes()]).await?;
+    }
+    copied.clear();
+    for (name, code) in wanted {
+        match target.tell_all(&[b"FUNCTION", b"LOAD", b"REPLACE", &code]).await {
+            Ok(()) => _ = copied.insert(name, code),
+            Err(Error::Refused(_, said)) => {
+                unsupported
+                    .add(&format!("the target answers: {said}"), format!("the library {name}"));
+            }
+            Err(other) => return Err(other),
+        }
+    }
+    if copied.is_empty() {
+        return Ok(());
+    }
+    let found = read(target).await?.map_err(|said| Error::Refused(Side::Target, said))?;
+    match copied.iter().find(|(name, code)| found.get(*name) != Some(code)) {
+        Some((name, _)) => Err(Error::Differs {
+            key: format!("the library {name}"),
+            reason: "its code differs".to_owned(),
+        }),
+        None => Ok(()),
+    }
+}

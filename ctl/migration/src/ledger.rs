@@ -1,0 +1,280 @@
+//! The state of each key of a move. This module has no I/O.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use crate::error::Unsupported;
+use crate::value::{Deadline, earlier};
+
+/// A key is given up after this many failures without a reported change between them.
+const FAILURES_MAX: u8 = 3;
+/// A larger key is copied again only after it was quiet for a while, or in the last rounds. Otherwise a long
+/// queue would load both sides without end.
+const LARGE_BYTES: usize = 64 << 10;
+const QUIET_FOR: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Key {
+    pub(crate) db: u32,
+    pub(crate) name: Rc<[u8]>,
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const SHOWN_BYTES: usize = 80;
+        let shown = String::from_utf8_lossy(&self.name[..self.name.len().min(SHOWN_BYTES)]);
+        let dots = if self.name.len() > SHOWN_BYTES { "..." } else { "" };
+        write!(out, "the key {shown:?}{dots}")?;
+        if self.db > 0 {
+            write!(out, " in database {}", self.db)?;
+        }
+        Ok(())
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Task {
+    /// Give the target the value of the source, or delete its key.
+    Copy,
+    /// Like `Copy`, but never delete. The move has not written this key, so the target may have its own.
+    CopyIfPresent,
+    Compare,
+    /// Create the key at once, unless the target has it.
+    Add,
+    /// Only read the source.
+    Inspect,
+}
+
+/// What the last read has shown of an existing key.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Seen {
+    pub(crate) memory_bytes: usize,
+    /// The earliest deadline of the key and its fields.
+    pub(crate) deadline: Deadline,
+    pub(crate) is_stream: bool,
+}
+
+/// The result of a task.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    /// The target was written. `None` if its key was deleted.
+    Copied(Option<Seen>),
+    /// Nothing is left to do. `None` if the key is no longer a part of the move.
+    Done(Option<Seen>),
+    Unsupported(String),
+    Failed(String),
+}
+
+#[derive(Default)]
+struct Entry {
+    seen: Option<Seen>,
+    task: Option<Task>,
+    failure_count: u8,
+    /// Its share in the time of its last copy.
+    copy_us: u32,
+}
+
+#[derive(Default)]
+pub(crate) struct Ledger {
+    entries: HashMap<Key, Entry>,
+    /// The keys that have a task, each once.
+    queue: Vec<Key>,
+    /// The large keys that need a copy, with the time of their last change.
+    postponed: HashMap<Key, Instant>,
+    /// The streams, with the time that their last task took.
+    streams: HashMap<Key, Duration>,
+    unsupported: HashMap<Key, String>,
+    /// The keys that were given up, with the last reason.
+    failed: HashMap<Key, String>,
+}
+
+impl Ledger {
+    /// Gives a task to a key, instead of the task that it has.
+    pub(crate) fn assign(&mut self, key: Key, task: Task) {
+        self.postponed.remove(&key);
+        self.failed.remove(&key);
+        let entry = self.entries.entry(key.clone()).or_default();
+        entry.failure_count = 0;
+        if entry.task.replace(task).is_none() {
+            self.queue.push(key);
+        }
+    }
+
+    /// Notes that the source has reported a change of this key.
+    pub(crate) fn note_change(&mut self, key: Key, now: Instant) {
+        match self.entries.get(&key) {
+            Some(Entry { seen: Some(seen), .. }) if seen.memory_bytes > LARGE_BYTES => {
+                self.assign(key.clone(), Task::Copy);
+                self.postponed.insert(key, now);
+            }
+            None | Some(Entry { task: Some(Task::CopyIfPresent), .. }) => {
+                self.assign(key, Task::CopyIfPresent);
+            }
+            Some(_) => self.assign(key, Task::Copy),
+        }
+    }
+
+    /// Call this if any key may have changed.
+    pub(crate) fn compare_all(&mut self) {
+        let written = self.entries.iter().filter(|(_, it)| it.task != Some(Task::CopyIfPresent));
+        for key in Vec::from_iter(written.map(|(key, _)| key.clone())) {
+            self.assign(key, Task::Compare);
+        }
+    }
+
+    /// Adds the tasks that wait for the last rounds. Changes of consumer groups are not reported, so each
+    /// stream is compared.
+    pub(crate) fn begin_last_rounds(&mut self) {
+        self.postponed.clear();
+        for key in Vec::from_iter(self.streams.keys().chain(self.failed.keys()).cloned()) {
+            let task = self.entries[&key].task.unwrap_or(Task::Compare);
+            self.assign(key, task);
+        }
+    }
+
+    /// Removes the tasks for one round. Each of them needs a call of [`Ledger::record`].
+    pub(crate) fn take_tasks(&mut self, now: Instant) -> Vec<(Task, Key)> {
+        self.postponed.retain(|_, changed_at| now - *changed_at < QUIET_FOR);
+        let due = self.queue.extract_if(.., |key| !self.postponed.contains_key(key));
+        let with_task = |key| {
+            let task = self.entries.get_mut(&key).and_then(|entry| entry.task.take());
+            (task.expect("each key in the queue has a task"), key)
+        };
+        due.map(with_task).collect()
+    }
+
+    pub(crate) fn record(&mut self, task: Task, key: &Key, outcome: Outcome, took: Duration) {
+        let entry = self.entries.get_mut(key).expect("a key with a task has an entry");
+        self.unsupported.remove(key);
+        match outcome {
+            Outcome::Copied(seen) => {
+                entry.seen = seen;
+                entry.copy_us = took.as_micros().try_into().unwrap_or(u32::MAX);
+                entry.task = Some(Task::Compare);
+            }
+            Outcome::Done(Some(seen)) => {
+                // The report of a field that has expired since the copy can still arrive.
+                let deadline = earlier(seen.deadline, entry.seen.and_then(|it| it.deadline));
+                entry.seen = Some(Seen { deadline, ..seen });
+            }
+            Outcome::Done(None) => {
+                self.entries.remove(key);
+                self.streams.remove(key);
+                return;
+            }
+            Outcome::Unsupported(reason) => {
+                entry.seen = None;
+                self.unsupported.insert(key.clone(), reason);
+            }
+            Outcome::Failed(reason) if entry.failure_count + 1 == FAILURES_MAX => {
+                self.failed.insert(key.clone(), reason);
+            }
+            Outcome::Failed(_) => {
+                entry.failure_count += 1;
+                let is_repeated = matches!(task, Task::Add | Task::Inspect);
+                entry.task = Some(if is_repeated { task } else { Task::Copy });
+            }
+        }
+        if entry.task.is_some() {
+            self.queue.push(key.clone());
+        }
+        if entry.seen.is_some_and(|seen| seen.is_stream) {
+            self.streams.insert(key.clone(), took);
+        }
+    }
+
+    pub(crate) fn task_count(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Estimates the time of the tasks that wait for the last rounds.
+    pub(crate) fn postponed_time(&self) -> Duration {
+        let copy_us = self.postponed.keys().map(|key| u64::from(self.entries[key].copy_us)).sum();
+        // The comparison takes at most as long as the copy.
+        2 * Duration::from_micros(copy_us) + self.streams.values().sum()
+    }
+
+    /// Returns a key that was given up, and why. While programs run, a stream may differ without a report.
+    pub(crate) fn failure(&self, do_programs_run: bool) -> Option<(&Key, &String)> {
+        self.failed.iter().find(|(key, _)| !(do_programs_run && self.streams.contains_key(key)))
+    }
+
+    pub(crate) fn contains(&self, key: &Key) -> bool {
+        self.entries.contains_key(key)
+    }
+
+    pub(crate) fn seen(&self, key: &Key) -> Option<Seen> {
+        self.entries.get(key)?.seen
+    }
+
+    pub(crate) fn all_seen(&self) -> impl Iterator<Item = (&Key, Seen)> {
+        self.entries.iter().filter_map(|(key, entry)| Some((key, entry.seen?)))
+    }
+
+    pub(crate) fn unsupported(&self) -> Unsupported {
+        let mut all = Unsupported::default();
+        for (key, reason) in &self.unsupported {
+            all.add(reason, key);
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key() -> Key {
+        Key { db: 0, name: Rc::from(&b"k"[..]) }
+    }
+
+    /// Runs rounds until no task is due, and returns their tasks.
+    fn rounds(ledger: &mut Ledger, now: Instant, seen: Seen, is_equal: bool) -> Vec<Task> {
+        let mut tasks = Vec::new();
+        while let [(task, key)] = &ledger.take_tasks(now)[..] {
+            let outcome = match task {
+                Task::Compare if is_equal => Outcome::Done(Some(seen)),
+                Task::Compare => Outcome::Failed("differs".to_owned()),
+                _ => Outcome::Copied(Some(seen)),
+            };
+            ledger.record(*task, key, outcome, Duration::from_secs(1));
+            tasks.push(*task);
+        }
+        tasks
+    }
+
+    #[test]
+    fn large_key_waits_until_it_is_quiet_or_the_programs_stop() {
+        let (mut ledger, now) = (Ledger::default(), Instant::now());
+        let large = Seen { memory_bytes: 1 << 20, ..Seen::default() };
+        ledger.note_change(key(), now);
+        assert_eq!(rounds(&mut ledger, now, large, true), [Task::CopyIfPresent, Task::Compare]);
+        ledger.note_change(key(), now);
+        assert_eq!(rounds(&mut ledger, now, large, true), []);
+        assert_eq!(ledger.postponed_time(), Duration::from_secs(2));
+        assert_eq!(rounds(&mut ledger, now + QUIET_FOR, large, true), [Task::Copy, Task::Compare]);
+        ledger.note_change(key(), now);
+        ledger.begin_last_rounds();
+        assert_eq!(rounds(&mut ledger, now, large, true), [Task::Copy, Task::Compare]);
+    }
+
+    #[test]
+    fn key_that_stays_different_is_given_up_but_a_stream_only_at_the_end() {
+        for is_stream in [false, true] {
+            let (mut ledger, now) = (Ledger::default(), Instant::now());
+            let seen = Seen { is_stream, ..Seen::default() };
+            ledger.assign(key(), Task::Copy);
+            assert_eq!(
+                rounds(&mut ledger, now, seen, false),
+                [Task::Copy, Task::Compare].repeat(3)
+            );
+            assert_eq!(ledger.failure(true).is_none(), is_stream);
+            assert!(ledger.failure(false).is_some());
+            ledger.begin_last_rounds();
+            assert_eq!(rounds(&mut ledger, now, seen, true), [Task::Compare]);
+            assert!(ledger.failure(false).is_none());
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Copies all keys from a *source* to a *target* while programs write to the source, and compares both sides.
+//! `paxosctl import` and `export` run it with the ends swapped.
+//!
+//! It uses only the commands of ordinary clients, so it works between different versions:
+//!
+//! 1. The source reports the name of each key that changes (`changes.rs`).
+//! 2. A *round* copies or compares each key that has a task (`ledger.rs`, `worker.rs`). A reported key is
+//!    copied again. A copied key is compared in the next round. It is done when both sides are equal.
+//! 3. The operator stops the programs. The last rounds handle the rest, and all streams.
+//!
+//! `procedure.rs` has these steps. The target is consistent only after the last one.
+
+#![forbid(unsafe_code)]
+
+mod changes;
+mod copier;
+mod error;
+mod functions;
+mod ledger;
+mod mark;
+mod pipeline;
+mod plan;
+mod procedure;
+mod reading;
+mod replies;
+mod server;
+mod stream;
+mod survey;
+mod value;
+mod worker;
+
+use futures_util::future::LocalBoxFuture;
+
+pub use error::{Error, Side, Unsupported};
+pub use plan::{Endpoint, Event, Existing, Operator, Plan, Summary};
+pub use survey::{Finding, Level};
+
+// The futures are boxed here. Otherwise the compiler would build them as a part of `ctl`, which is not
+// optimised.
+
+/// Moves the data. It succeeds only after it has found both sides equal. After an error, it can run again.
+pub fn run<'a>(
+    plan: &'a Plan,
+    operator: &'a dyn Operator,
+) -> LocalBoxFuture<'a, Result<Summary, Error>> {
+    Box::pin(procedure::run(plan, operator))
+}
+
+/// Says what would not work at the target. It reads all keys of the source, and writes nothing.
+pub fn dry_run<'a>(
+    plan: &'a Plan,
+    operator: &'a dyn Operator,
+) -> LocalBoxFuture<'a, Result<Vec<Finding>, Error>> {
+    Box::pin(survey::run(plan, operator))
+}

@@ -1,0 +1,69 @@
+//! A list of encoded commands, each with the hash slot that decides its server in a Redis Cluster.
+
+use bytes::BytesMut;
+
+/// A command that adds elements ends after this many bytes, so that it delays no other client.
+const PART_BYTES: usize = 64 << 10;
+/// The bytes that RESP adds to a word, approximately.
+const WORD_BYTES: usize = 8;
+
+#[derive(Default)]
+pub(crate) struct Pipeline {
+    bytes: BytesMut,
+    /// For each command: its hash slot, and its end in `bytes`.
+    ends: Vec<(u16, usize)>,
+    slot: u16,
+}
+
+impl Pipeline {
+    /// The following commands go to the server that has this key.
+    pub(crate) fn at(&mut self, key: &[u8]) -> &mut Pipeline {
+        self.slot = resp::hash_slot(key);
+        self
+    }
+
+    pub(crate) fn push(&mut self, words: &[&[u8]]) {
+        proof::resp::encode(&mut self.bytes, words);
+        self.ends.push((self.slot, self.bytes.len()));
+    }
+
+    /// Adds as many commands `name key element…` as the elements need.
+    pub(crate) fn push_in_parts<'a, const N: usize>(
+        &mut self,
+        head: [&'a [u8]; 2],
+        elements: impl Iterator<Item = [&'a [u8]; N]>,
+    ) {
+        let mut words = head.to_vec();
+        let mut part_bytes = 0;
+        for element in elements {
+            let bytes: usize = element.iter().map(|word| word.len() + WORD_BYTES).sum();
+            if part_bytes > 0 && part_bytes + bytes > PART_BYTES {
+                self.push(&words);
+                words.truncate(head.len());
+                part_bytes = 0;
+            }
+            words.extend(element);
+            part_bytes += bytes;
+        }
+        if part_bytes > 0 {
+            self.push(&words);
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.ends.len()
+    }
+
+    /// Returns the hash slot and the bytes of each command.
+    pub(crate) fn commands(&self) -> impl Iterator<Item = (u16, &[u8])> {
+        let mut start = 0;
+        self.ends
+            .iter()
+            .map(move |&(slot, end)| (slot, &self.bytes[std::mem::replace(&mut start, end)..end]))
+    }
+}
+
+/// Returns a number or an id as the word of a command.
+pub(crate) fn word(value: impl ToString) -> Vec<u8> {
+    value.to_string().into_bytes()
+}

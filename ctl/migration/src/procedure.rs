@@ -1,0 +1,343 @@
+//! The steps of a move, in their order.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use crate::changes::{Changes, Feed};
+use crate::copier::{Copier, Listing};
+use crate::error::{Error, Result, Side};
+use crate::functions::{self, Libraries};
+use crate::ledger::{Key, Task};
+use crate::mark::Mark;
+use crate::plan::{Event, Existing, Operator, Plan, Summary};
+use crate::worker::Worker;
+use crate::{replies, survey};
+
+/// The rest between two rounds. A key that changes more often is still copied only once in each round.
+const REST: Duration = Duration::from_millis(100);
+/// The copy has caught up if a round is this short, or no shorter than the one before.
+const SHORT_ROUND: Duration = Duration::from_millis(500);
+/// The source must get no write for this long. Otherwise a quick last round would overlook a running program.
+const QUIET_FOR: Duration = Duration::from_millis(300);
+/// A master refuses writes while it has fewer replicas than this setting says.
+const BLOCKING_SETTING: &str = "min-replicas-to-write";
+const BLOCKING_VALUE: &str = "99";
+
+struct Move<'a> {
+    plan: &'a Plan,
+    operator: &'a dyn Operator,
+    copier: Copier<'a>,
+    /// `None` if the source reports no changes.
+    feed: Option<Feed>,
+    mark: Mark,
+    libraries: Libraries,
+    summary: Summary,
+}
+
+pub(crate) async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
+    let mut copier = Copier::connect(plan, operator).await?;
+    survey::check_clocks(copier.sides()).map_err(|why| Error::Unfit(Side::Source, why))?;
+    if let Some(text) = survey::other_databases(plan, &mut copier.sides().source).await? {
+        operator.tell(Event::Warning(&text));
+    }
+    let (mark, libraries) = (Mark::of(plan), Libraries::new());
+    let mut it =
+        Move { plan, operator, copier, feed: None, mark, libraries, summary: Summary::default() };
+    if plan.existing == Existing::Keep {
+        it.add_missing().await?;
+    } else if plan.follows {
+        it.follow_and_switch().await?;
+    } else {
+        it.copy_once().await?;
+    }
+    for (_, seen) in it.copier.ledger.all_seen() {
+        it.summary.keys += 1;
+        it.summary.expiring += usize::from(seen.deadline.is_some());
+    }
+    Ok(Summary { libraries: it.libraries.len(), ..it.summary })
+}
+
+impl Move<'_> {
+    async fn follow_and_switch(&mut self) -> Result<()> {
+        self.refuse_replica().await?;
+        let source = &mut self.copier.sides().source;
+        self.feed = Some(Feed::open(source).await?);
+        let must_block = !source.facts.is_paxos && self.operator.wants_source_blocked();
+        self.copy_all().await?;
+        loop {
+            self.follow_until_programs_stop().await?;
+            if must_block {
+                self.block_source().await?;
+            }
+            match self.last_rounds().await {
+                Err(Error::SourceIsBusy(key)) => {
+                    self.warn(format!("a program still writes to {key}"))
+                }
+                result => break result?,
+            }
+        }
+        self.refuse_replica().await?;
+        self.mark.remove(&mut self.copier.sides().target).await?;
+        self.operator.tell(Event::StartPrograms);
+        // The move is complete, and the operator may already have stopped the source.
+        if self.watch().await.is_err() {
+            self.warn("cannot look for late writes, because the source no longer answers");
+        }
+        Ok(())
+    }
+
+    async fn copy_once(&mut self) -> Result<()> {
+        match Feed::open(&mut self.copier.sides().source).await {
+            Ok(feed) => self.feed = Some(feed),
+            Err(Error::CannotFollow(_)) => {
+                self.warn(
+                    "the source reports no changes, so make sure that no program writes to it",
+                );
+            }
+            Err(other) => return Err(other),
+        }
+        self.copy_all().await?;
+        self.last_rounds().await?;
+        self.mark.remove(&mut self.copier.sides().target).await
+    }
+
+    async fn add_missing(&mut self) -> Result<()> {
+        let Listing { source, target } = self.copier.list().await?;
+        for key in source.into_iter().filter(|key| !target.contains(key)) {
+            self.copier.ledger.assign(key, Task::Add);
+        }
+        self.summary.kept = target.len();
+        self.copier.round(Some("copying")).await?;
+        self.copier.drain().await?;
+        self.summary.skipped = self.copier.ledger.unsupported();
+        self.refuse_unsupported()?;
+        self.refuse_failure(false)
+    }
+
+    fn warn(&self, text: impl AsRef<str>) {
+        self.operator.tell(Event::Warning(text.as_ref()));
+    }
+
+    /// A replica may lack the last writes. A master can become one during the move.
+    async fn refuse_replica(&mut self) -> Result<()> {
+        if self.copier.sides().source.info("replication").await?.has("role", "slave") {
+            let why = "it is a replica, which may lack the last writes; name the master".to_owned();
+            return Err(Error::Unfit(Side::Source, why));
+        }
+        Ok(())
+    }
+
+    /// Copies and compares each key once.
+    async fn copy_all(&mut self) -> Result<()> {
+        let began = Instant::now();
+        let listing = self.copier.list().await?;
+        let target_count = listing.target.len();
+        let only_target = self.assign_all(listing);
+        let listed = began.elapsed();
+        self.claim_target(target_count - only_target.len(), only_target.len()).await?;
+        self.handle_own_keys_of_target(only_target);
+
+        let began = Instant::now();
+        self.summary.first_copy_keys = self.copier.round(Some("copying")).await?;
+        self.summary.first_copy = listed + began.elapsed();
+        self.copy_functions().await?;
+        self.collect_changes().await?;
+        self.copier.round(Some("comparing")).await?;
+        Ok(())
+    }
+
+    /// Gives a task to each key of the source. Returns the keys of the target that are no part of the move.
+    fn assign_all(&mut self, Listing { source, mut target }: Listing) -> HashSet<Key> {
+        let ledger = &mut self.copier.ledger;
+        ledger.compare_all();
+        for key in source {
+            let task = if target.contains(&key) { Task::Compare } else { Task::Copy };
+            ledger.assign(key, task);
+        }
+        target.retain(|key| !ledger.contains(key));
+        target
+    }
+
+    fn handle_own_keys_of_target(&mut self, keys: HashSet<Key>) {
+        if self.plan.existing == Existing::Replace {
+            self.summary.kept = keys.len();
+            return;
+        }
+        // The copy of a key that the source lacks deletes it.
+        for key in keys {
+            self.copier.ledger.assign(key, Task::Copy);
+        }
+    }
+
+    /// Checks that the keys of the target may change, and writes the mark. `common` counts the keys that both
+    /// sides have, and `own` those of the target alone.
+    async fn claim_target(&mut self, common: usize, own: usize) -> Result<()> {
+        let is_resumed = self.mark.was_left(&mut self.copier.sides().target).await?;
+        match self.plan.existing {
+            _ if common + own == 0 => {}
+            Existing::Refuse if !is_resumed => return Err(Error::TargetHasKeys(common + own)),
+            Existing::Replace if is_resumed && own > 0 => self.warn(format!(
+                "{own} keys stay that only the target has. Some may be from the interrupted run, and \
+                 deleted at the source since then"
+            )),
+            Existing::Replace => {}
+            _ if self.operator.allows_overwrite(is_resumed, common, own) => {}
+            _ => return Err(Error::Declined),
+        }
+        let Worker { source, target } = self.copier.sides();
+        if !self.mark.write(target).await? {
+            self.warn("this user may not mark the target, so an interrupted run needs --delete");
+        } else if self.mark.is_at(source).await? {
+            self.mark.remove(target).await?;
+            return Err(Error::SameServer);
+        }
+        Ok(())
+    }
+
+    async fn take_changes(&mut self) -> Result<Changes> {
+        match &mut self.feed {
+            Some(feed) => feed.take(&mut self.copier.sides().source).await,
+            None => Ok(Changes::default()),
+        }
+    }
+
+    async fn collect_changes(&mut self) -> Result<()> {
+        let changes = self.take_changes().await?;
+        self.assign_changes(changes).await
+    }
+
+    async fn assign_changes(&mut self, changes: Changes) -> Result<()> {
+        self.mark.check(&mut self.copier.sides().target).await?;
+        if changes.are_all {
+            self.warn(
+                "any key may have changed, as after a flush or a fail-over; comparing all again",
+            );
+            self.list_again().await?;
+        }
+        self.copier.note_changes(&changes.names).await
+    }
+
+    async fn list_again(&mut self) -> Result<()> {
+        let listing = self.copier.list().await?;
+        let only_target = self.assign_all(listing);
+        // Other programs have created these keys during the move, so nobody has agreed to delete them.
+        self.summary.kept = only_target.len();
+        Ok(())
+    }
+
+    async fn follow_until_programs_stop(&mut self) -> Result<()> {
+        let mut former_round = Duration::MAX;
+        let mut has_asked = false;
+        loop {
+            let began = Instant::now();
+            self.collect_changes().await?;
+            self.refuse_failure(true)?;
+            let changed_keys = self.copier.ledger.task_count();
+            self.copier.round(None).await?;
+            let round = began.elapsed();
+            // The running round ends, then one copies, and one compares.
+            let expected_pause =
+                REST + QUIET_FOR.max(3 * round + self.copier.ledger.postponed_time());
+            if !has_asked && (round < SHORT_ROUND || round >= former_round) {
+                self.operator.tell(Event::StopPrograms { expected_pause });
+                has_asked = true;
+            }
+            self.operator.tell(Event::Following { changed_keys, expected_pause });
+            former_round = round;
+            tokio::time::sleep(REST).await;
+            if has_asked && self.operator.has_stopped_programs().ok_or(Error::Declined)? {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn block_source(&mut self) -> Result<()> {
+        let source = &mut self.copier.sides().source;
+        for (master, address) in source.facts.clone().masters.iter().enumerate() {
+            // An interrupted run may have blocked it already.
+            let former = source.setting(master, BLOCKING_SETTING).await?;
+            let former = former.filter(|value| value != BLOCKING_VALUE);
+            let former: u32 = former.and_then(|value| value.parse().ok()).unwrap_or(0);
+            let undo = format!("CONFIG SET {BLOCKING_SETTING} {former}");
+            let block = ["CONFIG", "SET", BLOCKING_SETTING, BLOCKING_VALUE].map(str::as_bytes);
+            match replies::no_error(source.ask(master, &block).await?) {
+                Ok(_) => self.operator.tell(Event::Blocked { address, undo: &undo }),
+                Err(said) => {
+                    let text =
+                        format!("cannot block {address}, so it still accepts writes: {said}");
+                    self.operator.tell(Event::Warning(&text));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes both sides equal. Fails with [`Error::SourceIsBusy`] if a program writes meanwhile.
+    async fn last_rounds(&mut self) -> Result<()> {
+        let began = Instant::now();
+        if self.feed.is_none() {
+            self.list_again().await?;
+        }
+        let mut changes = self.take_changes().await?;
+        loop {
+            self.assign_changes(changes).await?;
+            self.copier.ledger.begin_last_rounds();
+            self.copier.drain().await?;
+            self.copy_functions().await?;
+            tokio::time::sleep(QUIET_FOR.saturating_sub(began.elapsed())).await;
+            changes = self.take_changes().await?;
+            if let Some(key) = self.copier.find_write(&changes.names).await? {
+                self.assign_changes(changes).await?;
+                return Err(Error::SourceIsBusy(key.to_string()));
+            }
+            if !changes.are_all {
+                break;
+            }
+        }
+        if let Some((key, _)) = self.copier.ledger.failure(false)
+            && self.copier.ledger.failure(true).is_none()
+        {
+            // Consumers change a stream without a report.
+            return Err(Error::SourceIsBusy(key.to_string()));
+        }
+        self.summary.pause = began.elapsed();
+        self.refuse_failure(false)
+    }
+
+    /// Also refuses the keys that cannot be copied, so that the operator sees all obstacles together.
+    async fn copy_functions(&mut self) -> Result<()> {
+        self.summary.skipped = self.copier.ledger.unsupported();
+        if self.plan.pattern.is_none() {
+            let Worker { source, target } = self.copier.sides();
+            functions::copy(source, target, &mut self.libraries, &mut self.summary.skipped).await?;
+        }
+        self.refuse_unsupported()
+    }
+
+    fn refuse_unsupported(&mut self) -> Result<()> {
+        if self.plan.skips_unsupported || self.summary.skipped.count() == 0 {
+            return Ok(());
+        }
+        Err(Error::Unsupported(std::mem::take(&mut self.summary.skipped)))
+    }
+
+    fn refuse_failure(&self, do_programs_run: bool) -> Result<()> {
+        match self.copier.ledger.failure(do_programs_run) {
+            Some((key, reason)) => {
+                Err(Error::Differs { key: key.to_string(), reason: reason.clone() })
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Looks for a program that still uses the source.
+    async fn watch(&mut self) -> Result<()> {
+        while self.summary.late_write.is_none() && self.operator.wants_to_watch() {
+            tokio::time::sleep(REST).await;
+            let changes = self.take_changes().await?;
+            let key = self.copier.find_write(&changes.names).await?;
+            self.summary.late_write = key.map(|key| key.to_string());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,286 @@
+//! A stream with its consumer groups. It is copied by commands, because `DUMP` differs between versions.
+//!
+//! No command sets the time at which a consumer was last seen. So all consumers of the copy look new.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use proof::resp::Reply;
+
+use crate::pipeline::{Pipeline, word};
+use crate::replies::{self, Parsed, array, field, first, integer, parse, string};
+
+/// The time of a delivery is the difference of two replies, and a busy server can pause between them.
+const TOLERANCE_MS: u64 = 2_000;
+const PENDING_PER_PAGE: usize = 1_000;
+
+/// The time of an id is in the upper half, and its sequence number in the lower half.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Id(u128);
+
+impl fmt::Display for Id {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}-{}", self.0 >> 64, self.0 as u64)
+    }
+}
+
+impl FromStr for Id {
+    type Err = std::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Id, Self::Err> {
+        let (ms, sequence) = text.split_once('-').unwrap_or_default();
+        Ok(Id(u128::from(ms.parse::<u64>()?) << 64 | u128::from(sequence.parse::<u64>()?)))
+    }
+}
+
+/// Returns the start of the next page, or `None` if no id is higher than those of `map`.
+fn id_after<T>(map: &BTreeMap<Id, T>) -> Option<Id> {
+    map.last_key_value()?.0.0.checked_add(1).map(Id)
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Stream {
+    /// The names and values of each entry.
+    entries: BTreeMap<Id, Vec<Bytes>>,
+    groups: Vec<Group>,
+    last_id: Id,
+    entries_added: i64,
+    max_deleted_id: Id,
+    next: Step,
+}
+
+#[derive(Debug)]
+struct Group {
+    name: Bytes,
+    last_delivered: Id,
+    entries_read: Option<i64>,
+    consumers: BTreeSet<Bytes>,
+    pending: BTreeMap<Id, Delivery>,
+}
+
+#[derive(Debug)]
+struct Delivery {
+    consumer: Bytes,
+    unix_ms: i64,
+    count: i64,
+}
+
+/// The part that is read next. The header comes last, so that its last id is not below any other id.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Entries { from: Id },
+    Groups,
+    Consumers { group: usize },
+    Pending { group: usize, from: Id },
+    Header,
+}
+
+impl Default for Step {
+    fn default() -> Step {
+        Step::Entries { from: Id(0) }
+    }
+}
+
+impl Stream {
+    /// Adds the commands for the next part. `count` is the length of a page of entries.
+    pub(crate) fn ask(&self, key: &[u8], count: usize, out: &mut Pipeline) {
+        match self.next {
+            Step::Entries { from } => {
+                out.push(&[b"XRANGE", key, &word(from), b"+", b"COUNT", &word(count)]);
+            }
+            Step::Groups => out.push(&[b"XINFO", b"GROUPS", key]),
+            Step::Consumers { group } => {
+                out.push(&[b"XINFO", b"CONSUMERS", key, &self.groups[group].name]);
+            }
+            Step::Pending { group, from } => {
+                let name = &self.groups[group].name;
+                out.push(&[b"XPENDING", key, name, &word(from), b"+", &word(PENDING_PER_PAGE)]);
+                out.push(&[b"TIME"]);
+            }
+            Step::Header => out.push(&[b"XINFO", b"STREAM", key]),
+        }
+    }
+
+    /// Takes the replies to [`Stream::ask`]. Returns true if the stream is complete.
+    pub(crate) fn add(&mut self, mut replies: Vec<Reply>, count: usize) -> Parsed<bool> {
+        let items = array(replies.remove(0))?;
+        let item_count = items.len();
+        self.next = match self.next {
+            Step::Entries { .. } => {
+                for entry in items {
+                    let [id, fields] = first(array(entry)?)?;
+                    self.entries.insert(parse(id)?, replies::strings(fields)?);
+                }
+                match id_after(&self.entries) {
+                    Some(from) if item_count == count => Step::Entries { from },
+                    _ => Step::Groups,
+                }
+            }
+            Step::Groups => {
+                self.groups = items.into_iter().map(Group::new).collect::<Parsed<_>>()?;
+                self.groups.sort_by(|one, other| one.name.cmp(&other.name));
+                self.step_for_group(0)
+            }
+            Step::Consumers { group } => {
+                for consumer in items {
+                    self.groups[group].consumers.insert(string(field(&array(consumer)?, "name"))?);
+                }
+                Step::Pending { group, from: Id(0) }
+            }
+            Step::Pending { group, .. } => {
+                self.groups[group].add_pending(items, replies::unix_ms(replies.remove(0))?)?;
+                match id_after(&self.groups[group].pending) {
+                    Some(from) if item_count == PENDING_PER_PAGE => Step::Pending { group, from },
+                    _ => self.step_for_group(group + 1),
+                }
+            }
+            Step::Header => return self.add_header(&items).map(|()| true),
+        };
+        Ok(false)
+    }
+
+    fn step_for_group(&self, group: usize) -> Step {
+        if group < self.groups.len() { Step::Consumers { group } } else { Step::Header }
+    }
+
+    /// Also fills in the counters that Redis 6 lacks, and corrects those that no command could set.
+    fn add_header(&mut self, header: &[Reply]) -> Parsed<()> {
+        self.last_id = parse(field(header, "last-generated-id"))?;
+        let length = self.entries.len() as i64;
+        self.entries_added = integer(field(header, "entries-added")).unwrap_or(length);
+        let last_hole = self.deleted_pending().into_iter().rfind(|id| self.is_behind_first(*id));
+        let max_deleted_id = parse(field(header, "max-deleted-entry-id")).ok();
+        self.max_deleted_id = max_deleted_id.max(last_hole).unwrap_or_default().min(self.last_id);
+        for group in &mut self.groups {
+            group.entries_read = group.entries_read.map(|count| count.min(self.entries_added));
+        }
+        Ok(())
+    }
+
+    /// Returns the ids that are pending, although their entries were deleted or trimmed.
+    fn deleted_pending(&self) -> BTreeSet<Id> {
+        let pending = self.groups.iter().flat_map(|group| group.pending.keys().copied());
+        pending.filter(|id| !self.entries.contains_key(id)).collect()
+    }
+
+    fn is_behind_first(&self, id: Id) -> bool {
+        self.entries.first_key_value().is_some_and(|(first, _)| id > *first)
+    }
+
+    /// Returns the bytes of each entry, and of each pending entry.
+    pub(crate) fn lengths(&self) -> impl Iterator<Item = usize> {
+        let entries = self.entries.values().map(|words| words.iter().map(Bytes::len).sum());
+        let deliveries = self.groups.iter().flat_map(|group| group.pending.values());
+        entries.chain(deliveries.map(|it| size_of::<Delivery>() + it.consumer.len()))
+    }
+
+    pub(crate) fn matches(&self, other: &Stream) -> bool {
+        self.last_id == other.last_id
+            && self.entries_added == other.entries_added
+            && self.max_deleted_id == other.max_deleted_id
+            && self.entries == other.entries
+            && self.groups.len() == other.groups.len()
+            && self.groups.iter().zip(&other.groups).all(|(one, other)| one.matches(other))
+    }
+
+    /// Adds the commands that create this stream. The key must not exist.
+    pub(crate) fn write(&self, key: &[u8], out: &mut Pipeline) {
+        // Only an existing entry can become pending, and an empty stream needs one for its creation. So
+        // these ids get an entry for a moment.
+        let mut placeholders = self.deleted_pending();
+        if self.entries.is_empty() {
+            placeholders.insert(Id(1));
+        }
+        for id in BTreeSet::from_iter(self.entries.keys().chain(&placeholders)) {
+            let id_word = word(id);
+            let mut words: Vec<&[u8]> = vec![b"XADD", key, &id_word];
+            match self.entries.get(id) {
+                Some(fields) => words.extend(fields.iter().map(|it| &it[..])),
+                None => words.extend([&b""[..], b""]),
+            }
+            out.push(&words);
+        }
+        for group in &self.groups {
+            group.write(key, out);
+        }
+        // `XDEL` raises the highest deleted id, which no command resets to 0. `XTRIM` does not raise it.
+        for id in placeholders.iter().filter(|id| self.is_behind_first(**id)) {
+            out.push(&[b"XDEL", key, &word(id)]);
+        }
+        out.push(&[b"XTRIM", key, b"MAXLEN", &word(self.entries.len())]);
+        let (last, added) = (word(self.last_id), word(self.entries_added));
+        let deleted = word(self.max_deleted_id);
+        out.push(&[b"XSETID", key, &last, b"ENTRIESADDED", &added, b"MAXDELETEDID", &deleted]);
+        // This comes last, because a group cannot have read more entries than were added.
+        for Group { name, last_delivered, entries_read, .. } in &self.groups {
+            let read = word(entries_read.unwrap_or(-1));
+            out.push(&[
+                b"XGROUP",
+                b"SETID",
+                key,
+                name,
+                &word(last_delivered),
+                b"ENTRIESREAD",
+                &read,
+            ]);
+        }
+    }
+}
+
+impl Group {
+    /// Reads one item of `XINFO GROUPS`.
+    fn new(item: Reply) -> Parsed<Group> {
+        let pairs = array(item)?;
+        Ok(Group {
+            name: string(field(&pairs, "name"))?,
+            last_delivered: parse(field(&pairs, "last-delivered-id"))?,
+            entries_read: integer(field(&pairs, "entries-read")).ok(),
+            consumers: BTreeSet::new(),
+            pending: BTreeMap::new(),
+        })
+    }
+
+    fn add_pending(&mut self, items: Vec<Reply>, now_ms: i64) -> Parsed<()> {
+        for item in items {
+            let [id, consumer, idle_ms, count] = first(array(item)?)?;
+            // After `XNACK` of Redis 8.8, an entry has no consumer and no idle time. Its copy belongs to a
+            // consumer with an empty name, and has been idle for so long that anyone can claim it.
+            let consumer = string(consumer)?;
+            let idle_ms = integer(idle_ms)?;
+            let unix_ms = if idle_ms < 0 { 0 } else { (now_ms - idle_ms).max(0) };
+            self.consumers.insert(consumer.clone());
+            self.pending.insert(parse(id)?, Delivery { consumer, unix_ms, count: integer(count)? });
+        }
+        Ok(())
+    }
+
+    fn matches(&self, other: &Group) -> bool {
+        let is_same = |(one, other): (&Delivery, &Delivery)| {
+            one.consumer == other.consumer
+                && one.count == other.count
+                && one.unix_ms.abs_diff(other.unix_ms) <= TOLERANCE_MS
+        };
+        self.name == other.name
+            && self.last_delivered == other.last_delivered
+            && self.entries_read == other.entries_read
+            && self.consumers == other.consumers
+            && self.pending.keys().eq(other.pending.keys())
+            && self.pending.values().zip(other.pending.values()).all(is_same)
+    }
+
+    fn write(&self, key: &[u8], out: &mut Pipeline) {
+        out.push(&[b"XGROUP", b"CREATE", key, &self.name, b"0"]);
+        for consumer in &self.consumers {
+            out.push(&[b"XGROUP", b"CREATECONSUMER", key, &self.name, consumer]);
+        }
+        for (id, Delivery { consumer, unix_ms, count }) in &self.pending {
+            let (id, time, count) = (word(id), word(unix_ms), word(count));
+            let claim: [&[u8]; 6] = [b"XCLAIM", key, &self.name, consumer, b"0", &id];
+            out.push(
+                &[claim, [b"TIME", &time, b"RETRYCOUNT", &count, b"FORCE", b"JUSTID"]].concat(),
+            );
+        }
+    }
+}

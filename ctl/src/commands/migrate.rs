@@ -1,0 +1,212 @@
+//! The common part of `import` and `export`: it makes a plan for the crate `migration`, and shows the result.
+//!
+//! The cluster is reached through a gateway inside this process. So the failure of a node neither repeats nor
+//! reorders a write.
+
+mod errors;
+mod operator;
+mod url;
+
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use migration::{Endpoint, Existing, Finding, Level, Plan, Side, Summary};
+use monitoring::format::{counted, harmless_text};
+use serde_json::json;
+
+use self::operator::Terminal;
+use self::url::Url;
+use super::call::Cluster;
+use crate::common::{self, Context};
+use crate::error::{Error, Kind, Result};
+use crate::login::Login;
+use crate::ui::Style;
+
+/// How long a move waits for a cluster that cannot serve.
+const HOLD: Duration = Duration::from_secs(45);
+
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// The Redis server: `redis://[USER@]HOST[:PORT][/DATABASE]`. Without DATABASE, all databases keep their
+    /// numbers. With it, this one stands for database 0 of the cluster, and the others stay. The password
+    /// comes from the environment variable REDISCLI_AUTH. For TLS, write `rediss://`.
+    #[arg(value_name = "URL")]
+    url: String,
+    /// Copy while the programs run, and say when to stop them. Then press Enter, or send a line to stdin.
+    #[arg(long)]
+    follow: bool,
+    /// How long to look for programs that still write to the source after the switch.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time_or_zero)]
+    watch: Duration,
+    /// Move only the keys with such names, as in `SCAN MATCH`, and no functions.
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<String>,
+    /// Accept a target that has keys. Those with the same name are replaced, and the others stay.
+    #[arg(long)]
+    replace: bool,
+    /// Like --replace, but delete the other keys, so that both sides are equal. The command asks first.
+    #[arg(long, conflicts_with = "replace")]
+    delete: bool,
+    /// Leave out the keys and functions that cannot be copied, and move the others.
+    #[arg(long)]
+    skip_unsupported: bool,
+    /// The certificate of the CA of a `rediss://` server, as a PEM file [default: the CAs of this machine].
+    #[arg(long, value_name = "FILE")]
+    redis_ca: Option<PathBuf>,
+    #[command(flatten)]
+    login: Login,
+}
+
+fn time_or_zero(text: &str) -> Result<Duration, String> {
+    if matches!(text, "0" | "0s") { Ok(Duration::ZERO) } else { crate::cli::duration(text) }
+}
+
+pub struct Request {
+    /// The side on which the cluster is.
+    pub cluster: Side,
+    pub options: Options,
+    pub block_source: bool,
+    pub missing: bool,
+}
+
+pub async fn run(request: Request, context: &Context) -> Result<()> {
+    let Request { cluster: side, options, .. } = &request;
+    let verb = if *side == Side::Target { "import" } else { "export" };
+    let terminal = Terminal::new(context, verb, request.block_source, options.watch);
+    let mut work = Box::pin(execute(&request, verb, &terminal, context));
+    tokio::select! {
+        result = &mut work => result,
+        () = context.interrupt.requested() => match terminal.has_switched() {
+            true => work.await,
+            false => Err(terminal.with_state(Error::new(Kind::Interrupted, "stopped by Ctrl-C or --timeout"))),
+        },
+    }
+}
+
+async fn execute(
+    request: &Request,
+    verb: &str,
+    terminal: &Terminal<'_>,
+    context: &Context,
+) -> Result<()> {
+    let Request { cluster: side, options, missing, .. } = request;
+    let url = Url::parse(&options.url, std::env::var_os(url::PASSWORD_VARIABLE).is_some())
+        .map_err(|why| Error::usage("cannot use the URL of the Redis server").because(why))?;
+    let redis = url.endpoint(options.redis_ca.as_deref())?;
+    let (_gateway, cluster) = open_cluster(options, redis.database.map(|_| 0), context).await?;
+    let (source, target) = if *side == Side::Target { (redis, cluster) } else { (cluster, redis) };
+    let existing = match options {
+        _ if *missing => Existing::Keep,
+        Options { delete: true, .. } => Existing::Delete,
+        Options { replace: true, .. } => Existing::Replace,
+        _ => Existing::Refuse,
+    };
+    let plan = Plan {
+        source,
+        target,
+        pattern: options.pattern.clone(),
+        existing,
+        skips_unsupported: options.skip_unsupported,
+        follows: options.follow,
+    };
+    let explain = |error| {
+        let error = terminal.take_refusal().unwrap_or_else(|| errors::explain(error, &plan, *side));
+        terminal.with_state(error)
+    };
+    if context.global.dry_run {
+        return show_findings(
+            &migration::dry_run(&plan, terminal).await.map_err(explain)?,
+            context,
+        );
+    }
+    context.ui.say(format!("from {} to {}", plan.source.name, plan.target.name));
+    show_summary(verb, &migration::run(&plan, terminal).await.map_err(explain)?, context)
+}
+
+async fn open_cluster(
+    options: &Options,
+    database: Option<u32>,
+    context: &Context,
+) -> Result<(gateway::Running, Endpoint)> {
+    common::refuse_selection(context, "a move uses the whole cluster, not selected nodes")?;
+    let cluster = Cluster::load(&options.login, context).await?;
+    // A gateway would wait in silence. This explains a wrong login, a wrong certificate or a firewall.
+    cluster.execute(&["DBSIZE".to_owned()]).await?;
+    let Cluster { inventory, target } = cluster;
+    let routes = target.nodes.iter().map(|node| (node.clone(), target.route(node).to_owned()));
+    let options = gateway::Options {
+        routes: Some(routes.collect()),
+        tls: target.tls,
+        hold: HOLD,
+        memory_bytes_max: 4 << 30,
+        ..gateway::Options::new(target.nodes, (Ipv4Addr::LOCALHOST, 0).into())
+    };
+    let gateway = gateway::start(options).map_err(common::internal("start a gateway"))?;
+    let endpoint = Endpoint {
+        name: format!("the cluster {}", inventory.cluster.name),
+        address: gateway.address().to_string(),
+        tls: None,
+        login: target.credentials.map_or(Vec::new(), |(user, password)| vec![user, password]),
+        database,
+    };
+    Ok((gateway, endpoint))
+}
+
+fn show_findings(findings: &[Finding], context: &Context) -> Result<()> {
+    let (mut items, mut lines) = (Vec::new(), String::new());
+    for Finding { level, topic, text } in findings {
+        let (level, style) = match level {
+            Level::Ok => ("ok", Style::Good),
+            Level::Warning => ("warning", Style::Warn),
+            Level::Problem => ("problem", Style::Bad),
+        };
+        items.push(json!({ "level": level, "topic": topic, "text": text }));
+        let level = context.ui.on_stdout(&format!("{level:8}"), style);
+        lines += &format!("{level} {topic}: {}\n", harmless_text(text));
+    }
+    context.ui.finish_progress();
+    if !context.print_json(json!({ "findings": items })) {
+        context.ui.data_wrapped(lines);
+    }
+    match findings.iter().filter(|finding| finding.level == Level::Problem).count() {
+        0 => Ok(()),
+        count => Err(Error::new(Kind::Guard, format!("found {}", counted(count, "problem"))).hint(
+            "nothing was changed. A missing command matters only if your programs still use it",
+        )),
+    }
+}
+
+fn show_summary(verb: &str, summary: &Summary, context: &Context) -> Result<()> {
+    let Summary { keys, expiring, kept, libraries, skipped, late_write, .. } = summary;
+    for line in skipped.lines() {
+        context.ui.warn(format!("left out {}", harmless_text(&line)));
+    }
+    let seconds = context.began.elapsed().as_secs_f64();
+    let mut text = format!("{verb}ed and compared {} in {seconds:.1} s", counted(*keys, "key"));
+    for (count, words) in [
+        (*expiring, "with an expiry time"),
+        (*libraries, "libraries of functions"),
+        (skipped.count(), "left out"),
+        (*kept, "other keys at the target"),
+    ] {
+        if count > 0 {
+            text += &format!("; {words}: {count}");
+        }
+    }
+    let json = json!({
+        "keys": keys,
+        "expiring": expiring,
+        "libraries": libraries,
+        "skipped": skipped.count(),
+        "kept": kept,
+        "first_copy_keys": summary.first_copy_keys,
+        "first_copy_seconds": summary.first_copy.as_secs_f64(),
+        "pause_seconds": summary.pause.as_secs_f64(),
+    });
+    context.print(json, text);
+    let Some(key) = late_write else { return Ok(()) };
+    Err(Error::new(Kind::Partly, "a program has written to the source after the switch")
+        .because(format!("it has changed {}, and the target lacks this change", harmless_text(key)))
+        .hint("`CLIENT LIST` at the source shows the program; connect it to the target"))
+}

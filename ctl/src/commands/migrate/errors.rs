@@ -1,0 +1,89 @@
+//! The words and the hints for each way in which a move can fail.
+
+use migration::{Error as Failure, Plan, Side};
+use monitoring::format::{counted, harmless_text};
+use proof::connection::Lost;
+
+use crate::error::{Error, Kind};
+use crate::login;
+
+const STATUS_HINT: &str = "`paxosctl status` shows the state of the cluster";
+
+/// `cluster` is the side on which the cluster is.
+pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
+    let (source, target) = (&plan.source.name, &plan.target.name);
+    let name = |side| if side == Side::Source { source } else { target };
+    match failure {
+        Failure::Lost(side, lost) => lost_connection(name(side), side == cluster, &lost),
+        Failure::Refused(side, said) => refusal(name(side), side == cluster, &said),
+        Failure::Unfit(side, why) => {
+            Error::usage(format!("cannot use {}", name(side))).because(harmless_text(&why))
+        }
+        Failure::CannotFollow(said) => Error::usage(format!("{source} does not report its changes"))
+            .because(harmless_text(&said))
+            .hint(
+                "allow CLIENT TRACKING, or send it `CONFIG SET notify-keyspace-events KEA`. Otherwise stop \
+                 the programs first, and leave out --follow",
+            ),
+        Failure::TargetHasKeys(count) => {
+            Error::new(Kind::Guard, format!("{target} has {} already", counted(count, "key"))).hint(
+                "nothing was changed. `--replace` replaces the keys with the same name, and `--delete` also \
+                 deletes the others",
+            )
+        }
+        Failure::SameServer => Error::usage(format!("{source} and {target} are the same"))
+            .hint("nothing was changed. Check the URL, and select the cluster with -i"),
+        Failure::MarkChanged => Error::new(Kind::Lock, format!("cannot continue at {target}"))
+            .because("another move has begun there, or its key paxosctl:move was deleted"),
+        Failure::Unsupported(all) => {
+            let error = Error::usage(format!("cannot copy everything from {source}"))
+                .hint("`--skip-unsupported` leaves these out");
+            all.lines().fold(error, |error, line| error.because(harmless_text(&line)))
+        }
+        Failure::Differs { key, reason } => {
+            Error::new(Kind::Remote, format!("cannot copy {}", harmless_text(&key)))
+                .because(harmless_text(&reason))
+                .hint("make sure that no program writes to the target, and that it evicts no keys")
+        }
+        Failure::SourceIsBusy(key) => Error::new(Kind::Partly, "cannot make both sides equal")
+            .because(format!("programs write to {source}, for example to {}", harmless_text(&key)))
+            .hint("this copy is good enough for a trial. For a move, stop the programs or add --follow"),
+        Failure::Declined => Error::usage("cannot learn when your programs have stopped")
+            .because("stdin has ended")
+            .hint("use a terminal, or keep stdin open and send a line when they have stopped"),
+    }
+}
+
+fn lost_connection(name: &str, is_cluster: bool, lost: &Lost) -> Error {
+    let doing = match lost {
+        Lost::Connect { .. } | Lost::Handshake(_) => format!("cannot connect to {name}"),
+        _ => format!("lost the connection to {name}"),
+    };
+    let error = Error::new(Kind::Remote, doing).because(login::explain(lost));
+    match lost {
+        _ if is_cluster => Error { kind: Kind::Unavailable, ..error }.hint(STATUS_HINT),
+        Lost::Handshake(_) => error.hint(
+            "use the host name that is in the server's certificate. For a private CA, add \
+             `--redis-ca FILE`. For a server without TLS, write `redis://`",
+        ),
+        _ => error,
+    }
+}
+
+fn refusal(name: &str, is_cluster: bool, said: &str) -> Error {
+    let error =
+        Error::new(Kind::Remote, format!("{name} refuses a command")).because(harmless_text(said));
+    error.clone().hint(match said.split(' ').next().unwrap_or_default() {
+        "NOPERM" => "log in as a user with all rights",
+        "OOM" => "the target needs more room; `--dry-run` estimates how much",
+        _ if is_cluster => STATUS_HINT,
+        "NOAUTH" | "WRONGPASS" => "write its password into the environment variable REDISCLI_AUTH",
+        "NOREPLICAS" => {
+            "if an import has blocked this server, send it `CONFIG SET min-replicas-to-write 0`"
+        }
+        "MOVED" | "ASK" | "TRYAGAIN" | "CLUSTERDOWN" => {
+            "the Redis Cluster is changing; wait for the end of its resharding or fail-over"
+        }
+        _ => return error,
+    })
+}

@@ -1,0 +1,164 @@
+//! Shows the steps of a move, and passes the answers of the user to it.
+
+use std::cell::{Cell, RefCell};
+use std::sync::mpsc::{Receiver, TryRecvError};
+use std::time::{Duration, Instant};
+
+use migration::{Event, Operator};
+use monitoring::format::{counted, harmless, harmless_text};
+
+use crate::common::Context;
+use crate::error::Error;
+use crate::ui::Unit;
+
+/// Without a terminal, the progress is a line after each such time.
+const LINE_EVERY: Duration = Duration::from_secs(10);
+
+pub(super) struct Terminal<'a> {
+    context: &'a Context,
+    verb: &'static str,
+    blocks_source: bool,
+    watch: Duration,
+    has_written: Cell<bool>,
+    last_line_at: Cell<Instant>,
+    /// Gets a message when the user presses Enter.
+    enter: RefCell<Option<Receiver<()>>>,
+    /// For each blocked server: how to undo this.
+    undo_hints: RefCell<Vec<String>>,
+    /// Why the last answer was no.
+    refusal: RefCell<Option<Error>>,
+    switched_at: Cell<Option<Instant>>,
+}
+
+impl<'a> Terminal<'a> {
+    pub(super) fn new(
+        context: &'a Context,
+        verb: &'static str,
+        blocks_source: bool,
+        watch: Duration,
+    ) -> Self {
+        Terminal {
+            context,
+            verb,
+            blocks_source,
+            watch,
+            has_written: Cell::new(false),
+            last_line_at: Cell::new(Instant::now()),
+            enter: RefCell::default(),
+            undo_hints: RefCell::default(),
+            refusal: RefCell::default(),
+            switched_at: Cell::new(None),
+        }
+    }
+
+    pub(super) fn has_switched(&self) -> bool {
+        self.switched_at.get().is_some()
+    }
+
+    pub(super) fn take_refusal(&self) -> Option<Error> {
+        self.refusal.take()
+    }
+
+    /// Adds to an error in which state the move has left both sides.
+    pub(super) fn with_state(&self, mut error: Error) -> Error {
+        if self.has_written.get() {
+            error = error.and_hint(
+                "the source has all data, but the copy is unfinished. To continue, run the command again",
+            );
+        }
+        self.undo_hints.take().iter().fold(error, |error, hint| error.and_hint(hint))
+    }
+
+    fn log(&self, is_urgent: bool, text: &str) {
+        let is_due = is_urgent || self.last_line_at.get().elapsed() >= LINE_EVERY;
+        if is_due && !self.context.ui.stderr_is_live {
+            self.last_line_at.set(Instant::now());
+            self.context.ui.step(self.verb, text);
+        }
+    }
+}
+
+fn pause(expected: Duration) -> String {
+    format!("expected pause {:.1} s", expected.as_secs_f64())
+}
+
+impl Operator for Terminal<'_> {
+    fn tell(&self, event: Event<'_>) {
+        let ui = &self.context.ui;
+        match event {
+            Event::Progress { doing, done, total } => {
+                self.has_written.set(!self.context.global.dry_run);
+                ui.bar(self.verb, doing, done as u64, total as u64, Unit::Keys);
+                self.log(done == 0, &format!("{doing}: {done} of {}", counted(total, "key")));
+            }
+            Event::Following { changed_keys, expected_pause } => {
+                let text = format!(
+                    "following: {}, {}",
+                    counted(changed_keys, "busy key"),
+                    pause(expected_pause)
+                );
+                ui.tick(self.verb, &text);
+                self.log(false, &text);
+            }
+            Event::StopPrograms { expected_pause } => {
+                self.enter.replace(Some(ui.next_line()));
+                ui.say_wrapped(format!(
+                    "==> ready ({}). When it suits you, stop your programs, and then press Enter",
+                    pause(expected_pause)
+                ));
+            }
+            Event::Blocked { address, undo } => {
+                let hint = format!(
+                    "{} now refuses writes; to undo this, send it `{undo}`",
+                    harmless(address)
+                );
+                if !self.undo_hints.borrow().contains(&hint) {
+                    ui.hint(&hint);
+                    self.undo_hints.borrow_mut().push(hint);
+                }
+            }
+            Event::StartPrograms => {
+                self.switched_at.set(Some(Instant::now()));
+                ui.say_wrapped(
+                    "==> both sides are equal. Now start your programs, with the new address",
+                );
+                ui.step(
+                    self.verb,
+                    &format!("looking for late writes at the source, for {:?}", self.watch),
+                );
+            }
+            Event::Warning(text) => ui.warn(harmless_text(text)),
+        }
+    }
+
+    fn allows_overwrite(&self, is_resumed: bool, replaced: usize, deleted: usize) -> bool {
+        let (replaced, deleted) = (counted(replaced, "key"), counted(deleted, "key"));
+        let lead = if is_resumed { "This continues an unfinished move. " } else { "" };
+        let question =
+            format!("{lead}At the target, replace up to {replaced} and delete {deleted}?");
+        self.refusal.replace(self.context.ui.confirm(&question).err());
+        self.refusal.borrow().is_none()
+    }
+
+    fn wants_source_blocked(&self) -> bool {
+        let question = "From the switch on, should the source refuse writes, so that a forgotten program \
+                        gets errors and loses no data?";
+        self.blocks_source || self.context.ui.offer(question)
+    }
+
+    fn has_stopped_programs(&self) -> Option<bool> {
+        match self.enter.borrow().as_ref()?.try_recv() {
+            Ok(()) => {
+                self.context.ui.step(self.verb, "the last rounds run; do not start programs yet");
+                Some(true)
+            }
+            Err(TryRecvError::Empty) => Some(false),
+            Err(TryRecvError::Disconnected) => None,
+        }
+    }
+
+    fn wants_to_watch(&self) -> bool {
+        !self.context.interrupt.is_requested()
+            && self.switched_at.get().is_some_and(|at| at.elapsed() < self.watch)
+    }
+}

@@ -1,0 +1,189 @@
+//! Changes that happen at a certain step of a move. The tests lead the move themselves, between two Redis servers.
+
+use std::cell::RefCell;
+
+use migration::{Endpoint, Error, Event, Existing, Operator, Plan, Summary};
+
+use super::servers::{INSTALLED, Redis};
+
+/// Calls its function with the name of each step. `stop` is the last moment at which programs run.
+struct Script<'a>(&'a dyn Fn(&str));
+
+impl Operator for Script<'_> {
+    fn tell(&self, event: Event<'_>) {
+        match event {
+            Event::Progress { doing, done: 0, .. } => self.0(doing),
+            Event::Warning(text) => self.0(text),
+            _ => {}
+        }
+    }
+
+    fn allows_overwrite(&self, _: bool, _: usize, _: usize) -> bool {
+        false
+    }
+
+    fn wants_source_blocked(&self) -> bool {
+        false
+    }
+
+    fn has_stopped_programs(&self) -> Option<bool> {
+        self.0("stop");
+        Some(true)
+    }
+
+    fn wants_to_watch(&self) -> bool {
+        false
+    }
+}
+
+struct Pair {
+    source: Redis,
+    target: Redis,
+    plan: Plan,
+}
+
+impl Pair {
+    fn start() -> Option<Pair> {
+        let (source, target) = (Redis::start(INSTALLED, "")?, Redis::start(INSTALLED, "")?);
+        let endpoint = |redis: &Redis| Endpoint {
+            name: redis.url.clone(),
+            address: redis.address.to_string(),
+            tls: None,
+            login: Vec::new(),
+            database: None,
+        };
+        let plan = Plan {
+            source: endpoint(&source),
+            target: endpoint(&target),
+            pattern: None,
+            existing: Existing::Refuse,
+            skips_unsupported: false,
+            follows: true,
+        };
+        Some(Pair { source, target, plan })
+    }
+
+    /// Sends `lines` to one of the servers when the move reaches `step`.
+    async fn run(&self, step: &str, server: &Redis, lines: &str) -> Result<Summary, Error> {
+        let script = |reached: &str| {
+            assert!(!reached.starts_with("a program still writes"), "{lines}: {reached}");
+            if reached == step {
+                server.call(lines);
+            }
+        };
+        migration::run(&self.plan, &Script(&script)).await
+    }
+
+    fn fill(&self) {
+        self.target.call("FLUSHALL\nFUNCTION FLUSH");
+        self.source.call(
+            "FLUSHALL\nMSET a 1 b 2\nSETRANGE large 100000 x\nXADD s 1 f v\nXGROUP CREATE s g 0\n\
+             FUNCTION LOAD REPLACE \"#!lua name=lib\\nredis.register_function('f', function() end)\"",
+        );
+    }
+
+    #[track_caller]
+    fn assert_equal(&self, case: &str) {
+        let lines = "DEBUG DIGEST\nFUNCTION LIST\n\
+                     EVAL \"return redis.call('EXISTS', 's') == 1 and redis.call('XINFO', 'GROUPS', 's')\" 0";
+        assert_eq!(self.target.call(lines), self.source.call(lines), "{case}");
+    }
+}
+
+#[tokio::test]
+async fn each_kind_of_change_at_the_source_arrives_with_tracking_and_with_events() {
+    let Some(pair) = Pair::start() else { return };
+    for setup in ["PING", "ACL SETUSER default -client\nCONFIG SET notify-keyspace-events EA"] {
+        pair.source.call(setup);
+        for lines in [
+            "DEL a\nRPUSH a x\nRENAME b c\nEXPIRE c 1000\nAPPEND large y\nSELECT 7\nSET b 7",
+            "XREADGROUP GROUP g c STREAMS s >\nFUNCTION FLUSH",
+            "FLUSHALL\nSET new 1",
+            "SWAPDB 0 3",
+        ] {
+            for step in ["copying", "stop"] {
+                pair.fill();
+                pair.run(step, &pair.source, lines).await.unwrap();
+                pair.assert_equal(&format!("{setup}, {step}: {lines}"));
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn source_without_reports_cannot_be_followed_but_is_compared() {
+    let Some(mut pair) = Pair::start() else { return };
+    pair.source.call("ACL SETUSER default -client -memory -config");
+    pair.fill();
+    assert!(matches!(pair.run("", &pair.source, "").await, Err(Error::CannotFollow(_))));
+    pair.plan.follows = false;
+    pair.run("comparing", &pair.source, "SET new 1\nDEL a").await.unwrap();
+    pair.assert_equal("without reports");
+}
+
+#[tokio::test]
+async fn wrong_copy_is_mended_and_one_that_stays_wrong_is_no_success() {
+    let Some(pair) = Pair::start() else { return };
+    pair.fill();
+    let damage = "DEL a\nEXPIRE b 1000\nAPPEND large y\nXGROUP SETID s g 1";
+    pair.run("comparing", &pair.target, damage).await.unwrap();
+    pair.assert_equal(damage);
+
+    pair.fill();
+    assert!(matches!(pair.run("stop", &pair.target, "FLUSHALL").await, Err(Error::MarkChanged)));
+
+    // This target reverses each list.
+    let target = Redis::start(INSTALLED, "--rename-command RPUSH old --rename-command LPUSH RPUSH");
+    let mut pair = Pair { target: target.unwrap(), ..pair };
+    pair.plan.target.address = pair.target.address.to_string();
+    let result = pair.run("stop", &pair.source, "RPUSH list a b").await;
+    assert!(
+        matches!(&result, Err(Error::Differs { key, .. }) if key.contains("list")),
+        "{result:?}"
+    );
+}
+
+#[tokio::test]
+async fn keys_that_expire_are_no_writes_but_a_running_program_is_noticed() {
+    let Some(pair) = Pair::start() else { return };
+    let expiring = "EVAL \"for i = 1, 3000 do redis.call('SET', i, i, 'PX', i) end\" 0";
+    pair.run("stop", &pair.source, expiring).await.unwrap();
+
+    // The flush causes a warning inside the last rounds, and the program writes at this moment.
+    pair.fill();
+    let steps = RefCell::new(String::new());
+    let script = |step: &str| {
+        if step == "stop" && !steps.borrow().contains("stop") {
+            pair.source.call("FLUSHALL");
+        } else if step.starts_with("any key may have changed") {
+            pair.source.call("SET forgotten 1");
+        }
+        *steps.borrow_mut() += &format!("{step}. ");
+    };
+    migration::run(&pair.plan, &Script(&script)).await.unwrap();
+    let steps = steps.take();
+    assert!(steps.ends_with("a program still writes to the key \"forgotten\". stop. "), "{steps}");
+    pair.assert_equal("a second attempt");
+}
+
+#[tokio::test]
+async fn keys_outside_the_move_stay_as_they_are() {
+    let Some(mut pair) = Pair::start() else { return };
+    pair.plan.existing = Existing::Replace;
+    pair.plan.pattern = Some("app:*".to_owned());
+    pair.source.call("MSET app:1 new app:2 new other new");
+    pair.target.call("MSET app:1 own app:3 own other own\nSELECT 1\nSET app:1 own");
+    let summary = pair.run("stop", &pair.source, "MSET app:1 newer other newer\nDEL app:2").await;
+    assert_eq!(summary.unwrap().kept, 2);
+    let found = pair.target.call("DBSIZE\nMGET app:1 app:3 other\nSELECT 1\nGET app:1");
+    assert_eq!(found, "3 newer own own OK own");
+}
+
+#[tokio::test]
+async fn missing_key_that_a_program_creates_meanwhile_is_not_replaced() {
+    let Some(mut pair) = Pair::start() else { return };
+    pair.plan.existing = Existing::Keep;
+    pair.source.call("MSET a old b old");
+    assert_eq!(pair.run("copying", &pair.target, "SET a new").await.unwrap().keys, 1);
+    assert_eq!(pair.target.call("DBSIZE\nMGET a b"), "2 new old");
+}
