@@ -173,7 +173,7 @@ fn dry_run_names_each_obstacle_and_unsupported_keys_need_consent() {
     redis.call("SET k v\nVADD vectors VALUES 1 0.5 a\nSETRANGE huge 70000000 x\nDEBUG SLEEP 0");
     let said = cluster.ctl(&["import", &redis.url, "--dry-run"]).expect(7).says("found 3 problems");
     said.says("problem  commands: the target lacks VADD")
-        .says("warning  commands: the target lacks DEBUG")
+        .says("which mostly tools use: COMMAND DOCS, DEBUG")
         .says("\"vectors\": the type vectorset belongs to a module")
         .says("\"huge\": the target accepts no string or element above")
         .says("the source may evict keys")

@@ -150,6 +150,7 @@ impl<'a> Copier<'a> {
         let batches = RefCell::new(batches.flat_map(|same_kind| same_kind.chunks(batch_len)));
         let next_batch = || batches.borrow_mut().next();
         let ledger = RefCell::new(&mut self.ledger);
+        let last_end = Cell::new(Instant::now());
         let done = Cell::new(0);
         let advance = |count| {
             done.set(done.get() + count);
@@ -166,9 +167,9 @@ impl<'a> Copier<'a> {
                 let (db, task) = kind(&batch[0]);
                 let names: Vec<&[u8]> = batch.iter().map(|(_, key)| &*key.name).collect();
                 let outcomes = worker.work(task, db, &names).await?;
-                for ((_, key), (outcome, took)) in batch.iter().zip(outcomes) {
-                    ledger.borrow_mut().record(task, key, outcome, took);
-                }
+                // The workers overlap, so a batch counts only the time since the end of the one before.
+                let took = last_end.replace(Instant::now()).elapsed();
+                ledger.borrow_mut().record_batch(batch, outcomes, took);
                 advance(batch.len());
             }
             Ok::<(), Error>(())

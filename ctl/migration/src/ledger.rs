@@ -134,7 +134,7 @@ impl Ledger {
         }
     }
 
-    /// Removes the tasks for one round. Each of them needs a call of [`Ledger::record`].
+    /// Removes the tasks for one round. Their outcomes go to [`Ledger::record_batch`].
     pub(crate) fn take_tasks(&mut self, now: Instant) -> Vec<(Task, Key)> {
         self.postponed.retain(|_, changed_at| now - *changed_at < QUIET_FOR);
         let due = self.queue.extract_if(.., |key| !self.postponed.contains_key(key));
@@ -145,7 +145,25 @@ impl Ledger {
         due.map(with_task).collect()
     }
 
-    pub(crate) fn record(&mut self, task: Task, key: &Key, outcome: Outcome, took: Duration) {
+    /// Divides the time of the batch among its keys, by their sizes.
+    pub(crate) fn record_batch(
+        &mut self,
+        batch: &[(Task, Key)],
+        outcomes: Vec<Outcome>,
+        took: Duration,
+    ) {
+        let weight = |outcome: &Outcome| match outcome {
+            Outcome::Copied(Some(seen)) | Outcome::Done(Some(seen)) => seen.memory_bytes as f64,
+            _ => 1.0,
+        };
+        let total: f64 = outcomes.iter().map(weight).sum();
+        for ((task, key), outcome) in batch.iter().zip(outcomes) {
+            let share = took.mul_f64(weight(&outcome) / total);
+            self.record(*task, key, outcome, share);
+        }
+    }
+
+    fn record(&mut self, task: Task, key: &Key, outcome: Outcome, took: Duration) {
         let entry = self.entries.get_mut(key).expect("a key with a task has an entry");
         self.unsupported.remove(key);
         match outcome {
@@ -192,8 +210,10 @@ impl Ledger {
     /// Estimates the time of the tasks that wait for the last rounds.
     pub(crate) fn postponed_time(&self) -> Duration {
         let copy_us = self.postponed.keys().map(|key| u64::from(self.entries[key].copy_us)).sum();
-        // The comparison takes at most as long as the copy.
-        2 * Duration::from_micros(copy_us) + self.streams.values().sum()
+        let other_streams =
+            self.streams.iter().filter(|(key, _)| !self.postponed.contains_key(key));
+        // The comparison takes about half as long as the copy.
+        Duration::from_micros(copy_us) * 3 / 2 + other_streams.map(|(_, took)| took).sum()
     }
 
     /// Returns a key that was given up, and why. While programs run, a stream may differ without a report.
@@ -253,7 +273,7 @@ mod tests {
         assert_eq!(rounds(&mut ledger, now, large, true), [Task::CopyIfPresent, Task::Compare]);
         ledger.note_change(key(), now);
         assert_eq!(rounds(&mut ledger, now, large, true), []);
-        assert_eq!(ledger.postponed_time(), Duration::from_secs(2));
+        assert_eq!(ledger.postponed_time(), Duration::from_millis(1_500));
         assert_eq!(rounds(&mut ledger, now + QUIET_FOR, large, true), [Task::Copy, Task::Compare]);
         ledger.note_change(key(), now);
         ledger.begin_last_rounds();

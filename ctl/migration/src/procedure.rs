@@ -15,7 +15,6 @@ use crate::{replies, survey};
 
 /// The rest between two rounds. A key that changes more often is still copied only once in each round.
 const REST: Duration = Duration::from_millis(100);
-/// The copy has caught up if a round is this short, or no shorter than the one before.
 const SHORT_ROUND: Duration = Duration::from_millis(500);
 /// The source must get no write for this long. Otherwise a quick last round would overlook a running program.
 const QUIET_FOR: Duration = Duration::from_millis(300);
@@ -64,6 +63,7 @@ impl Move<'_> {
         self.feed = Some(Feed::open(source).await?);
         let must_block = !source.facts.is_paxos && self.operator.wants_source_blocked();
         self.copy_all().await?;
+        self.rehearse().await?;
         loop {
             self.follow_until_programs_stop().await?;
             if must_block {
@@ -225,29 +225,53 @@ impl Move<'_> {
         Ok(())
     }
 
-    async fn follow_until_programs_stop(&mut self) -> Result<()> {
-        let mut former_round = Duration::MAX;
-        let mut has_asked = false;
+    /// Runs one round while the programs run. Returns its time.
+    async fn follow_round(&mut self) -> Result<Duration> {
+        let began = Instant::now();
+        self.collect_changes().await?;
+        self.refuse_failure(true)?;
+        self.copier.round(None).await?;
+        Ok(began.elapsed())
+    }
+
+    /// Runs rounds until they are short, or no longer get shorter. Returns the time of the last one.
+    async fn catch_up(&mut self) -> Result<Duration> {
+        let mut former = Duration::MAX;
         loop {
-            let began = Instant::now();
-            self.collect_changes().await?;
-            self.refuse_failure(true)?;
-            let changed_keys = self.copier.ledger.task_count();
-            self.copier.round(None).await?;
-            let round = began.elapsed();
-            // The running round ends, then one copies, and one compares.
-            let expected_pause =
-                REST + QUIET_FOR.max(3 * round + self.copier.ledger.postponed_time());
-            if !has_asked && (round < SHORT_ROUND || round >= former_round) {
-                self.operator.tell(Event::StopPrograms { expected_pause });
-                has_asked = true;
+            let round = self.follow_round().await?;
+            if round < SHORT_ROUND || round >= former {
+                return Ok(round);
             }
+            former = round;
+        }
+    }
+
+    /// Does the work that waits for the switch, only to measure its time. In the first copy, it ran beside all
+    /// other keys.
+    async fn rehearse(&mut self) -> Result<()> {
+        self.catch_up().await?;
+        self.copier.ledger.begin_last_rounds();
+        self.copier.round(Some("measuring")).await?;
+        Ok(())
+    }
+
+    fn expected_pause(&self, round: Duration) -> Duration {
+        // The running round ends. Then two rounds copy and compare, which together take as long as one.
+        REST + QUIET_FOR.max(2 * round + self.copier.ledger.postponed_time())
+    }
+
+    async fn follow_until_programs_stop(&mut self) -> Result<()> {
+        let mut round = self.catch_up().await?;
+        self.operator.tell(Event::StopPrograms { expected_pause: self.expected_pause(round) });
+        loop {
+            let changed_keys = self.copier.ledger.task_count();
+            let expected_pause = self.expected_pause(round);
             self.operator.tell(Event::Following { changed_keys, expected_pause });
-            former_round = round;
             tokio::time::sleep(REST).await;
-            if has_asked && self.operator.has_stopped_programs().ok_or(Error::Declined)? {
+            if self.operator.has_stopped_programs().ok_or(Error::Declined)? {
                 return Ok(());
             }
+            round = self.follow_round().await?;
         }
     }
 

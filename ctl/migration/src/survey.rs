@@ -17,6 +17,8 @@ use crate::worker::Worker;
 
 /// Deadlines are copied as absolute times, so a difference between the clocks changes how long keys live.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 2_000;
+/// A command without any of these flags only describes or administers a server.
+const FLAGS_OF_DATA: [&str; 4] = ["write", "readonly", "pubsub", "module"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
@@ -108,8 +110,9 @@ impl Findings {
         for (name, count) in info.calls().filter(|(_, count)| *count > 0) {
             *used.entry(name).or_default() += count;
         }
-        let has = |flags: &[String], wanted| flags.iter().any(|flag| flag == wanted);
+        let has = |flags: &[String], wanted: &str| flags.iter().any(|flag| flag == wanted);
         let mut working_count = 0;
+        let mut of_tools = Vec::new();
         for (name, count) in &used {
             if flags_of(target, name).await?.is_some_and(|flags| !has(&flags, "unsupported")) {
                 working_count += 1;
@@ -118,8 +121,8 @@ impl Findings {
             let words = name.replace('|', " ").to_uppercase();
             let text = format!("the target lacks {words} (calls at the source: {count})");
             match flags_of(source, name).await {
-                Ok(Some(flags)) if has(&flags, "admin") => {
-                    self.add(Level::Warning, "commands", text + ", which is for administrators");
+                Ok(Some(flags)) if !FLAGS_OF_DATA.iter().any(|flag| has(&flags, flag)) => {
+                    of_tools.push(words);
                 }
                 _ => self.add(Level::Problem, "commands", text),
             }
@@ -129,6 +132,11 @@ impl Findings {
             used.len()
         );
         self.add(Level::Ok, "commands", text);
+        if !of_tools.is_empty() {
+            let text =
+                format!("the target lacks these, which mostly tools use: {}", of_tools.join(", "));
+            self.add(Level::Warning, "commands", text);
+        }
         Ok(())
     }
 
@@ -159,7 +167,7 @@ impl Findings {
         copier.round(Some("reading")).await?;
         copier.drain().await?;
         let ledger = &copier.ledger;
-        let mut text = format!("{} keys can be copied", ledger.all_seen().count());
+        let mut text = format!("{} can be copied", ledger.all_seen().count());
         if let Some((key, seen)) = ledger.all_seen().max_by_key(|(_, seen)| seen.memory_bytes) {
             text +=
                 &format!("; {key} is the largest, with {}", mebibytes(seen.memory_bytes as u64));

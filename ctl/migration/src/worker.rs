@@ -1,7 +1,5 @@
 //! Does one task for a batch of keys, with its own connections to both sides.
 
-use std::time::{Duration, Instant};
-
 use futures_util::future::try_join;
 use proof::resp::Reply;
 
@@ -28,15 +26,15 @@ pub(crate) struct Worker<'a> {
 type Checked = Result<(Value, Option<Seen>), Outcome>;
 
 impl Worker<'_> {
-    /// Returns the outcome for each key, and its share of the time.
+    /// Returns the outcome for each key.
     pub(crate) async fn work(
         &mut self,
         task: Task,
         db: u32,
         keys: &[&[u8]],
-    ) -> Result<Vec<(Outcome, Duration)>> {
+    ) -> Result<Vec<Outcome>> {
         try_join(self.source.select(db), self.target.select(db)).await?;
-        let mut results = Vec::with_capacity(keys.len());
+        let mut outcomes = Vec::with_capacity(keys.len());
         let mut readers = reading::begin(&mut self.source, keys).await?.into_iter().peekable();
         while readers.peek().is_some() {
             let mut group = Vec::new();
@@ -47,14 +45,9 @@ impl Worker<'_> {
                 bytes += reader.memory_bytes;
                 group.push(reader);
             }
-            let share = |reader: &Reader| reader.memory_bytes as f64 / bytes.max(1) as f64;
-            let shares: Vec<f64> = group.iter().map(share).collect();
-            let began = Instant::now();
-            let outcomes = self.work_on_group(task, group).await?;
-            let took = began.elapsed();
-            results.extend(outcomes.into_iter().zip(shares.iter().map(|it| took.mul_f64(*it))));
+            outcomes.extend(self.work_on_group(task, group).await?);
         }
-        Ok(results)
+        Ok(outcomes)
     }
 
     async fn work_on_group(&mut self, task: Task, group: Vec<Reader<'_>>) -> Result<Vec<Outcome>> {

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::Stdio;
 
 use crate::lab_site::{Said, Site};
 use crate::node_program::node_that_can_break_rules;

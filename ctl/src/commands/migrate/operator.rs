@@ -122,9 +122,10 @@ impl Operator for Terminal<'_> {
                 ui.say_wrapped(
                     "==> both sides are equal. Now start your programs, with the new address",
                 );
+                let seconds = self.watch.as_secs_f64();
                 ui.step(
                     self.verb,
-                    &format!("looking for late writes at the source, for {:?}", self.watch),
+                    &format!("looking for late writes at the source, for {seconds} s"),
                 );
             }
             Event::Warning(text) => ui.warn(harmless_text(text)),
