@@ -79,13 +79,15 @@ fn field_names<'a>(
     Ok(args)
 }
 
-/// Reads a time. A duration begins at the log time `now_ms`.
-fn deadline(args: &mut Args<'_>, form: TimeForm, now_ms: u64) -> Outcome<ExpiresAt> {
+/// Reads a time. Without a view, the result is good only for validation.
+fn deadline(args: &mut Args<'_>, form: TimeForm, view: Option<View<'_>>) -> Outcome<ExpiresAt> {
+    let (now_ms, behind_ms) = view.map_or((0, 0), |view| (view.now_ms(), view.behind_ms()));
     let time = args.integer()?;
     if time < 0 {
         return Err(error("ERR invalid expire time, must be >= 0"));
     }
-    let expires = form.deadline(time, now_ms).filter(|it| it.moment_ms(0) <= DEADLINE_MS_MAX);
+    let expires =
+        form.deadline(time, now_ms).filter(|it| it.moment_ms(behind_ms) <= DEADLINE_MS_MAX);
     expires.ok_or_else(|| invalid_time(args.command_name()))
 }
 
@@ -165,7 +167,7 @@ fn hexpire(
 ) -> Outcome {
     let mut db = db.open()?;
     let key = hash_key(&mut args, &mut db)?;
-    let expires = deadline(&mut args, form, db.view().now_ms())?;
+    let expires = deadline(&mut args, form, Some(db.view()))?;
     let condition = Condition::ALL.into_iter().find(|condition| args.flag(condition.name()));
     let names = field_names(args, db.view(), "ERR Parameter `numFields` should be greater than 0")?;
     let (action, behind_ms) = (Action::for_deadline(&db, expires), db.view().behind_ms());
@@ -233,7 +235,7 @@ fn hgetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Ou
     let mut db = db.open()?;
     let key = hash_key(&mut args, &mut db)?;
     let action = match time_form(&mut args) {
-        Some(form) => Action::for_deadline(&db, deadline(&mut args, form, db.view().now_ms())?),
+        Some(form) => Action::for_deadline(&db, deadline(&mut args, form, Some(db.view()))?),
         None if args.flag("persist") => Action::Persist,
         None => Action::Keep,
     };
@@ -267,7 +269,7 @@ struct SetOptions {
 
 impl SetOptions {
     /// Reads all arguments between the key and the first field.
-    fn parse(args: &mut Args<'_>, now_ms: u64) -> Outcome<SetOptions> {
+    fn parse(args: &mut Args<'_>, view: Option<View<'_>>) -> Outcome<SetOptions> {
         let only_one = |names| error(format!("ERR Only one of {names} arguments can be specified"));
         let mut options = SetOptions::default();
         while !args.flag("fields") {
@@ -277,7 +279,7 @@ impl SetOptions {
                     return Err(only_one("EX, PX, EXAT, PXAT or KEEPTTL"));
                 }
                 match form {
-                    Some(form) => options.expires = deadline(args, form, now_ms)?,
+                    Some(form) => options.expires = deadline(args, form, view)?,
                     None => options.keeps_deadlines = true,
                 }
                 continue;
@@ -306,9 +308,9 @@ impl SetOptions {
 fn hsetex(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
     let key = args.word()?;
     // The first call only validates, because the time is known only with the store.
-    SetOptions::parse(&mut args.clone(), 0)?;
+    SetOptions::parse(&mut args.clone(), None)?;
     let mut db = db.open()?;
-    let options = SetOptions::parse(&mut args, db.view().now_ms())?;
+    let options = SetOptions::parse(&mut args, Some(db.view()))?;
     db.view().spend(args.len() / 2 * TREE_STEPS)?;
     let fields = pairs(args)?;
     let names = || fields.clone().map(|[name, _]| name);
