@@ -114,6 +114,10 @@ proc test {name args} {
 # These groups ask for servers of their own, but their first blocks work with any server. So run this
 # number of blocks, and leave the others to the suite, which skips them.
 set shared_blocks [switch $group {pubsubshard {expr 1} type/hash-field-expire {expr 2} default {expr 0}}]
+# Most tests of this group switch the removal of expired fields off, but few depend on that.
+if {$group eq {type/hash-field-expire}} {
+    dict lappend compat::rules ignore {debug set-active-expire *} {there is no DEBUG}
+}
 rename start_server unfiltered_start_server
 proc start_server {options args} {
     if {[incr ::shared_blocks -1] >= 0} {set options [string map {external:skip {} needs:debug {}} $options]}
