@@ -34,6 +34,7 @@ const fn counter(suffix: &'static str, incr: Template, get: Template) -> Encodin
 
 pub const COUNTERS: &[Encoding] = &[
     counter("@hash", &["HINCRBY", "$key", "count", "1"], &["HGET", "$key", "count"]),
+    counter("@expiring", &["EVAL", INCR_AMONG_EXPIRING, "1", "$key"], &["HGET", "$key", "count"]),
     counter("@list", &["RPUSH", "$key", "x"], &["LLEN", "$key"]),
     counter("@set", &["EVAL", ADD_MEMBER, "1", "$key"], &["SCARD", "$key"]),
     counter("@zset", &["ZINCRBY", "$key", "1", "count"], &["ZSCORE", "$key", "count"]),
@@ -68,6 +69,11 @@ pub const REGISTERS: &[Encoding] = &[
     },
 ];
 
+/// The count must outlive its own former deadline, and the fields beside it.
+const INCR_AMONG_EXPIRING: &str = "local count = redis.call('HINCRBY', KEYS[1], 'count', 1)
+    redis.call('HSETEX', KEYS[1], 'PX', 300, 'FIELDS', 2, 'count', count, count, 'x')
+    redis.call('HPERSIST', KEYS[1], 'FIELDS', 1, 'count')
+    return count";
 const ADD_MEMBER: &str = "local count = redis.call('SCARD', KEYS[1])
     return count + redis.call('SADD', KEYS[1], count)";
 const ADD_POSITION: &str = "local count = redis.call('ZCARD', KEYS[1])

@@ -154,7 +154,10 @@ fn shows_effect(reply: &Reply) -> bool {
     match reply {
         Reply::Nil => false,
         Reply::Integer(number) => *number > 0,
-        Reply::Array(elements) => !elements.is_empty(),
+        // The commands on fields answer nil or a negative number for each field that they have missed.
+        Reply::Array(elements) => {
+            elements.iter().any(|it| !matches!(it, Reply::Nil | Reply::Integer(..0)))
+        }
         _ => true,
     }
 }

@@ -42,12 +42,14 @@ async fn redis_server() -> Option<Redis> {
     let [.., high, low] = std::process::id().to_be_bytes();
     let count = COUNT.fetch_add(1, Ordering::Relaxed);
     let address = Ipv4Addr::new(127, 64 + count, high, low.clamp(1, 254)).to_string();
-    let started = Command::new("redis-server")
+    let program =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/servers/redis-8.0/bin/redis-server");
+    let started = Command::new(program)
         .args(["--port", "6379", "--bind", &address, "--save", ""])
         .stdout(Stdio::null())
         .spawn();
     let Ok(child) = started else {
-        eprintln!("skipped: redis-server is not installed");
+        eprintln!("skipped: no redis-8.0; run `ctl/dev/scripts/servers redis-8.0`");
         return None;
     };
     let redis = Redis { child, target: Target::open(vec![format!("{address}:6379")]) };

@@ -35,6 +35,12 @@ impl Simulation {
         self.expect("not all keys expired", |simulation| {
             simulation.up().all(|(_, process)| process.node.data.store.figures().expiring == 0)
         });
+        // Some fields have deadlines in wall time, which may have gone far back.
+        if !self.plan.wild_wall_clock {
+            self.expect("not all fields expired", |simulation| {
+                simulation.up().all(|(_, it)| it.node.data.store.figures().expiring_fields == 0)
+            });
+        }
         self.expect_peace();
         self.expect("a gateway keeps a client that has left", Simulation::are_gateways_tidy);
     }

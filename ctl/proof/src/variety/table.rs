@@ -62,6 +62,15 @@ pub(super) const ROWS: &[Row] = &[
     write("HSET @hash $member $value $number $value"),
     write("HINCRBYFLOAT @hash sum $float"),
     write("HDEL @hash $member $member $member"),
+    write("HSETEX @hash PX $ms FIELDS 2 $member $value $small $value"),
+    write("HSETEX @hash FXX KEEPTTL FIELDS 1 $member $value"),
+    write("HPEXPIRE @hash $ms LT FIELDS 3 $member $small sum"),
+    write("HGETEX @hash EX 1 FIELDS 2 $member $small"),
+    write("HPERSIST @hash FIELDS 2 $member $small"),
+    write("HGETDEL @hash FIELDS 2 $member $small"),
+    write("HPTTL @hash FIELDS 2 $member $small").read(),
+    script("EVAL $script 1 @hash $ms", EXPIRE_ALL_FIELDS),
+    write("MSETEX 2 @text $value @text $number PX $ms"),
     write("LPUSH @list $member $value"),
     write("RPUSH @list $member $member $number"),
     write("LINSERT @list BEFORE $member $number"),
@@ -85,6 +94,12 @@ pub(super) const ROWS: &[Row] = &[
     write("XAUTOCLAIM @stream readers $member $small 0 COUNT $small").or("NOGROUP"),
     script("EVAL $script 1 @stream $member", REMOVE_CONSUMER).or("NOGROUP"),
     script("EVAL $script 1 @stream", ACKNOWLEDGE),
+    write("XREADGROUP GROUP readers $member COUNT $small CLAIM $small STREAMS @stream >")
+        .or("NOGROUP"),
+    script("EVAL $script 1 @stream $small", ACKNOWLEDGE_AND_DELETE),
+    script("EVAL $script 1 @stream $small", DELETE_OLDEST),
+    write("XADD @stream ACKED MAXLEN $small * $member $value"),
+    write("XADD @stream DELREF MAXLEN 10 * $member $value"),
     write("SETBIT @bitmap $small 1"),
     write("BITFIELD @bitmap OVERFLOW SAT INCRBY i13 $number $number"),
     write("BITOP XOR @bitmap @bitmap @bitmap"),
@@ -124,6 +139,21 @@ pub(super) const ROWS: &[Row] = &[
 const ACKNOWLEDGE: &str = "-- acknowledge
     local oldest = redis.pcall('XPENDING', KEYS[1], 'readers')[2]
     return oldest and redis.call('XACK', KEYS[1], 'readers', oldest)";
+
+const ACKNOWLEDGE_AND_DELETE: &str = "-- acknowledge and delete
+    local oldest = redis.pcall('XPENDING', KEYS[1], 'readers')[2]
+    local option = ({'KEEPREF', 'DELREF', 'ACKED'})[ARGV[1] % 3 + 1]
+    return oldest and redis.call('XACKDEL', KEYS[1], 'readers', option, 'IDS', 1, oldest)[1]";
+
+const DELETE_OLDEST: &str = "-- delete the oldest entry
+    local oldest = redis.call('XRANGE', KEYS[1], '-', '+', 'COUNT', 1)[1]
+    local option = ({'KEEPREF', 'DELREF', 'ACKED'})[ARGV[1] % 3 + 1]
+    return oldest and redis.call('XDELEX', KEYS[1], option, 'IDS', 1, oldest[1])[1]";
+
+/// These deadlines are in wall time.
+const EXPIRE_ALL_FIELDS: &str = "-- expire all fields
+    local names, ms = redis.call('HKEYS', KEYS[1]), redis.call('TIME')[1] * 1000 + ARGV[1]
+    return names[1] and redis.call('HPEXPIREAT', KEYS[1], ms, 'FIELDS', #names, unpack(names))";
 
 const REMOVE_CONSUMER: &str = "-- remove a consumer
     if redis.call('EXISTS', KEYS[1]) == 0 then return end
