@@ -195,11 +195,11 @@ impl Data {
         );
         let Some(request) = request else { return self.count_execution(from, NOBODY, log) };
         let (id, read_keys) = (request.id, log.take_read_keys());
-        self.count_execution(from, id, log);
         self.note_own_write(&request, applying.slot);
         if self.blocking.sleeps_after(&mut self.clients, &self.store, id, &self.reply) {
             self.choose_recording();
         } else {
+            self.count_execution(from, id, log);
             self.clients.complete_or_close(id, &mut self.reply);
         }
         if let Some(keys) = rule!(ReadInWriteIsTracked, read_keys) {

@@ -176,7 +176,6 @@ impl Data {
         let sleeps =
             progress.head.may_sleep && reply_bytes <= NULL_BYTES_MAX && self.reply.is_null();
         if sleeps {
-            self.count_execution(source.node, id, log);
             self.blocking.sleep(&mut self.clients, &self.store, id);
             self.choose_recording();
         } else {

@@ -1,5 +1,7 @@
 //! What queues use of later versions than Redis 8.0: `CLAIM`, and deletions that know about groups.
 
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
 use store::resp::{Protocol, Reply};
 
 use crate::compare::{Grammar, Pair, compare_with};
@@ -111,6 +113,32 @@ fn trims_across_blocks_treat_references_as_in_redis_8_8() {
     ] {
         for line in [line, "XRANGE s - +", "XPENDING s g", "XINFO GROUPS s"] {
             pair.check_line(line);
+        }
+    }
+}
+
+/// The counters have most of their special cases in very short streams.
+#[test]
+fn lag_after_deletions_and_trims_is_as_in_redis_8_8() {
+    const CHANGES: &[&str] = &[
+        "XADD s 0-* a 1",
+        "XADD s 0-* a 1",
+        "XADD s 0-* a 1",
+        "XREADGROUP GROUP g c COUNT #3 $noack STREAMS s >",
+        "XREADGROUP GROUP g c COUNT 1 STREAMS s >",
+        "XDEL s $id $id",
+        "XTRIM s MAXLEN #4 $policy",
+        "XGROUP SETID s g $start",
+        "XSETID s $id",
+    ];
+    let Some(real) = Real::start_named("redis-8.8") else { return };
+    let (grammar, mut random) = (Grammar { lines: CHANGES, ..QUEUES }, SmallRng::seed_from_u64(1));
+    for _ in 0..300 {
+        let mut pair = Pair::new(&real, Protocol::Resp2);
+        pair.check_line("XGROUP CREATE s g 0 MKSTREAM");
+        for _ in 0..25 {
+            pair.check(&grammar.draw(&mut random), comparable);
+            pair.check_line("XINFO GROUPS s");
         }
     }
 }
