@@ -5,12 +5,10 @@ use store::resp::Reply;
 
 use crate::{Node, command, numbered};
 
-const COUNT: usize = 12_000;
-
 /// The group `g` has read all entries of the stream `s`, and has acknowledged none.
-fn node_with_pending_entries() -> Node {
+fn node_with_pending_entries(count: usize) -> Node {
     let mut node = Node::new(Limits::default());
-    node.ask(&format!("MULTI 0 {}", numbered("5 XADD s # f v", COUNT)));
+    node.ask(&format!("MULTI 0 {}", numbered("5 XADD s # f v", count)));
     node.ask("XGROUP CREATE s g 0");
     node.ask("XREADGROUP GROUP g c STREAMS s >");
     node
@@ -26,18 +24,18 @@ fn check_cheap(node: &mut Node, line: &str, expected: &str) {
 
 #[test]
 fn commands_of_queues_do_not_pass_all_pending_entries() {
-    let node = &mut node_with_pending_entries();
-    node.ask("XCLAIM s g c 0 11000 IDLE 1");
+    let node = &mut node_with_pending_entries(2_000);
+    node.ask("XCLAIM s g c 0 1100 IDLE 1");
     assert_eq!(node.ask("XTRIM s MAXLEN 0 ACKED"), Reply::Integer(0));
     for (line, expected) in [
-        ("XREADGROUP GROUP g d CLAIM 1 STREAMS s >", "11000-0 *2 $1 f $1 v :1 :2"),
+        ("XREADGROUP GROUP g d CLAIM 1 STREAMS s >", "1100-0 *2 $1 f $1 v :1 :2"),
         ("XREADGROUP GROUP g d CLAIM 1 STREAMS s >", "*-1"),
         ("XREADGROUP GROUP g d CLAIM 0 COUNT 1 STREAMS s >", " 1-0 "),
-        ("XACK s g 1 9000", ":2"),
+        ("XACK s g 1 900", ":2"),
         ("XTRIM s MAXLEN 0 ACKED", ":2"),
         ("XADD s MAXLEN 0 ACKED 20000 f v", "20000-0"),
-        ("XACKDEL s g ACKED IDS 1 8000", ":1"),
-        ("XDELEX s DELREF IDS 1 7000", ":1"),
+        ("XACKDEL s g ACKED IDS 1 800", ":1"),
+        ("XDELEX s DELREF IDS 1 700", ":1"),
         ("XTRIM s MINID 3 DELREF", ":1"),
     ] {
         check_cheap(node, line, expected);
@@ -46,11 +44,24 @@ fn commands_of_queues_do_not_pass_all_pending_entries() {
 
 #[test]
 fn claim_passes_each_deleted_entry_only_once() {
-    let node = &mut node_with_pending_entries();
+    let node = &mut node_with_pending_entries(12_000);
     node.ask("XTRIM s MAXLEN 1");
     let claim = "XREADGROUP GROUP g c CLAIM 0 STREAMS s >";
     assert_eq!(node.ask(claim), Reply::NullArray, "one call passes at most 10 000");
     assert_ne!(node.ask(claim), Reply::NullArray);
     check_cheap(node, claim, "12000-0");
     check_cheap(node, "XPENDING s g", ":12000");
+}
+
+#[test]
+fn deleted_entries_leave_nothing_behind_after_a_trim_with_acked() {
+    let acknowledge = format!("XACKDEL s g IDS 300 {}", numbered("#", 300));
+    for deletion in [&acknowledge, "XTRIM s MAXLEN 0 DELREF"] {
+        let mut nodes = [300; 2].map(node_with_pending_entries);
+        nodes[0].ask("XTRIM s MAXLEN 0 ACKED");
+        for node in &mut nodes {
+            node.ask(deletion);
+        }
+        assert_eq!(nodes[0].store.memory_bytes(), nodes[1].store.memory_bytes());
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::editor::{StreamEditor, edit, edit_silently};
 use super::id::Id;
-use super::layout::Group;
+use super::layout::{Group, Section};
 use super::references::{Groups, Policy};
 use crate::commands::prelude::*;
 
@@ -81,6 +81,9 @@ fn delete(editor: &mut StreamEditor<'_, '_>, ids: &[Id]) -> Outcome<usize> {
         header.len = header.len.saturating_sub(removed.len());
         header.max_deleted_id = header.max_deleted_id.max(highest);
         editor.set_header(header)?;
+        for &id in removed.iter().take_while(|id| **id <= header.checked_id) {
+            editor.remove(&Section::Released.name().and_id(id))?;
+        }
     }
     Ok(removed.len())
 }

@@ -215,7 +215,7 @@ impl<'a> StreamEditor<'a, '_> {
     pub(super) fn remove_pending(&mut self, group: Group, id: Id) -> Outcome<bool> {
         let Some(pending) = self.view().pending(group, id)? else { return Ok(false) };
         self.remove_from_indexes(group, id, pending)?;
-        if id <= self.view().header()?.checked_id {
+        if id <= self.view().header()?.checked_id && self.view().has_entry(id)? {
             self.set(&Section::Released.name().and_id(id), &[])?;
         }
         self.remove(&group.pending().and_id(id))
