@@ -57,11 +57,14 @@ def test_redis_om_field_expires(url, client):
     assert client.hget(key, "name") == b"Ada"
 
 
-def test_redis_py_cache(host, port, client):
+def test_redis_py_cache(url, client, monkeypatch):
+    from redis._parsers import _RESP3Parser
     from redis.cache import CacheConfig
 
     client.set("color", "red")
-    with redis.Redis(host, port, protocol=3, cache_config=CacheConfig()) as cached:
+    # The cache of redis-py 5 does not work with hiredis, which another library installs.
+    monkeypatch.setattr("redis.connection.HIREDIS_AVAILABLE", False)
+    with redis.Redis.from_url(url, protocol=3, cache_config=CacheConfig(), parser_class=_RESP3Parser) as cached:
         assert cached.get("color") == b"red"
         hits = cached.info("stats")["keyspace_hits"]
         assert cached.get("color") == b"red"
