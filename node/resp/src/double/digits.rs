@@ -109,7 +109,8 @@ impl Decimal {
         loop {
             result.digits = 10 * result.digits + to_result / unit;
             to_result %= unit;
-            if to_result <= to_low {
+            // Redis accepts `low` itself only if it has no digits behind the point.
+            if to_result < to_low || (to_result == to_low && result.exponent >= exponent) {
                 break;
             }
             result.exponent -= 1;
