@@ -11,7 +11,7 @@ use crate::real::Real;
 const OK: &[u8] = b"+OK\r\n";
 const BAD_FORMAT: &[u8] = b"-ERR Bad data format\r\n";
 const KEYS: [&str; 9] =
-    ["text", "number", "list", "set", "integers", "hash", "fields", "zset", "stream"];
+    ["text", "number", "list", "set", "integers", "hash", "timed", "zset", "stream"];
 /// One number for each width of an integer in a listpack.
 const NUMBERS: [i64; 8] = [5, -7, 4000, -30_000, -8_000_000, 8_000_000, -2_000_000_000, 1 << 40];
 
@@ -32,7 +32,7 @@ fn fill(pair: &mut Pair, count: usize, longest: usize) {
         run(format!("SADD set {number} m{index}"));
         run(format!("SADD integers {number}"));
         run(format!("HSET hash {number} {text}"));
-        run(format!("HSETEX fields PXAT 9{index:012} FIELDS 1 {number} {text}"));
+        run(format!("HSETEX timed PXAT 9{index:012} FIELDS 1 {number} {text}"));
         run(format!("ZADD zset {number} m{index} {index}.1 {number} -inf low"));
         run(format!(
             "XADD stream {}-{} f{} {number} g {text}",
@@ -42,7 +42,7 @@ fn fill(pair: &mut Pair, count: usize, longest: usize) {
         ));
     }
     for line in [
-        "HSET fields stays 1",
+        "HSET timed stays 1",
         "XGROUP CREATE stream idle $",
         "XGROUP CREATE stream busy 0",
         "XREADGROUP GROUP busy ann COUNT 2 STREAMS stream >",
@@ -111,6 +111,16 @@ fn check_our_payload(pair: &mut Pair) {
     pair.check(&read, comparable);
 }
 
+/// Moves a key from Redis to the store and back. It gets the name `k`.
+fn check_both_payloads(pair: &mut Pair, key: &str) {
+    let payload = bulk(&pair.theirs(&["DUMP", key]));
+    assert_eq!(pair.ours(&restore(&payload)), OK, "{key} with {} bytes", payload.len());
+    assert_eq!(pair.theirs(&["RENAME", key, "k"]), OK);
+    let read = reader(&pair.theirs(&["TYPE", "k"]));
+    pair.check(&read, comparable);
+    check_our_payload(pair);
+}
+
 #[test]
 fn values_of_all_types_move_in_both_directions() {
     let Some(real) = Real::start() else { return };
@@ -118,16 +128,25 @@ fn values_of_all_types_move_in_both_directions() {
     for (count, longest) in [(4, 30), (20, 60), (8, 20_000), (2_500, 200)] {
         fill(&mut pair, count, longest);
         for key in KEYS {
-            let payload = bulk(&pair.theirs(&["DUMP", key]));
-            assert_eq!(pair.ours(&restore(&payload)), OK, "{key} with {count} elements");
-            assert_eq!(pair.theirs(&["RENAME", key, "k"]), OK);
-            let read = reader(&pair.theirs(&["TYPE", "k"]));
-            pair.check(&read, comparable);
-            check_our_payload(&mut pair);
+            check_both_payloads(&mut pair, key);
         }
         if count == 4 {
             pair.check_line("XTRIM k MAXLEN 0");
             check_our_payload(&mut pair);
+        }
+    }
+}
+
+#[test]
+fn values_move_between_the_store_and_later_releases() {
+    for name in ["redis-8.8", "valkey-9"] {
+        let Some(real) = Real::start_named(name) else { continue };
+        let mut pair = strict_pair(&real);
+        for (count, longest) in [(20, 30), (600, 200)] {
+            fill(&mut pair, count, longest);
+            for key in ["text", "number", "list", "set", "integers", "hash", "zset"] {
+                check_both_payloads(&mut pair, key);
+            }
         }
     }
 }
