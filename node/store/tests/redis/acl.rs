@@ -131,6 +131,14 @@ fn is_unchecked_in_redis(command: &[impl AsRef<str>]) -> bool {
     matches!(command, [name, _] if name.as_ref().eq_ignore_ascii_case("pfmerge"))
 }
 
+/// Such a command needs the right to write here, but not always in Redis. Both answer with an error.
+fn is_invalid_bitfield(command: &[String]) -> bool {
+    let words = CommandBuf::of(command);
+    commands::check(words.as_command()).is_ok_and(|spec| {
+        spec.name == "bitfield" && commands::validate(spec, words.as_command()).is_err()
+    })
+}
+
 /// Returns the reply if it says that a right is missing.
 fn denial(reply: &[u8]) -> Option<&str> {
     let is_denial = |text: &&str| ["NOPERM", "permissions"].iter().any(|it| text.contains(it));
@@ -150,7 +158,7 @@ fn random_commands_and_scripts_are_refused_as_by_redis() {
         pair.log_in();
         for _ in 0..200 {
             let command = GRAMMARS.choose(random).unwrap().draw(random);
-            if is_unchecked_in_redis(&command) {
+            if is_unchecked_in_redis(&command) || is_invalid_bitfield(&command) {
                 continue;
             }
             let mut prefix = *PREFIXES.choose(random).unwrap();
