@@ -166,7 +166,8 @@ const NOT_THE_SAME_EVERYWHERE: [(&str, &[&str]); 6] = [
 
 /// Uses of forbidden words that are allowed. Each entry has the file, the word, and the reason why
 /// this use does not affect the state.
-const ALLOWED: [(&str, &str, &str); 8] = [
+const ALLOWED: [(&str, &str, &str); 9] = [
+    ("node/store/src/commands/client.rs", "thread", "the name of a field of `CLIENT LIST`"),
     ("node/lua/src/vm/value.rs", "thread", "the name of a type of Lua"),
     ("node/lua/src/replies.rs", "std::io", "formats text into memory"),
     ("node/store/src/keyspace/table.rs", "thread", "only frees memory"),
