@@ -61,7 +61,7 @@ impl Broken {
         (Broken::ForgetsLastSync, 5),
         (Broken::RepliesBeforeApply, 2),
         (Broken::ReadsWithoutRound, 5),
-        (Broken::LostDiskStarts, 11),
+        (Broken::LostDiskStarts, 15),
         (Broken::ForeignDiskStarts, 6),
         (Broken::CopiesAdmitted, 54),
         (Broken::StaleTakenForNew, 0),
