@@ -157,11 +157,14 @@ fn lines_of_the_guide_move_in_and_out_through_kills_of_the_tool_and_the_leader()
 #[test]
 fn write_after_the_switch_is_reported() {
     let (Some(redis), cluster) = (Redis::start(INSTALLED, ""), Cluster::start(1)) else { return };
-    let mut following = cluster.follow(&["import", &redis.url, "--follow", "--watch", "5m"]);
-    following.press_enter();
-    following.until("start your programs");
-    redis.call("SET late 1");
-    following.end().expect(9).says("it has changed the key \"late\"");
+    for write in ["XGROUP CREATE late g 0 MKSTREAM", "XGROUP SETID late g 1", "FLUSHALL"] {
+        let mut following =
+            cluster.follow(&["import", &redis.url, "--follow", "--replace", "--watch=5m"]);
+        following.press_enter();
+        following.until("start your programs");
+        redis.call(write);
+        following.end().expect(9).says("it has changed the key \"late\"");
+    }
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Collects the names of the keys that change at the source. A task for each master reads them all the time.
 //!
 //! They come from `CLIENT TRACKING … BCAST`, or from keyspace events where a provider forbids it. Neither
-//! reports all changes of consumer groups, or `SWAPDB`. Events also miss a flush.
+//! reports all changes of consumer groups, or `SWAPDB`. Events also miss a flush. So the feed also watches
+//! how often the source has executed such commands.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -12,12 +13,23 @@ use proof::resp::Reply;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::{Error, Result, Side};
-use crate::replies;
+use crate::replies::{self, Info};
 use crate::server::Server;
 
 /// Redis can close idle clients (its setting `timeout`), and a dead connection must not look quiet.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 const COMMANDS_ON_ALL_KEYS: [&str; 3] = ["swapdb", "flushall", "flushdb"];
+const COMMANDS_ON_GROUPS: [&str; 9] = [
+    "xreadgroup",
+    "xack",
+    "xackdel",
+    "xdelex",
+    "xnack",
+    "xclaim",
+    "xautoclaim",
+    "xgroup",
+    "xsetid",
+];
 
 #[derive(Default)]
 pub(crate) struct Changes {
@@ -25,20 +37,22 @@ pub(crate) struct Changes {
     pub(crate) names: HashSet<Bytes>,
     /// Whether any key may have changed.
     pub(crate) are_all: bool,
+    /// Whether any stream may have changed.
+    pub(crate) are_all_streams: bool,
 }
 
 type Request = oneshot::Sender<Result<Changes, Lost>>;
 
 pub(crate) struct Feed {
     listeners: Vec<mpsc::Sender<Request>>,
-    /// The calls of [`COMMANDS_ON_ALL_KEYS`] at the last look.
-    call_count: u64,
+    /// The section `commandstats` at the last look.
+    statistics: Info,
 }
 
 impl Feed {
     /// Fails with [`Error::CannotFollow`] if the source reports no changes.
     pub(crate) async fn open(source: &mut Server<'_>) -> Result<Feed> {
-        let call_count = calls_on_all_keys(source).await?;
+        let statistics = source.info("commandstats").await?;
         let (server, probe) = match track(source).await {
             // Unlike `PING`, a read makes a lagging node of ours catch up.
             Ok(server) => (server, "DBSIZE"),
@@ -54,7 +68,7 @@ impl Feed {
             tokio::spawn(Listener { connection, probe, changes: Changes::default() }.run(requests));
             listeners.push(sender);
         }
-        Ok(Feed { listeners, call_count })
+        Ok(Feed { listeners, statistics })
     }
 
     /// Returns the changes since the last call. They include each write that was answered before this call.
@@ -68,15 +82,17 @@ impl Feed {
             all.names.extend(changes.names);
             all.are_all |= changes.are_all;
         }
-        let call_count = calls_on_all_keys(source).await?;
-        all.are_all |= call_count != self.call_count;
-        self.call_count = call_count;
+        let statistics = source.info("commandstats").await?;
+        let were_called = |names| calls(&statistics, names) != calls(&self.statistics, names);
+        all.are_all |= were_called(&COMMANDS_ON_ALL_KEYS);
+        all.are_all_streams = were_called(&COMMANDS_ON_GROUPS);
+        self.statistics = statistics;
         Ok(all)
     }
 }
 
 async fn track<'a>(source: &Server<'a>) -> Result<Server<'a>> {
-    let mut server = source.open_another().await?;
+    let mut server = source.open_for_listening().await?;
     server.tell_all(&[b"HELLO", b"3"]).await?;
     server.tell_all(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]).await?;
     Ok(server)
@@ -84,7 +100,7 @@ async fn track<'a>(source: &Server<'a>) -> Result<Server<'a>> {
 
 /// Returns `None` unless each master publishes all events.
 async fn subscribe<'a>(source: &Server<'a>) -> Result<Option<Server<'a>>> {
-    let mut server = source.open_another().await?;
+    let mut server = source.open_for_listening().await?;
     for master in 0..server.facts.masters.len() {
         let flags = server.setting(master, "notify-keyspace-events").await?.unwrap_or_default();
         if !flags.contains('E') || !flags.contains('A') {
@@ -97,10 +113,11 @@ async fn subscribe<'a>(source: &Server<'a>) -> Result<Option<Server<'a>>> {
     Ok(Some(server))
 }
 
-async fn calls_on_all_keys(source: &mut Server<'_>) -> Result<u64> {
-    let info = source.info("commandstats").await?;
-    let calls = info.calls().filter(|(name, _)| COMMANDS_ON_ALL_KEYS.contains(name));
-    Ok(calls.map(|(_, count)| count).fold(0, u64::wrapping_add))
+/// Counts the calls of these commands, with their subcommands.
+fn calls(statistics: &Info, names: &[&str]) -> u64 {
+    let is_named = |name: &str| name.split('|').next().is_some_and(|it| names.contains(&it));
+    let calls = statistics.calls().filter(|(name, _)| is_named(name));
+    calls.map(|(_, count)| count).fold(0, u64::wrapping_add)
 }
 
 struct Listener {

@@ -7,13 +7,12 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures_util::future::{try_join, try_join_all};
 
+use crate::changes::Changes;
 use crate::error::{Error, Result, Side};
 use crate::ledger::{Key, Ledger, Task};
 use crate::mark::is_mark;
 use crate::plan::{Event, Operator, Plan};
-use crate::reading;
 use crate::server::Server;
-use crate::value::{Content, Scanned, is_due};
 use crate::worker::Worker;
 
 /// While one worker waits for the disks of the target, the others read.
@@ -91,53 +90,54 @@ impl<'a> Copier<'a> {
         Ok(listing)
     }
 
-    /// Returns the names that the plan concerns.
-    fn concerned<'n>(&self, names: &'n HashSet<Bytes>) -> Vec<&'n [u8]> {
-        let matches = |name: &&[u8]| match self.plan.pattern.as_deref() {
+    /// Returns the keys with these names in each database, as far as the plan concerns them.
+    async fn keys_named(&mut self, names: &HashSet<Bytes>) -> Result<Vec<Key>> {
+        self.find_databases(Side::Source).await?;
+        let matches = |name: &[u8]| match self.plan.pattern.as_deref() {
             None | Some("*") => true,
             Some(pattern) => {
                 let mut unlimited_steps = usize::MAX;
                 resp::glob::matches(pattern.as_bytes(), name, &mut unlimited_steps) == Ok(true)
             }
         };
-        names.iter().map(|name| &name[..]).filter(|name| !is_mark(name)).filter(matches).collect()
+        let mut keys = Vec::new();
+        for name in names.iter().filter(|name| !is_mark(name) && matches(name)) {
+            keys.extend(self.databases.iter().map(|&db| Key { db, name: name[..].into() }));
+        }
+        Ok(keys)
     }
 
-    /// Gives a task to the keys with these names in each database.
     pub(crate) async fn note_changes(&mut self, names: &HashSet<Bytes>) -> Result<()> {
-        self.find_databases(Side::Source).await?;
         let now = Instant::now();
-        for name in self.concerned(names) {
-            for &db in &self.databases {
-                self.ledger.note_change(Key { db, name: name.into() }, now);
-            }
+        for key in self.keys_named(names).await? {
+            self.ledger.note_change(key, now);
         }
         Ok(())
     }
 
-    /// Returns a key among the reported ones that a program has written. The others have only expired.
-    pub(crate) async fn find_write(&mut self, names: &HashSet<Bytes>) -> Result<Option<Key>> {
-        self.find_databases(Side::Source).await?;
-        let names = self.concerned(names);
-        let source = &mut self.workers[0].source;
-        let mut expired = HashSet::new();
-        let mut suspects = Vec::new();
-        for &db in &self.databases {
-            source.select(db).await?;
-            for reader in reading::begin(source, &names).await? {
-                let key = Key { db, name: reader.key.into() };
-                match (self.ledger.seen(&key), reader.value.map(|value| value.content)) {
-                    (None, Ok(Content::Absent)) => {}
-                    (Some(seen), Ok(Content::Absent | Content::Scanned(Scanned::Hash, _)))
-                        if is_due(seen.deadline, source.facts.now_ms()) =>
-                    {
-                        expired.insert(key.name);
-                    }
-                    _ => suspects.push(key),
+    /// Returns a key that a program has changed since its last task. It does not look at the target, which
+    /// programs may use already.
+    pub(crate) async fn find_write(&mut self, changes: &Changes) -> Result<Option<Key>> {
+        let mut keys = self.keys_named(&changes.names).await?;
+        if changes.are_all {
+            keys.extend(self.ledger.all_seen().map(|(key, _)| key.clone()));
+        } else if changes.are_all_streams {
+            keys.extend(self.ledger.streams().cloned());
+        }
+        keys.sort_by_key(|key| key.db);
+        let worker = &mut self.workers[0];
+        let databases = keys.chunk_by(|one, other| one.db == other.db);
+        for batch in databases.flat_map(|keys| keys.chunks(BATCH_KEYS_MAX)) {
+            let names: Vec<&[u8]> = batch.iter().map(|key| &*key.name).collect();
+            let outcomes = worker.work(Task::Inspect, batch[0].db, &names).await?;
+            let now_ms = worker.source.facts.now_ms();
+            for (key, outcome) in batch.iter().zip(outcomes) {
+                if self.ledger.was_written(key, outcome, now_ms) {
+                    return Ok(Some(key.clone()));
                 }
             }
         }
-        Ok(suspects.into_iter().find(|key| !expired.contains(&key.name)))
+        Ok(None)
     }
 
     /// Does all tasks that are due, and returns their number. With `doing`, it shows the progress.
@@ -160,9 +160,6 @@ impl<'a> Copier<'a> {
         };
         advance(0);
         let work = async |worker: &mut Worker<'a>| {
-            // Redis can close idle clients (its setting `timeout`).
-            try_join(worker.source.tell_all(&[b"PING"]), worker.target.tell_all(&[b"PING"]))
-                .await?;
             while let Some(batch) = next_batch() {
                 let (db, task) = kind(&batch[0]);
                 let names: Vec<&[u8]> = batch.iter().map(|(_, key)| &*key.name).collect();

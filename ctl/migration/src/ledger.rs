@@ -5,8 +5,8 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use crate::digest::Digest;
 use crate::error::Unsupported;
-use crate::value::{Deadline, earlier};
 
 /// A key is given up after this many failures without a reported change between them.
 const FAILURES_MAX: u8 = 3;
@@ -48,12 +48,10 @@ pub(crate) enum Task {
 }
 
 /// What the last read has shown of an existing key.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) memory_bytes: usize,
-    /// The earliest deadline of the key and its fields.
-    pub(crate) deadline: Deadline,
-    pub(crate) is_stream: bool,
+    pub(crate) digest: Digest,
 }
 
 /// The result of a task.
@@ -172,11 +170,7 @@ impl Ledger {
                 entry.copy_us = took.as_micros().try_into().unwrap_or(u32::MAX);
                 entry.task = Some(Task::Compare);
             }
-            Outcome::Done(Some(seen)) => {
-                // The report of a field that has expired since the copy can still arrive.
-                let deadline = earlier(seen.deadline, entry.seen.and_then(|it| it.deadline));
-                entry.seen = Some(Seen { deadline, ..seen });
-            }
+            Outcome::Done(Some(seen)) => entry.seen = Some(seen),
             Outcome::Done(None) => {
                 self.entries.remove(key);
                 self.streams.remove(key);
@@ -198,7 +192,7 @@ impl Ledger {
         if entry.task.is_some() {
             self.queue.push(key.clone());
         }
-        if entry.seen.is_some_and(|seen| seen.is_stream) {
+        if entry.seen.as_ref().is_some_and(|seen| seen.digest.is_stream) {
             self.streams.insert(key.clone(), took);
         }
     }
@@ -225,12 +219,25 @@ impl Ledger {
         self.entries.contains_key(key)
     }
 
-    pub(crate) fn seen(&self, key: &Key) -> Option<Seen> {
-        self.entries.get(key)?.seen
+    /// Whether the outcome of [`Task::Inspect`] shows a change since the last read. Expiry is no change.
+    pub(crate) fn was_written(&self, key: &Key, outcome: Outcome, now_ms: i64) -> bool {
+        match outcome {
+            Outcome::Done(now) | Outcome::Copied(now) => {
+                let before = self.entries.get(key).and_then(|entry| entry.seen.clone());
+                !before.unwrap_or_default().digest.matches(&now.unwrap_or_default().digest, now_ms)
+            }
+            Outcome::Unsupported(_) => !self.unsupported.contains_key(key),
+            // The key has changed between its pages.
+            Outcome::Failed(_) => true,
+        }
     }
 
-    pub(crate) fn all_seen(&self) -> impl Iterator<Item = (&Key, Seen)> {
-        self.entries.iter().filter_map(|(key, entry)| Some((key, entry.seen?)))
+    pub(crate) fn streams(&self) -> impl Iterator<Item = &Key> {
+        self.streams.keys()
+    }
+
+    pub(crate) fn all_seen(&self) -> impl Iterator<Item = (&Key, &Seen)> {
+        self.entries.iter().filter_map(|(key, entry)| Some((key, entry.seen.as_ref()?)))
     }
 
     pub(crate) fn unsupported(&self) -> Unsupported {
@@ -251,13 +258,13 @@ mod tests {
     }
 
     /// Runs rounds until no task is due, and returns their tasks.
-    fn rounds(ledger: &mut Ledger, now: Instant, seen: Seen, is_equal: bool) -> Vec<Task> {
+    fn rounds(ledger: &mut Ledger, now: Instant, seen: &Seen, is_equal: bool) -> Vec<Task> {
         let mut tasks = Vec::new();
         while let [(task, key)] = &ledger.take_tasks(now)[..] {
             let outcome = match task {
-                Task::Compare if is_equal => Outcome::Done(Some(seen)),
+                Task::Compare if is_equal => Outcome::Done(Some(seen.clone())),
                 Task::Compare => Outcome::Failed("differs".to_owned()),
-                _ => Outcome::Copied(Some(seen)),
+                _ => Outcome::Copied(Some(seen.clone())),
             };
             ledger.record(*task, key, outcome, Duration::from_secs(1));
             tasks.push(*task);
@@ -268,7 +275,7 @@ mod tests {
     #[test]
     fn large_key_waits_until_it_is_quiet_or_the_programs_stop() {
         let (mut ledger, now) = (Ledger::default(), Instant::now());
-        let large = Seen { memory_bytes: 1 << 20, ..Seen::default() };
+        let large = &Seen { memory_bytes: 1 << 20, ..Seen::default() };
         ledger.note_change(key(), now);
         assert_eq!(rounds(&mut ledger, now, large, true), [Task::CopyIfPresent, Task::Compare]);
         ledger.note_change(key(), now);
@@ -284,7 +291,8 @@ mod tests {
     fn key_that_stays_different_is_given_up_but_a_stream_only_at_the_end() {
         for is_stream in [false, true] {
             let (mut ledger, now) = (Ledger::default(), Instant::now());
-            let seen = Seen { is_stream, ..Seen::default() };
+            let seen = &mut Seen::default();
+            seen.digest.is_stream = is_stream;
             ledger.assign(key(), Task::Copy);
             assert_eq!(
                 rounds(&mut ledger, now, seen, false),

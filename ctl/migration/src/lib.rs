@@ -14,6 +14,7 @@
 
 mod changes;
 mod copier;
+mod digest;
 mod error;
 mod functions;
 mod ledger;

@@ -51,7 +51,8 @@ pub trait Operator {
     fn allows_overwrite(&self, is_resumed: bool, replaced: usize, deleted: usize) -> bool;
 
     /// Whether the source should refuse all writes from the switch on. This is asked before the copy.
-    fn wants_source_blocked(&self) -> bool;
+    /// `is_partial` is true if some keys stay behind, which other programs may use.
+    fn wants_source_blocked(&self, is_partial: bool) -> bool;
 
     /// Whether the programs have stopped since [`Event::StopPrograms`]. `None` if no answer can come.
     fn has_stopped_programs(&self) -> Option<bool>;
@@ -80,6 +81,8 @@ pub enum Event<'a> {
         address: &'a str,
         undo: &'a str,
     },
+    /// All keys are compared. Now the source must stay unchanged for a moment.
+    LastCheck,
     StartPrograms,
     Warning(&'a str),
 }

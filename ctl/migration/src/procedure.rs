@@ -16,7 +16,7 @@ use crate::{replies, survey};
 /// The rest between two rounds. A key that changes more often is still copied only once in each round.
 const REST: Duration = Duration::from_millis(100);
 const SHORT_ROUND: Duration = Duration::from_millis(500);
-/// The source must get no write for this long. Otherwise a quick last round would overlook a running program.
+/// The source must not change for this long after the last round. This finds most programs that still run.
 const QUIET_FOR: Duration = Duration::from_millis(300);
 /// A master refuses writes while it has fewer replicas than this setting says.
 const BLOCKING_SETTING: &str = "min-replicas-to-write";
@@ -29,6 +29,8 @@ struct Move<'a> {
     /// `None` if the source reports no changes.
     feed: Option<Feed>,
     mark: Mark,
+    /// How many keys the target had evicted before this run.
+    evicted_at_start: u64,
     libraries: Libraries,
     summary: Summary,
 }
@@ -36,32 +38,40 @@ struct Move<'a> {
 pub(crate) async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
     let mut copier = Copier::connect(plan, operator).await?;
     survey::check_clocks(copier.sides()).map_err(|why| Error::Unfit(Side::Source, why))?;
-    if let Some(text) = survey::other_databases(plan, &mut copier.sides().source).await? {
-        operator.tell(Event::Warning(&text));
+    let other_databases = survey::other_databases(plan, &mut copier.sides().source).await?;
+    if let Some(text) = &other_databases {
+        operator.tell(Event::Warning(text));
     }
-    let (mark, libraries) = (Mark::of(plan), Libraries::new());
-    let mut it =
-        Move { plan, operator, copier, feed: None, mark, libraries, summary: Summary::default() };
+    let mut it = Move {
+        plan,
+        operator,
+        evicted_at_start: copier.sides().target.info("stats").await?.sum("evicted_keys"),
+        copier,
+        feed: None,
+        mark: Mark::of(plan),
+        libraries: Libraries::new(),
+        summary: Summary::default(),
+    };
     if plan.existing == Existing::Keep {
         it.add_missing().await?;
     } else if plan.follows {
-        it.follow_and_switch().await?;
+        it.follow_and_switch(plan.pattern.is_some() || other_databases.is_some()).await?;
     } else {
         it.copy_once().await?;
     }
     for (_, seen) in it.copier.ledger.all_seen() {
         it.summary.keys += 1;
-        it.summary.expiring += usize::from(seen.deadline.is_some());
+        it.summary.expiring += usize::from(seen.digest.has_deadlines());
     }
     Ok(Summary { libraries: it.libraries.len(), ..it.summary })
 }
 
 impl Move<'_> {
-    async fn follow_and_switch(&mut self) -> Result<()> {
+    async fn follow_and_switch(&mut self, is_partial: bool) -> Result<()> {
         self.refuse_replica().await?;
         let source = &mut self.copier.sides().source;
         self.feed = Some(Feed::open(source).await?);
-        let must_block = !source.facts.is_paxos && self.operator.wants_source_blocked();
+        let must_block = !source.facts.is_paxos && self.operator.wants_source_blocked(is_partial);
         self.copy_all().await?;
         self.rehearse().await?;
         loop {
@@ -206,8 +216,18 @@ impl Move<'_> {
         self.assign_changes(changes).await
     }
 
+    /// Fails if the target may have lost keys that were compared already.
+    async fn check_target(&mut self) -> Result<()> {
+        let target = &mut self.copier.sides().target;
+        if target.info("stats").await?.sum("evicted_keys") > self.evicted_at_start {
+            let why = "it has evicted keys during the move; give it more memory".to_owned();
+            return Err(Error::Unfit(Side::Target, why));
+        }
+        self.mark.check(target).await
+    }
+
     async fn assign_changes(&mut self, changes: Changes) -> Result<()> {
-        self.mark.check(&mut self.copier.sides().target).await?;
+        self.check_target().await?;
         if changes.are_all {
             self.warn(
                 "any key may have changed, as after a flush or a fail-over; comparing all again",
@@ -257,7 +277,7 @@ impl Move<'_> {
 
     fn expected_pause(&self, round: Duration) -> Duration {
         // The running round ends. Then two rounds copy and compare, which together take as long as one.
-        REST + QUIET_FOR.max(2 * round + self.copier.ledger.postponed_time())
+        REST + 2 * round + self.copier.ledger.postponed_time() + QUIET_FOR
     }
 
     async fn follow_until_programs_stop(&mut self) -> Result<()> {
@@ -308,22 +328,18 @@ impl Move<'_> {
             self.copier.ledger.begin_last_rounds();
             self.copier.drain().await?;
             self.copy_functions().await?;
-            tokio::time::sleep(QUIET_FOR.saturating_sub(began.elapsed())).await;
+            self.operator.tell(Event::LastCheck);
+            tokio::time::sleep(QUIET_FOR).await;
             changes = self.take_changes().await?;
-            if let Some(key) = self.copier.find_write(&changes.names).await? {
-                self.assign_changes(changes).await?;
-                return Err(Error::SourceIsBusy(key.to_string()));
-            }
             if !changes.are_all {
                 break;
             }
         }
-        if let Some((key, _)) = self.copier.ledger.failure(false)
-            && self.copier.ledger.failure(true).is_none()
-        {
-            // Consumers change a stream without a report.
+        if let Some(key) = self.copier.find_write(&changes).await? {
+            self.assign_changes(changes).await?;
             return Err(Error::SourceIsBusy(key.to_string()));
         }
+        self.check_target().await?;
         self.summary.pause = began.elapsed();
         self.refuse_failure(false)
     }
@@ -359,7 +375,7 @@ impl Move<'_> {
         while self.summary.late_write.is_none() && self.operator.wants_to_watch() {
             tokio::time::sleep(REST).await;
             let changes = self.take_changes().await?;
-            let key = self.copier.find_write(&changes.names).await?;
+            let key = self.copier.find_write(&changes).await?;
             self.summary.late_write = key.map(|key| key.to_string());
         }
         Ok(())

@@ -20,7 +20,7 @@ const UNKNOWN_BYTES: usize = 16 << 10;
 pub(crate) struct Reader<'a> {
     pub(crate) key: &'a [u8],
     /// The type and the deadline are known from the start, and the pages add the rest.
-    pub(crate) value: Parsed<Value>,
+    value: Parsed<Value>,
     /// The server's estimate.
     pub(crate) memory_bytes: usize,
     page_elements: usize,

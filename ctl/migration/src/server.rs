@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use proof::connection::{Connection, Lost};
+use proof::connection::{Connection, Lost, command};
 use proof::resp::Reply;
 
 use crate::error::{Error, Result, Side};
@@ -94,6 +94,8 @@ pub(crate) struct Server<'a> {
     pub(crate) facts: Rc<Facts>,
     connections: Vec<Connection>,
     selected: u32,
+    /// False if the connections have more state than their login and their database.
+    may_reconnect: bool,
 }
 
 impl<'a> Server<'a> {
@@ -125,26 +127,59 @@ impl<'a> Server<'a> {
     }
 
     async fn open(side: Side, endpoint: &'a Endpoint, facts: Rc<Facts>) -> Result<Server<'a>> {
-        let mut connections = Vec::new();
-        for address in &facts.masters {
-            let opened =
-                Connection::open_with(address, endpoint.tls.as_ref(), CONNECT_WITHIN).await;
-            let connection = opened.map_err(|lost| Error::Lost(side, lost))?;
-            let connection = connection.with_patience(REPLY_WITHIN).with_buffer(WINDOW_BYTES);
-            connections.push(connection.with_replies_up_to(REPLY_BYTES_MAX));
-        }
-        let mut server = Server { side, endpoint, facts, connections, selected: 0 };
-        if !endpoint.login.is_empty() {
-            let mut words: Vec<&[u8]> = vec![b"AUTH"];
-            words.extend(endpoint.login.iter().map(String::as_bytes));
-            server.tell_all(&words).await?;
+        let mut server = Server {
+            side,
+            endpoint,
+            facts,
+            connections: Vec::new(),
+            selected: 0,
+            may_reconnect: true,
+        };
+        for master in 0..server.facts.masters.len() {
+            server.connections.push(server.connect(master).await?);
         }
         Ok(server)
+    }
+
+    async fn connect(&self, master: usize) -> Result<Connection> {
+        let lost = |lost| Error::Lost(self.side, lost);
+        let Endpoint { tls, login, .. } = self.endpoint;
+        let opened =
+            Connection::open_with(&self.facts.masters[master], tls.as_ref(), CONNECT_WITHIN);
+        let connection = opened.await.map_err(lost)?.with_patience(REPLY_WITHIN);
+        let mut connection =
+            connection.with_buffer(WINDOW_BYTES).with_replies_up_to(REPLY_BYTES_MAX);
+        let mut commands = Vec::new();
+        if !login.is_empty() {
+            let mut words: Vec<&[u8]> = vec![b"AUTH"];
+            words.extend(login.iter().map(String::as_bytes));
+            commands.push(command(&words));
+        }
+        if self.selected != 0 {
+            commands.push(command(&[b"SELECT", &word(self.selected)]));
+        }
+        for reply in connection.call_all(&commands).await.map_err(lost)? {
+            replies::no_error(reply).map_err(|said| Error::Refused(self.side, said))?;
+        }
+        Ok(connection)
+    }
+
+    /// Redis can close an idle client (its setting `timeout`). No reply is due, so no command is repeated.
+    async fn reconnect_if_closed(&mut self, master: usize) -> Result<()> {
+        if self.may_reconnect && !self.connections[master].is_open() {
+            self.connections[master] = self.connect(master).await?;
+        }
+        Ok(())
     }
 
     /// Opens new connections to the same masters.
     pub(crate) async fn open_another(&self) -> Result<Server<'a>> {
         Server::open(self.side, self.endpoint, Rc::clone(&self.facts)).await
+    }
+
+    /// Like [`Server::open_another`], for connections that will get invalidations or messages.
+    pub(crate) async fn open_for_listening(&self) -> Result<Server<'a>> {
+        Ok(Server { may_reconnect: false, ..self.open_another().await? })
     }
 
     pub(crate) fn into_connections(self) -> Vec<Connection> {
@@ -153,6 +188,7 @@ impl<'a> Server<'a> {
 
     /// Sends one command to one master. The reply may be an error.
     pub(crate) async fn ask(&mut self, master: usize, words: &[&[u8]]) -> Result<Reply> {
+        self.reconnect_if_closed(master).await?;
         self.connections[master].call(words).await.map_err(|lost| Error::Lost(self.side, lost))
     }
 
@@ -243,6 +279,9 @@ impl<'a> Server<'a> {
 
     /// Returns a reply for each command, in their order. The only errors among them are [`ERRORS_OF_KEYS`].
     pub(crate) async fn call(&mut self, pipeline: &Pipeline) -> Result<Vec<Reply>> {
+        for master in 0..self.connections.len() {
+            self.reconnect_if_closed(master).await?;
+        }
         let replies = self.exchange(pipeline).await.map_err(|lost| Error::Lost(self.side, lost))?;
         let is_fatal =
             |it: &&Reply| it.error_word().is_some_and(|it| !ERRORS_OF_KEYS.contains(&it));

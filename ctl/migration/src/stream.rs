@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::hash::Hash;
 use std::str::FromStr;
 
 use bytes::Bytes;
@@ -12,12 +13,10 @@ use proof::resp::Reply;
 use crate::pipeline::{Pipeline, word};
 use crate::replies::{self, Parsed, array, field, first, integer, parse, string};
 
-/// The time of a delivery is the difference of two replies, and a busy server can pause between them.
-const TOLERANCE_MS: u64 = 2_000;
 const PENDING_PER_PAGE: usize = 1_000;
 
 /// The time of an id is in the upper half, and its sequence number in the lower half.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Id(u128);
 
 impl fmt::Display for Id {
@@ -176,13 +175,24 @@ impl Stream {
         entries.chain(deliveries.map(|it| size_of::<Delivery>() + it.consumer.len()))
     }
 
-    pub(crate) fn matches(&self, other: &Stream) -> bool {
-        self.last_id == other.last_id
-            && self.entries_added == other.entries_added
-            && self.max_deleted_id == other.max_deleted_id
-            && self.entries == other.entries
-            && self.groups.len() == other.groups.len()
-            && self.groups.iter().zip(&other.groups).all(|(one, other)| one.matches(other))
+    /// Returns each pending entry, and the time of its delivery.
+    pub(crate) fn deliveries(&self) -> impl Iterator<Item = (impl Hash, i64)> {
+        self.groups.iter().flat_map(|Group { name, pending, .. }| {
+            pending.iter().map(move |(id, it)| ((name, id, &it.consumer, it.count), it.unix_ms))
+        })
+    }
+
+    /// Returns all other parts that a copy must have.
+    pub(crate) fn without_deliveries(&self) -> impl Hash {
+        let groups = self.groups.iter();
+        let groups = groups.map(|it| (&it.name, it.last_delivered, it.entries_read, &it.consumers));
+        (
+            &self.entries,
+            Vec::from_iter(groups),
+            self.last_id,
+            self.entries_added,
+            self.max_deleted_id,
+        )
     }
 
     /// Adds the commands that create this stream. The key must not exist.
@@ -254,20 +264,6 @@ impl Group {
             self.pending.insert(parse(id)?, Delivery { consumer, unix_ms, count: integer(count)? });
         }
         Ok(())
-    }
-
-    fn matches(&self, other: &Group) -> bool {
-        let is_same = |(one, other): (&Delivery, &Delivery)| {
-            one.consumer == other.consumer
-                && one.count == other.count
-                && one.unix_ms.abs_diff(other.unix_ms) <= TOLERANCE_MS
-        };
-        self.name == other.name
-            && self.last_delivered == other.last_delivered
-            && self.entries_read == other.entries_read
-            && self.consumers == other.consumers
-            && self.pending.keys().eq(other.pending.keys())
-            && self.pending.values().zip(other.pending.values()).all(is_same)
     }
 
     fn write(&self, key: &[u8], out: &mut Pipeline) {

@@ -3,13 +3,14 @@
 use futures_util::future::try_join;
 use proof::resp::Reply;
 
+use crate::digest::Digest;
 use crate::error::Result;
 use crate::ledger::{Outcome, Seen, Task};
 use crate::pipeline::Pipeline;
 use crate::reading::{self, Reader};
 use crate::replies::{self, Parsed};
 use crate::server::Server;
-use crate::value::{Content, Value, earlier};
+use crate::value::{Content, Value};
 
 /// A worker holds about this much data at a time, or one larger key.
 const GROUP_BYTES: usize = 4 << 20;
@@ -74,7 +75,7 @@ impl Worker<'_> {
 
     fn check(&self, task: Task, key: &[u8], value: Parsed<Value>) -> Checked {
         let value = value.map_err(|said| Outcome::Failed(format!("the source answers: {said}")))?;
-        let (size, field_deadline) = (value.size(key), value.first_field_deadline());
+        let (size, digest) = (value.size(key), Digest::of(&value));
         let bytes_max = self.target.facts.word_bytes_max;
         let reason = match &value.content {
             Content::Absent if matches!(task, Task::Copy | Task::Compare) => {
@@ -85,18 +86,11 @@ impl Worker<'_> {
             _ if size.element_bytes_max > bytes_max => {
                 format!("the target accepts no string or element above {bytes_max} bytes")
             }
-            _ if field_deadline.is_some() && !self.target.facts.has_field_expiry => {
+            _ if digest.has_expiring_fields() && !self.target.facts.has_field_expiry => {
                 "the target has no expiry of hash fields, which needs Redis 7.4 or Valkey 9"
                     .to_owned()
             }
-            content => {
-                let is_stream = matches!(content, Content::Stream(_));
-                let deadline = earlier(value.deadline, field_deadline);
-                return Ok((
-                    value,
-                    Some(Seen { memory_bytes: size.memory_bytes, deadline, is_stream }),
-                ));
-            }
+            _ => return Ok((value, Some(Seen { memory_bytes: size.memory_bytes, digest }))),
         };
         Err(Outcome::Unsupported(reason))
     }
@@ -124,10 +118,12 @@ impl Worker<'_> {
 
     fn compare(&self, values: &mut [Checked], copies: Vec<Parsed<Value>>) {
         let now_ms = self.source.facts.now_ms().max(self.target.facts.now_ms());
+        let absent = Digest::default();
         for (value, copy) in values.iter_mut().zip(copies) {
-            let Ok((original, _)) = value else { continue };
+            let Ok((_, seen)) = value else { continue };
+            let original = seen.as_ref().map_or(&absent, |seen| &seen.digest);
             match copy {
-                Ok(copy) if original.matches(&copy, now_ms) => {}
+                Ok(copy) if original.matches(&Digest::of(&copy), now_ms) => {}
                 Ok(_) => *value = Err(Outcome::Failed(DIFFERS.to_owned())),
                 Err(said) => *value = Err(failed_at_target(&said)),
             }

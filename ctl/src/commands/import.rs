@@ -17,7 +17,7 @@ use crate::error::Result;
 pub struct Args {
     #[command(flatten)]
     options: Options,
-    /// From the switch on, make the Redis server refuse all writes [default: ask on a terminal].
+    /// From the switch on, make the whole Redis server refuse writes [default: ask on a terminal].
     #[arg(long, requires = "follow")]
     block_source: bool,
     /// Add only the keys that the cluster lacks, for example from a backup. Programs may use the cluster

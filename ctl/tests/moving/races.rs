@@ -13,6 +13,7 @@ impl Operator for Script<'_> {
     fn tell(&self, event: Event<'_>) {
         match event {
             Event::Progress { doing, done: 0, .. } => self.0(doing),
+            Event::LastCheck => self.0("check"),
             Event::Warning(text) => self.0(text),
             _ => {}
         }
@@ -22,7 +23,7 @@ impl Operator for Script<'_> {
         false
     }
 
-    fn wants_source_blocked(&self) -> bool {
+    fn wants_source_blocked(&self, _: bool) -> bool {
         false
     }
 
@@ -44,7 +45,11 @@ struct Pair {
 
 impl Pair {
     fn start() -> Option<Pair> {
-        let (source, target) = (Redis::start(INSTALLED, "")?, Redis::start(INSTALLED, "")?);
+        Pair::of(INSTALLED)
+    }
+
+    fn of(name: &str) -> Option<Pair> {
+        let (source, target) = (Redis::start(name, "")?, Redis::start(name, "")?);
         let endpoint = |redis: &Redis| Endpoint {
             name: redis.url.clone(),
             address: redis.address.to_string(),
@@ -144,26 +149,63 @@ async fn wrong_copy_is_mended_and_one_that_stays_wrong_is_no_success() {
 }
 
 #[tokio::test]
-async fn keys_that_expire_are_no_writes_but_a_running_program_is_noticed() {
-    let Some(pair) = Pair::start() else { return };
-    let expiring = "EVAL \"for i = 1, 3000 do redis.call('SET', i, i, 'PX', i) end\" 0";
+async fn expiry_and_other_databases_are_no_writes() {
+    let Some(mut pair) = Pair::of("valkey-9") else { return };
+    let expiring = "EVAL \"for i = 1, 3000 do redis.call('SET', i, i, 'PX', i) \
+                    redis.call('HSET', -i, 'a', 1, 'b', 1) redis.call('HPEXPIRE', -i, i, 'FIELDS', 1, 'b') end\" 0";
     pair.run("stop", &pair.source, expiring).await.unwrap();
 
-    // The flush causes a warning inside the last rounds, and the program writes at this moment.
     pair.fill();
-    let steps = RefCell::new(String::new());
-    let script = |step: &str| {
-        if step == "stop" && !steps.borrow().contains("stop") {
-            pair.source.call("FLUSHALL");
-        } else if step.starts_with("any key may have changed") {
-            pair.source.call("SET forgotten 1");
-        }
-        *steps.borrow_mut() += &format!("{step}. ");
-    };
-    migration::run(&pair.plan, &Script(&script)).await.unwrap();
-    let steps = steps.take();
-    assert!(steps.ends_with("a program still writes to the key \"forgotten\". stop. "), "{steps}");
-    pair.assert_equal("a second attempt");
+    pair.plan.source.database = Some(0);
+    pair.plan.target.database = Some(0);
+    pair.run("check", &pair.source, "SELECT 1\nSET a other").await.unwrap();
+}
+
+#[tokio::test]
+async fn program_that_still_runs_is_noticed_and_its_write_arrives() {
+    let Some(pair) = Pair::of("redis-8.8") else { return };
+    for (key, write) in [
+        ("new", "SET new 1"),
+        ("a", "DEL a"),
+        ("h", "HINCRBY h n 1\nHDEL h brief"),
+        ("s", "XREADGROUP GROUP g c STREAMS s >"),
+    ] {
+        pair.fill();
+        let steps = RefCell::new(String::new());
+        let script = |step: &str| {
+            match (step, steps.borrow().contains("check")) {
+                ("stop", false) if key == "h" => {
+                    pair.source.call("HSET h n 1\nHSETEX h PX 900 FIELDS 1 brief 1");
+                }
+                ("check", false) => _ = pair.source.call(write),
+                _ => {}
+            }
+            *steps.borrow_mut() += &format!("{step}. ");
+        };
+        migration::run(&pair.plan, &Script(&script)).await.unwrap();
+        let steps = steps.take();
+        assert!(
+            steps.ends_with(&format!("still writes to the key {key:?}. stop. check. ")),
+            "{steps}"
+        );
+        pair.assert_equal(write);
+    }
+}
+
+#[tokio::test]
+async fn closed_idle_connections_do_no_harm_but_eviction_ends_the_move() {
+    let Some(mut pair) = Pair::start() else { return };
+    pair.fill();
+    pair.plan.source.database = Some(0);
+    pair.plan.target.database = Some(2);
+    pair.run("comparing", &pair.target, "CLIENT KILL TYPE normal").await.unwrap();
+    assert_eq!(pair.target.call("DBSIZE\nSELECT 2\nDBSIZE"), "0 OK 4");
+
+    pair.fill();
+    pair.source.call("EXPIRE a 1000");
+    let evict = "CONFIG SET maxmemory-policy volatile-lru maxmemory 1\nCONFIG SET maxmemory 0";
+    let result = pair.run("check", &pair.target, evict).await;
+    assert!(matches!(&result, Err(Error::Unfit(_, why)) if why.contains("evicted")), "{result:?}");
 }
 
 #[tokio::test]

@@ -117,6 +117,7 @@ impl Operator for Terminal<'_> {
                     self.undo_hints.borrow_mut().push(hint);
                 }
             }
+            Event::LastCheck => self.log(true, "checking that no program writes"),
             Event::StartPrograms => {
                 self.switched_at.set(Some(Instant::now()));
                 ui.say_wrapped(
@@ -141,7 +142,15 @@ impl Operator for Terminal<'_> {
         self.refusal.borrow().is_none()
     }
 
-    fn wants_source_blocked(&self) -> bool {
+    fn wants_source_blocked(&self, is_partial: bool) -> bool {
+        if is_partial {
+            if self.blocks_source {
+                self.context
+                    .ui
+                    .warn("--block-source will also stop the writers of the keys that stay behind");
+            }
+            return self.blocks_source;
+        }
         let question = "From the switch on, should the source refuse writes, so that a forgotten program \
                         gets errors and loses no data?";
         self.blocks_source || self.context.ui.offer(question)
