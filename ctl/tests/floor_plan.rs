@@ -166,13 +166,14 @@ const NOT_THE_SAME_EVERYWHERE: [(&str, &[&str]); 6] = [
 
 /// Uses of forbidden words that are allowed. Each entry has the file, the word, and the reason why
 /// this use does not affect the state.
-const ALLOWED: [(&str, &str, &str); 9] = [
+const ALLOWED: [(&str, &str, &str); 10] = [
     ("node/store/src/commands/client.rs", "thread", "the name of a field of `CLIENT LIST`"),
     ("node/lua/src/vm/value.rs", "thread", "the name of a type of Lua"),
     ("node/lua/src/replies.rs", "std::io", "formats text into memory"),
     ("node/store/src/keyspace/table.rs", "thread", "only frees memory"),
     ("node/store/src/keyspace/table.rs", "spawn", "only frees memory"),
     ("node/store/src/spec/context.rs", "std::time", "how long a connection waits"),
+    ("node/src/data/apply.rs", "mono_us", "when to wake the blocked clients of this node"),
     ("node/src/data/apply.rs", "rand", "the seed of a read, which changes nothing"),
     ("node/src/data/apply.rs", "wall_ms", "a fault made by hand, which no build that runs has"),
     ("node/src/data/chunks.rs", "wall_ms", "the time of the entry, for the report of a crash"),
