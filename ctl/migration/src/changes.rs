@@ -19,6 +19,7 @@ use crate::server::Server;
 /// Redis can close idle clients (its setting `timeout`), and a dead connection must not look quiet.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 const COMMANDS_ON_ALL_KEYS: [&str; 3] = ["swapdb", "flushall", "flushdb"];
+const PUSHES: [&str; 3] = ["lpush", "rpush", "zadd"];
 const COMMANDS_ON_GROUPS: [&str; 9] = [
     "xreadgroup",
     "xack",
@@ -39,6 +40,8 @@ pub(crate) struct Changes {
     pub(crate) are_all: bool,
     /// Whether any stream may have changed.
     pub(crate) are_all_streams: bool,
+    /// Whether a program has added to any list or sorted set of the source.
+    pub(crate) has_pushes: bool,
 }
 
 type Request = oneshot::Sender<Result<Changes, Lost>>;
@@ -86,6 +89,7 @@ impl Feed {
         let were_called = |names| calls(&statistics, names) != calls(&self.statistics, names);
         all.are_all |= were_called(&COMMANDS_ON_ALL_KEYS);
         all.are_all_streams = were_called(&COMMANDS_ON_GROUPS);
+        all.has_pushes = were_called(&PUSHES);
         self.statistics = statistics;
         Ok(all)
     }

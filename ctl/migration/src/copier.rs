@@ -117,7 +117,11 @@ impl<'a> Copier<'a> {
 
     /// Returns a key that a program has changed since its last task. It does not look at the target, which
     /// programs may use already.
-    pub(crate) async fn find_write(&mut self, changes: &Changes) -> Result<Option<Key>> {
+    pub(crate) async fn find_write(
+        &mut self,
+        changes: &Changes,
+        is_partial: bool,
+    ) -> Result<Option<Key>> {
         let mut keys = self.keys_named(&changes.names).await?;
         if changes.are_all {
             keys.extend(self.ledger.all_seen().map(|(key, _)| key.clone()));
@@ -130,14 +134,15 @@ impl<'a> Copier<'a> {
         for batch in databases.flat_map(|keys| keys.chunks(BATCH_KEYS_MAX)) {
             let names: Vec<&[u8]> = batch.iter().map(|key| &*key.name).collect();
             let outcomes = worker.work(Task::Inspect, batch[0].db, &names).await?;
-            let now_ms = worker.source.facts.now_ms();
             for (key, outcome) in batch.iter().zip(outcomes) {
-                if self.ledger.was_written(key, outcome, now_ms) {
+                if self.ledger.was_written(key, outcome, &worker.source.facts) {
                     return Ok(Some(key.clone()));
                 }
             }
         }
-        Ok(None)
+        // A queue whose workers keep up is empty at each look. In a partial move, it may belong to others.
+        let was_queue_used = changes.has_pushes && !changes.are_all && !is_partial;
+        Ok(keys.into_iter().find(|key| was_queue_used && !self.ledger.contains(key)))
     }
 
     /// Does all tasks that are due, and returns their number. With `doing`, it shows the progress.

@@ -91,6 +91,18 @@ impl Digest {
             && other.live_parts(now_ms).all(|part| self.contains(part))
     }
 
+    /// Whether expiry alone can have turned `before` into this later value of the same server. It only removes
+    /// things. `is_exact` says that this server always shows the same deadline for an unchanged key.
+    pub(crate) fn follows_by_expiry(&self, before: &Digest, now_ms: i64, is_exact: bool) -> bool {
+        if self.lasting.is_none() && self.timed.is_empty() {
+            return before.is_gone(now_ms);
+        }
+        self.matches(before, now_ms)
+            && self.lasting == before.lasting
+            && (self.deadline == before.deadline || !is_exact)
+            && self.timed.iter().all(|part| before.contains(part))
+    }
+
     fn is_gone(&self, now_ms: i64) -> bool {
         self.deadline.is_some_and(|ms| is_due(ms, now_ms))
             || (self.lasting.is_none() && self.live_parts(now_ms).next().is_none())
@@ -173,5 +185,14 @@ mod tests {
                 assert_eq!(matches, group == other_group, "{one:?} {other:?}");
             }
         }
+    }
+
+    #[test]
+    fn write_to_a_short_lived_key_is_no_expiry() {
+        let [one, two] = ["1", "2"].map(|text| Digest::of(&string(text, Some(NOW_MS + 10))));
+        let absent = Digest::default();
+        assert!(absent.follows_by_expiry(&one, NOW_MS, true));
+        assert!(!one.follows_by_expiry(&absent, NOW_MS, false));
+        assert!(!two.follows_by_expiry(&one, NOW_MS, false));
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::digest::Digest;
 use crate::error::Unsupported;
+use crate::server::Facts;
 
 /// A key is given up after this many failures without a reported change between them.
 const FAILURES_MAX: u8 = 3;
@@ -220,11 +221,13 @@ impl Ledger {
     }
 
     /// Whether the outcome of [`Task::Inspect`] shows a change since the last read. Expiry is no change.
-    pub(crate) fn was_written(&self, key: &Key, outcome: Outcome, now_ms: i64) -> bool {
+    pub(crate) fn was_written(&self, key: &Key, outcome: Outcome, source: &Facts) -> bool {
         match outcome {
             Outcome::Done(now) | Outcome::Copied(now) => {
                 let before = self.entries.get(key).and_then(|entry| entry.seen.clone());
-                !before.unwrap_or_default().digest.matches(&now.unwrap_or_default().digest, now_ms)
+                let [before, now] = [before, now].map(|seen| seen.unwrap_or_default().digest);
+                let is_exact = source.has_expire_time && !source.is_paxos;
+                !now.follows_by_expiry(&before, source.now_ms(), is_exact)
             }
             Outcome::Unsupported(_) => !self.unsupported.contains_key(key),
             // The key has changed between its pages.

@@ -26,6 +26,8 @@ struct Move<'a> {
     plan: &'a Plan,
     operator: &'a dyn Operator,
     copier: Copier<'a>,
+    /// Whether some keys of the source stay behind.
+    is_partial: bool,
     /// `None` if the source reports no changes.
     feed: Option<Feed>,
     mark: Mark,
@@ -47,6 +49,7 @@ pub(crate) async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary>
         operator,
         evicted_at_start: copier.sides().target.info("stats").await?.sum("evicted_keys"),
         copier,
+        is_partial: plan.pattern.is_some() || other_databases.is_some(),
         feed: None,
         mark: Mark::of(plan),
         libraries: Libraries::new(),
@@ -55,7 +58,7 @@ pub(crate) async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary>
     if plan.existing == Existing::Keep {
         it.add_missing().await?;
     } else if plan.follows {
-        it.follow_and_switch(plan.pattern.is_some() || other_databases.is_some()).await?;
+        it.follow_and_switch().await?;
     } else {
         it.copy_once().await?;
     }
@@ -67,11 +70,12 @@ pub(crate) async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary>
 }
 
 impl Move<'_> {
-    async fn follow_and_switch(&mut self, is_partial: bool) -> Result<()> {
+    async fn follow_and_switch(&mut self) -> Result<()> {
         self.refuse_replica().await?;
         let source = &mut self.copier.sides().source;
         self.feed = Some(Feed::open(source).await?);
-        let must_block = !source.facts.is_paxos && self.operator.wants_source_blocked(is_partial);
+        let must_block =
+            !source.facts.is_paxos && self.operator.wants_source_blocked(self.is_partial);
         self.copy_all().await?;
         self.rehearse().await?;
         loop {
@@ -335,7 +339,7 @@ impl Move<'_> {
                 break;
             }
         }
-        if let Some(key) = self.copier.find_write(&changes).await? {
+        if let Some(key) = self.copier.find_write(&changes, self.is_partial).await? {
             self.assign_changes(changes).await?;
             return Err(Error::SourceIsBusy(key.to_string()));
         }
@@ -375,7 +379,7 @@ impl Move<'_> {
         while self.summary.late_write.is_none() && self.operator.wants_to_watch() {
             tokio::time::sleep(REST).await;
             let changes = self.take_changes().await?;
-            let key = self.copier.find_write(&changes).await?;
+            let key = self.copier.find_write(&changes, self.is_partial).await?;
             self.summary.late_write = key.map(|key| key.to_string());
         }
         Ok(())

@@ -167,10 +167,13 @@ async fn program_that_still_runs_is_noticed_and_its_write_arrives() {
     for (key, write) in [
         ("new", "SET new 1"),
         ("a", "DEL a"),
+        ("queue", "RPUSH queue job\nLPOP queue"),
+        ("b", "PEXPIREAT b 9999999999001"),
         ("h", "HINCRBY h n 1\nHDEL h brief"),
         ("s", "XREADGROUP GROUP g c STREAMS s >"),
     ] {
         pair.fill();
+        pair.source.call("PEXPIREAT b 9999999999000");
         let steps = RefCell::new(String::new());
         let script = |step: &str| {
             match (step, steps.borrow().contains("check")) {
