@@ -1,7 +1,7 @@
 //! `DUMP` and `RESTORE` (`rdb.rs`). `DUMP` writes the plainest form of each type that Redis 7.0 reads.
 //! Only streams and hashes whose fields expire need a later form.
 //! `RESTORE` reads all forms that `DUMP` writes in Redis 2.6 to 7.2. Later releases still use
-//! most of them. `paxosctl import` knows the highest form and the versions too.
+//! most of them.
 
 use std::borrow::Cow;
 
