@@ -127,7 +127,7 @@ pub struct Members {
     /// uses the value in its own `node.toml`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drift_percent: Option<u32>,
-    /// The store version, which says how nodes execute commands. `None` means 2, also in later
+    /// The store version, which says how nodes execute commands. `None` means 1, also in later
     /// releases, because the first configuration of a cluster must never change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_version: Option<u32>,

@@ -233,7 +233,7 @@ async fn cluster_settings_change_under_load() {
     let load = start_load(&cluster);
     let founded = status_of(&cluster, 1).await;
     assert_eq!(founded.configuration.lease_ms, Some(100));
-    assert_eq!((founded.configuration.store_version, founded.file_differs), (2, Vec::new()));
+    assert_eq!((founded.configuration.store_version, founded.file_differs), (1, Vec::new()));
 
     let shorter = change(&mut cluster, &load, &["settings", "--lease-ms", "60"]).await;
     let both = ["settings", "--lease-ms", "80", "--drift-percent", "30"];
@@ -261,8 +261,8 @@ async fn cluster_settings_change_under_load() {
     cannot(&mut cluster, &["settings", "--lease-ms", "80"], "these settings are already in effect")
         .await;
     cannot(&mut cluster, &["settings", "--store-version", "0"], "cannot be lowered").await;
-    let beyond = ["settings", "--store-version", "3"];
-    cannot(&mut cluster, &beyond, "supports store versions up to 2, not 3").await;
+    let beyond = ["settings", "--store-version", "2"];
+    cannot(&mut cluster, &beyond, "supports store versions up to 1, not 2").await;
     show(&format!("no write for: a shorter L {shorter:?}, L and ρ {both:?}"));
     verify(&mut cluster, load).await;
 }

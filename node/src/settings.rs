@@ -39,7 +39,7 @@ pub(crate) fn configuration(members: &Members) -> Configuration {
     });
     Configuration {
         lease_terms: lease.map(|(lease_ms, percent)| lease_terms(lease_ms, percent)),
-        store_version: members.store_version.unwrap_or(2),
+        store_version: members.store_version.unwrap_or(1),
         members: members_by_id.collect(),
         ..Configuration::default()
     }

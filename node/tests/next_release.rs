@@ -10,13 +10,13 @@
 use crate::processes::{Process, Site};
 use wait::blocking::until;
 
-const NEXT: &[(&str, &str)] = &[("PAXOS_STORE_VERSION", "3")];
+const NEXT: &[(&str, &str)] = &[("PAXOS_STORE_VERSION", "2")];
 
 /// Sends the request to raise the store version to every node, because only the leader executes it.
 /// Repeats this until a node replies with `wanted`.
 #[track_caller]
 fn raise(site: &Site, wanted: &str) {
-    let words = ["admin", "member", "settings", "--store-version", "3"];
+    let words = ["admin", "member", "settings", "--store-version", "2"];
     let mut heard = String::new();
     until(wanted, || {
         (1..=3).any(|id| {
@@ -39,26 +39,26 @@ fn store_version_is_raised_when_all_members_support_it() {
     let site = Site::format();
     let _upgraded = [site.start(1, NEXT), site.start(2, NEXT)];
     let old: Process = site.start(3, &[]);
-    raise(&site, "n3 supports store versions up to 2, not 3");
-    until("version 2 on all nodes", || (1..=3).all(|id| in_effect(&site, id) == Some(2)));
-    let refusal = "-ERR 'setnext' needs store version 3, but the cluster has version 2: upgrade \
-                   all nodes, then run `paxosctl member settings --store-version 3`";
+    raise(&site, "n3 supports store versions up to 1, not 2");
+    until("version 1 on all nodes", || (1..=3).all(|id| in_effect(&site, id) == Some(1)));
+    let refusal = "-ERR 'setnext' needs store version 2, but the cluster has version 1: upgrade \
+                   all nodes, then run `paxosctl member settings --store-version 2`";
     assert!(site.ask_all("SETNEXT k\r\n", refusal));
 
     drop(old);
     let upgraded = site.start(3, NEXT);
     raise(&site, "\"configuration\"");
-    until("version 3 on all nodes", || (1..=3).all(|id| in_effect(&site, id) == Some(3)));
+    until("version 2 on all nodes", || (1..=3).all(|id| in_effect(&site, id) == Some(2)));
     until("the new command", || site.ask_all("SETNEXT next\r\n", "+OK"));
     until("its effect", || site.has("next"));
 
     // An operator starts n3 with the older release again. It must stop, because it does not support
-    // store version 3.
+    // store version 2.
     drop(upgraded);
     let (code, said) = site.start(3, &[]).ended();
     assert_eq!(code, Some(1), "{said}");
-    let words = "needs store version 3, but this release supports only up to 2";
+    let words = "needs store version 2, but this release supports only up to 1";
     assert!(said.contains(words), "{said}");
     let _upgraded = site.start(3, NEXT);
-    until("n3 again", || in_effect(&site, 3) == Some(3));
+    until("n3 again", || in_effect(&site, 3) == Some(2));
 }

@@ -158,8 +158,8 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     fs::write(&older, fs::read_to_string(inventory).unwrap().replace("[cluster]", &binary))
         .unwrap();
     let mut restore = site.command(&older, &["restore", "one.paxos", "--set-aside", "--yes"]);
-    let said = Said::of(restore.env("PAXOS_STORE_VERSION", "1").output().unwrap());
-    said.expect(2).says("needs store version 2");
+    let said = Said::of(restore.env("PAXOS_STORE_VERSION", "0").output().unwrap());
+    said.expect(2).says("needs store version 1");
     site.ctl(inventory, &["destroy", "--yes-destroy", &name]).expect(0);
     site.ctl(inventory, &["restore", "one.paxos"]).expect(2).says("users come back: app.");
     let restore = ["restore", "one.paxos", "--yes"];

@@ -34,7 +34,7 @@ pub use rule::{Rule, break_rules, broken_rules};
 pub use state::subscribers::match_channel;
 pub use state::{
     Applying, DatabaseFigures, Digest, EventFlags, Joined, Limits, LoadError, Loader, LoginId,
-    Part, PastDeadline, Reading, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, ScriptCounts, Sender,
+    Part, PastDeadline, Reading, STORE_VERSION_NEWEST, STORE_VERSION_OLDEST, ScriptCounts, Sender,
     Settled, SnapshotHead, Store, StoreFigures, TooManySessions, Unfinished, User, UserChange,
     Users, UsersRefusal, UsersRequest,
 };

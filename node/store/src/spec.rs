@@ -20,7 +20,7 @@ use crate::activity::Label;
 use crate::keyspace::{Kind, Topic};
 use crate::resp::{Args, Command, Reply, ReplyWriter};
 use crate::rights::Categories;
-use crate::state::{Consumption, Db, Outcome, STORE_VERSION_FIRST, View};
+use crate::state::{Consumption, Db, Outcome, View};
 
 /// The cursor begins behind the name of the command.
 type Write = fn(Args<'_>, Access<Db<'_>>, &mut ReplyWriter) -> Outcome;
@@ -265,7 +265,7 @@ impl Spec {
         Spec {
             name,
             arity,
-            since: STORE_VERSION_FIRST,
+            since: 1,
             flags,
             categories: Categories::of(flags),
             tips: "",

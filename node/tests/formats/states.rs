@@ -11,13 +11,13 @@
 use std::fmt::Write;
 
 use store::commands::COMMANDS;
-use store::{Applying, STORE_VERSION_FIRST, STORE_VERSION_NEWEST, Store};
+use store::{Applying, STORE_VERSION_NEWEST, STORE_VERSION_OLDEST, Store};
 
 use super::golden;
 
 #[test]
 fn every_build_computes_the_same_states() {
-    for version in STORE_VERSION_FIRST..=STORE_VERSION_NEWEST {
+    for version in STORE_VERSION_OLDEST..=STORE_VERSION_NEWEST {
         // For a new version, copy the previous file, add commands, and run with `FORMATS=write`.
         let name = format!("states-{version}.txt");
         let log = golden::read(&name);
