@@ -107,11 +107,17 @@ impl Replica {
         }
         let now_us = self.now.mono_us;
         let better = self.election.better_connected(now_us);
-        let Some((_, to)) = better.filter(|(_, node)| self.could_lead(*node).is_ok()).max() else {
-            return self.election.outreached_since_us = None;
-        };
+        let better = Vec::from_iter(better.filter(|(_, node)| self.configuration.is_voter(*node)));
+        if better.is_empty() {
+            self.election.outreached_since_us = None;
+            return;
+        }
+        // The time depends only on the links. Under load, each follower is often behind for a moment.
         let since_us = *self.election.outreached_since_us.get_or_insert(now_us);
-        if rule!(BetterConnectedNodeLeads, now_us >= since_us + OUTREACHED_US_MAX) {
+        let able = better.into_iter().filter(|(_, node)| self.could_lead(*node).is_ok());
+        if let Some((_, to)) = able.max()
+            && rule!(BetterConnectedNodeLeads, now_us >= since_us + OUTREACHED_US_MAX)
+        {
             self.election.outreached_since_us = None;
             self.output.notes.push(Note::BetterConnected { to });
             // The transfer is refused only during another transfer, or during a configuration change.
