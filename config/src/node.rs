@@ -116,7 +116,6 @@ impl Listen {
 /// node reads it only at its first start. Later, the configuration in the replicated log applies.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Members {
-    /// Format version. Defaults to 1, because the oldest files do not contain this key.
     pub schema: u32,
     pub cluster_uuid: String,
     /// Length of a leader's lease, in milliseconds. If it is missing, the node uses the value in

@@ -108,7 +108,7 @@ fn listen(table: &Section<'_>) -> Option<Listen> {
 }
 
 fn members(root: &Section<'_>) -> Members {
-    root.require(&["cluster_uuid", "member"]);
+    root.require(&["schema", "cluster_uuid", "member"]);
     Members {
         schema: root.schema(NEWER_FILE).unwrap_or(1),
         cluster_uuid: root.parsed("cluster_uuid", validate::uuid).unwrap_or_default(),

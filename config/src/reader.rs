@@ -60,8 +60,6 @@ pub struct Section<'a> {
     /// The name of the table in messages, such as `[guard]` or `host n2`.
     title: String,
     known: RefCell<Vec<&'static str>>,
-    /// Keys that no longer exist, each with the hint for a file that still has it.
-    removed: RefCell<Vec<(&'static str, &'static str)>>,
 }
 
 impl<'a> Section<'a> {
@@ -73,8 +71,8 @@ impl<'a> Section<'a> {
         findings: &'a Findings,
         read: impl FnOnce(&Section<'a>) -> T,
     ) -> Option<T> {
-        let (known, removed) = Default::default();
-        let section = Section { findings, content, title: title.into(), known, removed };
+        let known = RefCell::default();
+        let section = Section { findings, content, title: title.into(), known };
         if !matches!(content.value, Value::Table(_)) {
             return section.wrong_type(&section.title, content, "a table");
         }
@@ -206,11 +204,6 @@ impl<'a> Section<'a> {
         None
     }
 
-    /// Sets the hint that a file gets if it still has a key that no longer exists.
-    pub fn removed(&self, key: &'static str, hint: &'static str) {
-        self.removed.borrow_mut().push((key, hint));
-    }
-
     pub fn require(&self, keys: &[&str]) {
         for key in keys.iter().filter(|key| self.content.get(key).is_none()) {
             let problem =
@@ -246,15 +239,13 @@ impl<'a> Section<'a> {
     }
 
     fn report_unknown_keys(&self) {
-        let (known, removed) = (self.known.borrow(), self.removed.borrow());
+        let known = self.known.borrow();
         let is_unknown = |key: &&Key| !known.contains(&key.name.as_str());
         for key in self.content.entries().iter().map(|(key, _)| key).filter(is_unknown) {
             let message = format!("{} has no key `{}`", self.title, key.name);
-            let removed = removed.iter().find(|(name, _)| *name == key.name);
-            let hint = match (removed, nearest(&key.name, &known)) {
-                (Some((_, hint)), _) => (*hint).to_owned(),
-                (None, Some(name)) => format!("did you mean `{name}`?"),
-                (None, None) => format!("the known keys are {}", known.join(", ")),
+            let hint = match nearest(&key.name, &known) {
+                Some(name) => format!("did you mean `{name}`?"),
+                None => format!("the known keys are {}", known.join(", ")),
             };
             self.findings.add(Problem::error(&key.span, message).hint(hint));
         }

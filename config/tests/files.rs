@@ -270,82 +270,82 @@ fn members_are_checked_against_each_other() {
             port + 1
         )
     };
-    let text = "cluster_uuid = \"0123456789abcdef0123456789abcdef\"\n".to_owned()
+    let text = "schema = 1\ncluster_uuid = \"0123456789abcdef0123456789abcdef\"\n".to_owned()
         + &member(1, "00000000000000aa", 7380)
         + &member(1, "xyz", 7381);
     insta::assert_snapshot!(Members::parse(&text, "members.toml").unwrap_err(), @r#"
     error: http cannot be "x:0"
-      --> members.toml:10:8
+      --> members.toml:11:8
        |
-    10 | http = "x:0"
+    11 | http = "x:0"
        |        ^^^^^
        |
        = hint: write a host and a port, such as "10.0.0.11:7380"
 
     error: `id` of n1 has a value that is already used
-      --> members.toml:12:6
+      --> members.toml:13:6
        |
-    12 | id = 1
+    13 | id = 1
        |      ^
        |
-      ::: members.toml:3:6
+      ::: members.toml:4:6
        |
-     3 | id = 1
+     4 | id = 1
        |      - by n1
        |
        = hint: each member needs a different value
 
     error: `name` of n1 has a value that is already used
-      --> members.toml:13:8
+      --> members.toml:14:8
        |
-    13 | name = "n1"
+    14 | name = "n1"
        |        ^^^^
        |
-      ::: members.toml:4:8
+      ::: members.toml:5:8
        |
-     4 | name = "n1"
+     5 | name = "n1"
        |        ---- by n1
        |
        = hint: each member needs a different value
 
     error: incarnation cannot be "xyz"
-      --> members.toml:15:15
+      --> members.toml:16:15
        |
-    15 | incarnation = "xyz"
+    16 | incarnation = "xyz"
        |               ^^^^^
        |
        = hint: write 16 lower-case hex digits; `paxos-node identity` prints them
 
     error: `public_key` of n1 has a value that is already used
-      --> members.toml:16:14
+      --> members.toml:17:14
        |
-    16 | public_key = "0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a"
+    17 | public_key = "0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a"
        |              ^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^^
        |
-      ::: members.toml:7:14
+      ::: members.toml:8:14
        |
-     7 | public_key = "0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a"
+     8 | public_key = "0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a"
        |              ------------------------------------------------------------------ by n1
        |
        = hint: each member needs a different value
 
     error: `peer` of n1 has a value that is already used
-      --> members.toml:17:8
+      --> members.toml:18:8
        |
-    17 | peer = "10.0.0.1:7381"
+    18 | peer = "10.0.0.1:7381"
        |        ^^^^^^^^^^^^^^^
        |
-      ::: members.toml:9:10
+      ::: members.toml:10:10
        |
-     9 | client = "10.0.0.1:7381"
+    10 | client = "10.0.0.1:7381"
        |          --------------- by n1
        |
        = hint: each member needs a different value
 
     error: http cannot be "x:0"
-      --> members.toml:19:8
+      --> members.toml:20:8
        |
-    19 | http = "x:0"
+    20 | http = "x:0"
        |        ^^^^^
        |
        = hint: write a host and a port, such as "10.0.0.11:7380"
@@ -353,7 +353,7 @@ fn members_are_checked_against_each_other() {
     let none = "cluster_uuid = \"0123456789abcdef0123456789abcdef\"\nmember = []\n";
     insta::assert_snapshot!(Members::parse(none, "members.toml").unwrap_err(), @r"
     error: the cluster has 0 voters
-     --> members.toml:2:10
+     --> members.toml:3:10
       |
     2 | member = []
       |          ^^

@@ -104,14 +104,6 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
             format!("cannot write to {place} (Operation not permitted)"),
             format!("`lsattr -d {known}` shows whether the folder is protected against changes"),
         ),
-        Cause::FormerLayout => (
-            format!("an older paxosctl has installed the node in {folder}"),
-            format!(
-                "stop the cluster with that paxosctl, and remove its unit or its line in the crontab. Move \
-                 all files of {folder} except inventory.toml away. If you log in as root, give the folder \
-                 to root. Then run `paxosctl up`: the data stays"
-            ),
-        ),
     };
     Diagnosis { name: name.to_owned(), folder, cause, remedy }
 }

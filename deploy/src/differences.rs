@@ -26,6 +26,9 @@ pub enum Key {
     Release,
     /// The value is the name of the `paxos-host` that runs the node.
     Watcher,
+    /// A value that a newer release has recorded in a history.
+    #[serde(untagged)]
+    Other(Text),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -129,7 +132,7 @@ impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let change = arrow(&self.old, &self.new);
         match &self.key {
-            Key::Setting(name) => write!(f, "~ {name}: {change}"),
+            Key::Setting(name) | Key::Other(name) => write!(f, "~ {name}: {change}"),
             Key::Certificate => write!(f, "~ certificate: {change}"),
             Key::Watcher => write!(f, "~ paxos-host: {change}"),
             Key::Release => write!(f, "~ release: {change}"),

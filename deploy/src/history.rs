@@ -156,3 +156,18 @@ fn undone_if_missed<'a>(
     }
     undone
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Operators with different releases share this file.
+    #[test]
+    fn history_of_another_release_is_read_and_kept() {
+        for key in [r#"{"setting":"id"}"#, r#""release""#, r#""of_tomorrow""#] {
+            let json = r#"{"changes":[{"author":{"when":"noon","who":"ann"},"differences":[{"key":KEY,"old":null,"new":"1"}]}]}"#;
+            let json = json.replace("KEY", key) + "\n";
+            assert_eq!(History::parse(&json).unwrap().to_json(), json);
+        }
+    }
+}

@@ -308,7 +308,7 @@ fn pitfall_52_a_wipe_removes_only_what_is_known_to_be_ours() {
     }
 }
 
-/// An older release of `paxosctl` has formatted one machine twice, because the inventory had two
+/// One machine was formatted twice, because the inventory had two
 /// names for it. `destroy` must be able to remove this data.
 #[test]
 fn interrupted_up_with_wrong_addresses_can_be_wiped() {

@@ -68,11 +68,6 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         let read_tls = |table: &Section<'_>| tls::read(table, |text| local_path(text, folder));
         inventory.tls = table.table("tls", read_tls).flatten();
     });
-    for key in ["user", "revoked"] {
-        let hint = "remove these tables: the cluster itself keeps its users. After `paxosctl up`, \
-                    add each user with `paxosctl user add NAME`";
-        root.removed(key, hint);
-    }
     root.table("monitoring", |table| {
         let interval = table.parsed("scrape_interval", duration);
         set(&mut inventory.monitoring.scrape_interval, interval);
@@ -151,9 +146,6 @@ fn read_settings(table: &Section<'_>, host: &mut Host) {
     set(&mut host.client_port, table.integer("client_port", PORT));
     set(&mut host.peer_port, table.integer("peer_port", PORT));
     set(&mut host.http_port, table.integer("http_port", PORT));
-    for key in ["plain_port", "sentinel_port"] {
-        table.removed(key, "remove this key: all Redis clients use client_port (default: 6379)");
-    }
     set(&mut host.deploy_dir, table.parsed("deploy_dir", validate::host_dir));
     set(&mut host.data_dir, table.parsed("data_dir", validate::host_dir));
     set(&mut host.supervisor, table.word("supervisor"));

@@ -238,15 +238,6 @@ fn a_port_is_used_once_on_a_host() {
 }
 
 #[test]
-fn removed_port_keys_are_refused_with_a_hint() {
-    for key in ["plain_port", "sentinel_port"] {
-        let said = complaints(&change("id = 2", &format!("id = 2\n{key} = 7000")));
-        assert!(said.contains(&format!("host n2 has no key `{key}`")), "{said}");
-        assert!(said.contains("remove this key: all Redis clients use client_port"), "{said}");
-    }
-}
-
-#[test]
 fn loopback_and_other_machines_do_not_mix() {
     let text = change("10.0.0.11", "127.0.0.1");
     insta::assert_snapshot!(complaints(&text));
@@ -355,15 +346,6 @@ fn clients_must_log_in_by_default() {
     let inventory = read(&change("clients = \"open\"", "")).unwrap();
     assert_eq!(inventory.security.clients, ClientSecurity::Auth);
     assert!(inventory.warnings.is_empty());
-}
-
-#[test]
-fn users_in_an_inventory_are_refused_with_the_command_that_adds_them() {
-    for table in ["user", "revoked"] {
-        let said = complaints(&format!("{THREE_HOSTS}[[{table}]]\npassword = \"hunter2\"\n"));
-        assert!(said.starts_with("error") && said.contains("`paxosctl user add NAME`"), "{said}");
-        assert!(!said.contains("hunter2"), "{said}");
-    }
 }
 
 #[test]

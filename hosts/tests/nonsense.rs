@@ -14,7 +14,7 @@ use door::{read, within_bound};
 const ROUNDS: u64 = 6_000;
 const PIECES: &[&str] = &[
     "[[host]]\n",
-    "[[user]]\n",
+    "[backup]\n",
     "[host]\n",
     "[",
     "]",

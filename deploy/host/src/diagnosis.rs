@@ -12,9 +12,6 @@ use crate::files::{nearest, real_path, system_text};
 use crate::protocol::{Cause, Disk, Failure, Folder, Trouble};
 use crate::site::Site;
 
-/// Only the toolkit that used shell scripts has written this file.
-const FORMER_SCRIPT: &str = "service.sh";
-
 /// Returns the first trouble of each folder. Writes nothing.
 pub(crate) fn troubles(site: &Site) -> Vec<Trouble> {
     let first = |folder| of_mounts(site, folder).or_else(|| of_owners(site, folder));
@@ -73,9 +70,6 @@ fn of_owners(site: &Site, folder: Folder) -> Option<Trouble> {
     let place = nearest(path);
     if !place.is_dir() {
         return at(folder, place, Cause::NotAFolder);
-    }
-    if folder == Folder::Deploy && site.deploy.has(FORMER_SCRIPT) {
-        return at(folder, path, Cause::FormerLayout);
     }
     if site.is_root() {
         return of_owners_for_root(site, folder);

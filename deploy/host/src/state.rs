@@ -113,3 +113,35 @@ pub(crate) fn data_dir_in(settings: &str) -> Option<String> {
     let line = settings.lines().find_map(|line| line.strip_prefix("data_dir = "))?;
     Some(line.trim().trim_matches('"').to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The watchers of two releases read the same file. A file that they cannot read starts no node.
+    #[test]
+    fn state_of_another_release_is_read_and_kept() {
+        let name = "0123456789ab";
+        let deployment =
+            json!({ "release": name, "settings": name, "watcher": name, "setup": name });
+        let setup = json!({
+            "unit": "paxos.service", "description": "n1", "data_dir": "/data",
+            "allows_systemd": true, "nofile": 1024, "memory_max": 4096,
+        });
+        let released = json!({
+            "current": deployment, "previous": deployment,
+            "allowed_trial": { "deployment": deployment, "is_rollback": true },
+            "is_stopped": true, "is_held": true,
+            "installation": { "program": name, "setup": setup, "unit": "[Unit]" },
+            "boot": "cron", "boot_files": { "/opt/paxos/paxos-host": name },
+        });
+        let mut newer = released.clone();
+        newer["current"]["of_tomorrow"] = true.into();
+        let advice =
+            "hosts have this file: keep its fields, and leave out a new one that has its default";
+        let state: State = serde_json::from_value(newer).expect(advice);
+        assert_eq!(json!(state), released, "{advice}");
+    }
+}

@@ -73,11 +73,7 @@ pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, Stri
             let doing = "the members do not find each other at their new addresses";
             return Err(Error::new(Kind::Unavailable, doing)
                 .because("the nodes have not elected a leader")
-                // Older releases ignore a new address for a member that they know already.
-                .hint(
-                    "`paxosctl logs` shows the reason. If the nodes run an older release, stop all \
-                     of them with `paxosctl stop --all`, then run `paxosctl up`",
-                ));
+                .hint("`paxosctl logs` shows the reason"));
         }
         for (member, report) in &now.hosts {
             let Some(own) = report.status().map(|status| status.id) else { continue };

@@ -59,7 +59,6 @@ pub struct Lab {
     /// The number in the names of the lab's network devices, and in the addresses of its hosts.
     index: u8,
     hosts: usize,
-    #[serde(default)]
     systemd: bool,
     #[serde(skip)]
     dir: PathBuf,

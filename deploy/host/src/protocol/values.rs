@@ -216,7 +216,6 @@ pub struct Identity {
     #[serde(deserialize_with = "read_hex")]
     pub public_key: String,
     /// The newest store version that the program supports. `None` if no program was asked.
-    #[serde(default)]
     pub store_version_newest: Option<u32>,
 }
 
@@ -266,8 +265,6 @@ pub enum Cause {
     NoSpace,
     Quota,
     Immutable,
-    /// A `paxosctl` that used shell scripts has installed the node.
-    FormerLayout,
 }
 
 /// The answer of a node to a request for a page.
