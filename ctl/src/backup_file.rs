@@ -117,15 +117,15 @@ pub async fn check_for_restore(
 ) -> Result<Option<CheckedBackup>> {
     refuse_rdb(path)?;
     let Some(found) = check(releases, path).await? else { return Ok(None) };
-    let needed = found.facts.store_version;
-    match found.store_version_newest.filter(|newest| *newest < needed) {
-        None => Ok(Some(found)),
-        Some(newest) => Err(Error::usage(format!("cannot restore the backup {}", path.display()))
+    let (needed, newest) = (found.facts.store_version, found.store_version_newest);
+    if needed > newest {
+        return Err(Error::usage(format!("cannot restore the backup {}", path.display()))
             .because(format!(
                 "it needs store version {needed}, but the node program supports only up to {newest}"
             ))
-            .hint("use the release that the former cluster ran, or a newer one")),
+            .hint("use the release that the former cluster ran, or a newer one"));
     }
+    Ok(Some(found))
 }
 
 fn refuse_rdb(path: &Path) -> Result<()> {

@@ -155,7 +155,7 @@ async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
         let answer = admin::request(leader, &["status"]).await?;
         let answer = answer.map_err(|refusal| error(Kind::Remote).because(refusal.said))?;
         let status: NodeStatus = leader.parse(doing, &answer.to_string())?;
-        if status.leader == Some(status.id) && status.is_ready_to_serve != Some(false) {
+        if status.leader == Some(status.id) && status.is_ready_to_serve {
             return Ok(status.first_unchosen);
         }
         tokio::time::sleep(PAUSE).await;
@@ -188,10 +188,9 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
                 (percent, "the node has not finished the snapshot; its disk may be full".to_owned())
             }
             Err(refusal) if refusal.is_final => {
-                return Err(error().because(refusal.said).hint(
-                    "the node may run an older release that cannot write backups: `paxosctl up` \
-                     installs the current release",
-                ));
+                return Err(error()
+                    .because(refusal.said)
+                    .hint("`paxosctl logs` shows the trace of the node"));
             }
             Err(refusal) => (0, refusal.said),
         };

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use hosts::{Host, Inventory};
-use monitoring::backup::SurveyedMember;
+use monitoring::backup::CheckedBackup;
 use monitoring::status::NodeStatus;
 use paxos_host::protocol::{Connect, Connection, Target};
 
@@ -33,10 +33,8 @@ pub struct LostMember {
 
 impl LostMember {
     pub(crate) fn new(name: &str, http: &str, others: [&str; 2]) -> LostMember {
-        // Older releases report only the address of the HTTP pages. The other addresses are then
-        // empty.
-        let others = others.into_iter().filter(|address| !address.is_empty()).map(str::to_owned);
-        LostMember { name: name.to_owned(), http: http.to_owned(), others: others.collect() }
+        let others = others.map(str::to_owned).to_vec();
+        LostMember { name: name.to_owned(), http: http.to_owned(), others }
     }
 
     fn addresses(&self) -> impl Iterator<Item = &String> {
@@ -52,8 +50,8 @@ pub struct FormerCluster {
     disks: BTreeSet<(String, u32)>,
     /// The peer addresses of the hosts in the inventory.
     peers: BTreeSet<String>,
-    /// The id and the peer address of each member in a backup. A backup contains no cluster uuid.
-    in_backup: BTreeSet<(u32, String)>,
+    /// The cluster uuid in the backup that is restored.
+    in_backup: Option<String>,
 }
 
 impl FormerCluster {
@@ -62,7 +60,7 @@ impl FormerCluster {
         FormerCluster {
             disks: disks.map(|disk| (disk.cluster_uuid.clone(), disk.id)).collect(),
             peers: inventory.hosts.iter().map(Host::peer_endpoint).collect(),
-            in_backup: BTreeSet::new(),
+            in_backup: None,
         }
     }
 
@@ -74,8 +72,7 @@ impl FormerCluster {
         // addresses too: a node that lists a host of the inventory as another member belongs to the
         // former cluster.
         let mut others = status.configuration.members.iter().filter(|other| other.id != status.id);
-        let own = status.configuration.member(status.id);
-        let is_in_backup = own.is_some_and(|it| self.in_backup.contains(&(it.id, it.peer.clone())));
+        let is_in_backup = self.in_backup.as_ref() == Some(&status.cluster_uuid);
         !is_inside
             && (has_same_uuid
                 || is_in_backup
@@ -209,27 +206,24 @@ pub async fn refuse_living(
     })
 }
 
-/// Like [`refuse_living`], for the `members` that a backup names. Blank hosts know no other members.
-/// Skips those in `stopped`, because a node of another cluster may have their id and address now.
+/// Like [`refuse_living`], for the members that a backup names. Blank hosts know no other members.
 pub async fn refuse_living_source(
     fleet: &Fleet,
-    members: &[SurveyedMember],
+    backup: &CheckedBackup,
     former: &FormerCluster,
     stopped: &[String],
 ) -> Result<Vec<String>> {
-    let (mut lost, mut former) = (Vec::new(), former.clone());
-    for SurveyedMember { id, name, peer, client, http, .. } in members {
-        if !former.peers.contains(peer) && !stopped.contains(name) {
-            lost.push(LostMember::new(name, http, [peer, client]));
-            former.in_backup.insert((*id, peer.clone()));
-        }
-    }
+    let in_backup = Some(backup.facts.cluster_uuid.clone());
+    let former = FormerCluster { in_backup, ..former.clone() };
+    let outside = backup.members.iter().filter(|member| !former.peers.contains(&member.peer));
+    let lost = Vec::from_iter(
+        outside.map(|it| LostMember::new(&it.name, &it.http, [&it.peer, &it.client])),
+    );
     let doing = "cannot restore a backup of a cluster that still seems to run";
-    let hint = "if another cluster has these addresses now, name the members with `--stopped`";
-    let ways_out = "to replace the cluster of the backup, stop it first. To start a copy beside it, \
-                    add `--drill`";
+    let hint = "to replace the cluster of the backup, stop it first";
+    let drill = "to start a copy beside the cluster of the backup, add `--drill`";
     match refuse_living(fleet, &lost, &former, stopped, doing, hint).await {
-        Err(error) if error.kind == Kind::Guard => Err(error.and_hint(ways_out)),
+        Err(error) if error.kind == Kind::Guard => Err(error.and_hint(drill)),
         outcome => outcome,
     }
 }
@@ -302,7 +296,8 @@ mod tests {
     use super::*;
 
     fn lost(name: &str, http: &str, peer: &str) -> LostMember {
-        LostMember::new(name, http, [peer, ""])
+        let others = Vec::from_iter((!peer.is_empty()).then(|| peer.to_owned()));
+        LostMember { name: name.to_owned(), http: http.to_owned(), others }
     }
 
     fn former() -> FormerCluster {
@@ -380,6 +375,13 @@ mod tests {
         let configuration = Configuration { members: vec![member], ..Configuration::default() };
         let other_uuid = NodeStatus { configuration, ..status("d1", 1) };
         assert_eq!(recognised(&page(&other_uuid)), Program::Member);
+    }
+
+    #[test]
+    fn cluster_of_a_backup_is_recognised_by_its_uuid() {
+        let former = FormerCluster { in_backup: Some("b7".to_owned()), ..Default::default() };
+        assert_eq!(former.recognise(&page(&status("b7", 1))), Program::Member);
+        assert_eq!(former.recognise(&page(&status("d1", 1))), Program::Other);
     }
 
     #[tokio::test]

@@ -1,4 +1,6 @@
 //! The JSON reports of `paxos-node backup …` about backups and the disks of stopped nodes.
+//!
+//! The node may be older than `paxosctl`, so a new field needs `#[serde(default)]`.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,6 +8,9 @@ use crate::format::{read_name, read_names};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupFacts {
+    /// The identity of the cluster that has made the backup, as 32 hex digits.
+    #[serde(deserialize_with = "read_name")]
+    pub cluster_uuid: String,
     pub bytes: u64,
     /// The first slot of the log that the backup does not cover.
     pub below: u64,
@@ -25,8 +30,8 @@ pub struct BackupFacts {
 pub struct CheckedBackup {
     #[serde(flatten)]
     pub facts: BackupFacts,
-    /// The newest store version that the checking program can run. Older releases do not report it.
-    pub store_version_newest: Option<u32>,
+    /// The newest store version that the checking program can run.
+    pub store_version_newest: u32,
     /// The members of the cluster at the time of the backup.
     pub members: Vec<SurveyedMember>,
 }
@@ -54,11 +59,9 @@ pub struct SurveyedMember {
     #[serde(deserialize_with = "read_name")]
     pub name: String,
     pub votes: bool,
-    /// Address for other nodes. Empty if the release on the host is too old to report it.
-    #[serde(default)]
+    /// Address for other nodes.
     pub peer: String,
-    /// Address for clients. Empty if the release on the host is too old to report it.
-    #[serde(default)]
+    /// Address for clients.
     pub client: String,
     pub http: String,
 }
@@ -74,13 +77,10 @@ pub struct Merged {
     pub unconfirmed: u64,
     /// Number of slots before `below` that have no value in the combined data.
     pub missing: u64,
-    /// How many of the missing slots are at the end, after the last slot that has a value. 0 if an
-    /// older release wrote this report.
-    #[serde(default)]
+    /// How many of the missing slots are at the end, after the last slot that has a value.
     pub missing_last: u64,
     /// Number of missing slots whose value is on a disk, but cannot be applied. The reason is that
     /// no disk holds the configuration that was in effect at the slot.
-    #[serde(default)]
     pub unusable: u64,
 }
 

@@ -53,6 +53,9 @@ pub enum FailureKind {
     CommandNotStarted,
     CommandFailed,
     TimeLimit,
+    /// A kind of a newer release.
+    #[serde(other)]
+    Other,
 }
 
 impl FailureKind {

@@ -67,7 +67,6 @@ pub struct ClusterStatus {
     /// Number of nodes that run. It includes the `unreadable` nodes.
     pub up: usize,
     /// Number of nodes that run, but cannot be read from this machine.
-    #[serde(default)]
     pub unreadable: usize,
     /// Number of nodes that should run.
     pub total: usize,
@@ -77,7 +76,6 @@ pub struct ClusterStatus {
     pub voters_missing: usize,
     pub leader: Option<Leader>,
     /// True if writes that add data are refused, because disks or the memory of a node are full.
-    #[serde(default)]
     pub refuses_writes: bool,
     /// The highest number of leader changes that any node has seen since its start.
     pub leader_changes: u64,

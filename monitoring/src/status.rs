@@ -3,6 +3,9 @@
 //!
 //! The node's event loop fills a [`NodeStatus`] several times a second. The page `/status` and the
 //! metrics both use the newest one, so they never contradict each other.
+//!
+//! Older and newer releases read this page. So a new field needs a default, and only an enum with
+//! a variant `Other` may get new variants.
 
 use std::fmt;
 
@@ -42,7 +45,7 @@ pub struct NodeStatus {
     /// damaged. `paxosctl` then asks the host for the details. Set when the page is read.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_host_check: bool,
-    /// The processor architecture of the program, as `uname -m` names it. Empty in older releases.
+    /// The processor architecture of the program, as `uname -m` names it.
     pub arch: String,
     pub role: Role,
     /// The id of the leader, if this node hears it and can send to it. It may be the node itself.
@@ -86,8 +89,8 @@ pub struct NodeStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cannot_serve: Option<String>,
     /// Whether this node leads and knows all chosen entries of earlier leaders, so that it serves
-    /// requests. `None` in older releases.
-    pub is_ready_to_serve: Option<bool>,
+    /// requests.
+    pub is_ready_to_serve: bool,
     /// True if this node can accept proposals: its disk has space, and the last sync is not
     /// overdue.
     pub can_accept: bool,
@@ -129,7 +132,7 @@ pub struct NodeStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub users: Option<u32>,
     /// How much more memory this node can use, and how much it could use if no other process used
-    /// any. Like `age_ms`, these fields are set when the page is read. 0 in older releases.
+    /// any. Like `age_ms`, these fields are set when the page is read.
     #[serde(with = "string")]
     pub memory_free_bytes: u64,
     #[serde(with = "string")]
@@ -140,7 +143,7 @@ pub struct NodeStatus {
     /// so that the lists of two nodes have a slot in common.
     pub state_hashes: Vec<StateHash>,
     pub uptime_ms: u64,
-    /// Number of processes that were started on this node's data folder. 0 in older releases.
+    /// Number of processes that were started on this node's data folder.
     pub starts: u64,
     /// The age of each start that followed a crash, up to [`RESTARTS_WITHIN_MS`]. A planned stop
     /// clears this list.

@@ -38,6 +38,7 @@ pub(crate) fn configuration(members: &Members) -> Configuration {
         (NodeId(member.id), value)
     });
     Configuration {
+        cluster_uuid: bytes(&members.cluster_uuid.replace('-', "")).try_into().expect("32 digits"),
         lease_terms: lease.map(|(lease_ms, percent)| lease_terms(lease_ms, percent)),
         store_version: members.store_version.unwrap_or(1),
         members: members_by_id.collect(),

@@ -5,16 +5,16 @@
 //!
 //! Nodes exchange *frames*:
 //! ```text
-//! 0  u32 length of everything from byte 8 on   8  u8  version            13  the `Frame`
-//! 4  u32 crc32 of the length and of the rest   9  u32 group, 0 for now
+//! 0  u32 length of everything from byte 8 on   8  u8  version
+//! 4  u32 crc32 of the length and of the rest   9  the `Frame`
 //! ```
 //! A *payload* is a log entry, a batch or a part of a snapshot. Payloads are empty in the encoded
 //! [`Frame`]. Their lengths follow it (u32 each), and then their bytes. So a long payload is not
 //! copied, neither into the send buffer nor out of the receive buffer.
 //!
 //! Tests compare all formats with the files in `tests/formats`, so that no format changes by
-//! accident. There is one version of each format now. A release that adds a version must also read
-//! the previous one, so that a cluster can be upgraded node by node.
+//! accident. A release that adds a version must also read and write the previous one, so that a
+//! cluster can be updated node by node.
 //!
 //! The received bytes may come from an attacker. So the decoder never panics, and it limits the
 //! memory that a frame can use.
@@ -34,10 +34,10 @@ pub use self::record::{
 };
 pub use self::transfer::{FileId, TransferMessage};
 
-pub const WIRE_VERSION: u8 = 8;
+pub const WIRE_VERSION: u8 = 9;
 /// The oldest frame version that this release reads. If a release raises [`WIRE_VERSION`], it must
 /// still read the version of the release before it.
-pub const WIRE_VERSION_OLDEST: u8 = 8;
+pub const WIRE_VERSION_OLDEST: u8 = 9;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -75,10 +75,7 @@ impl Versions {
 
 /// The version of the handshake frames. It never changes, because any two releases must understand
 /// each other's handshake. New fields are added at the end, and older releases ignore them.
-const HANDSHAKE_VERSION: u8 = 2;
-
-/// The number of the Paxos group. There is only one (DESIGN §11).
-const GROUP: u32 = 0;
+const HANDSHAKE_VERSION: u8 = 3;
 
 /// Maximum size of a log value, in bytes. A value of this size fits into every kind of message that
 /// contains values.
@@ -144,8 +141,6 @@ pub enum WireError {
     NewerVersion { what: &'static str, found: u8, newest: u8 },
     #[error("{what} version {found} is older than {oldest}, the oldest that this release reads")]
     OlderVersion { what: &'static str, found: u8, oldest: u8 },
-    #[error("the message is for Paxos group {found}, but this node has only group {GROUP}")]
-    UnknownGroup { found: u32 },
 }
 
 impl From<io::Error> for WireError {
@@ -167,7 +162,7 @@ impl Frame {
     pub fn encode(mut self) -> Result<EncodedFrame, WireError> {
         let payloads: SmallVec<_> = self.payloads().into_iter().map(std::mem::take).collect();
         let mut head = Vec::with_capacity(256);
-        ([0_u8; FRAME_HEAD_LEN], WIRE_VERSION, GROUP, &self).serialize(&mut head)?;
+        ([0_u8; FRAME_HEAD_LEN], WIRE_VERSION, &self).serialize(&mut head)?;
         payloads.iter().for_each(|payload: &Bytes| head.put_u32_le(payload.len() as u32));
         let is_handshake = variant_number(&self) >= HANDSHAKE_KIND_MIN;
         let frame = EncodedFrame { head, payloads, is_handshake };
@@ -315,11 +310,10 @@ impl FrameDecoder {
 
 fn decode_body(body: &Bytes, versions: Versions) -> Result<Frame, WireError> {
     let rest = &mut &body[..];
-    let (version, group) = BorshDeserialize::deserialize(rest)?;
+    let version = u8::deserialize(rest)?;
     let is_handshake = rest.first().is_some_and(|kind| *kind >= HANDSHAKE_KIND_MIN);
     let versions = if is_handshake { Versions::only(HANDSHAKE_VERSION) } else { versions };
     versions.check("frame", version)?;
-    check_group(group)?;
     let mut frame = Frame::deserialize(rest)?;
     let payloads = frame.payloads();
     let mut lengths = take(rest, 4 * payloads.len())?;
@@ -338,13 +332,6 @@ fn decode_body(body: &Bytes, versions: Versions) -> Result<Frame, WireError> {
 
 fn take<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8], WireError> {
     rest.split_off(..len).ok_or_else(|| WireError::Fields("a payload is cut off".to_owned()))
-}
-
-fn check_group(group: u32) -> Result<(), WireError> {
-    match group {
-        GROUP => Ok(()),
-        found => Err(WireError::UnknownGroup { found }),
-    }
 }
 
 #[cfg(test)]

@@ -3,14 +3,16 @@
 //! correctly, and write exactly the same bytes.
 //!
 //! The bytes of a format version never change, because peers run other releases during an upgrade.
-//! To change a format, give it a new version number. If a published release has the old version,
-//! keep the code that reads it. Then this command writes a file with an example of the new version:
+//! To change a format, give it a new version number. CONTRIBUTING.md says how long the old
+//! one stays. Then this command writes a file with an example of the new version:
 //! ```text
 //! FORMATS=write cargo test -p node --test all formats
 //! ```
 //! This command writes missing files, and never changes an existing one.
 
+mod backups;
 mod disk;
+mod gateway;
 pub(crate) mod golden;
 mod samples;
 mod states;

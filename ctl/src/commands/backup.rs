@@ -74,7 +74,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     let is_checked = backup_file::finish(partial, file, &path, &copied.facts, &releases).await?;
     let deleted = match args.keep {
-        Some(keep) if uuid.is_some() => backup_file::prune(&path, &series, keep.into())?,
+        Some(keep) if uuid.as_ref() == Some(&copied.facts.cluster_uuid) => {
+            backup_file::prune(&path, &series, keep.into())?
+        }
         Some(_) => {
             context.ui.warn("no backup was deleted, because the nodes name different clusters");
             0
@@ -83,6 +85,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     if context.print_result(json!({
         "file": path,
+        "cluster_uuid": copied.facts.cluster_uuid,
         "node": copied.node,
         "bytes": copied.facts.bytes,
         "keys": copied.facts.keys,

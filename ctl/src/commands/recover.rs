@@ -143,7 +143,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         },
         lost,
         former: recover.former,
-        source: Source::Stopped(Vec::new()),
+        source: Source::Stopped(None),
         still_runs: STILL_RUNS,
     };
     restore.run(context, &fleet).await.map_err(|error| match error.kind {

@@ -9,7 +9,7 @@ use deploy::lost_members::{self, FormerCluster, LostMember, refuse_living, refus
 use deploy::plan::{self, DesiredState, Plan};
 use deploy::run::Run;
 use deploy::ssh::quote_path;
-use monitoring::backup::{CheckedBackup, SurveyedMember};
+use monitoring::backup::CheckedBackup;
 use monitoring::format::harmless_text;
 use serde_json::json;
 
@@ -124,8 +124,8 @@ fn describe(backup: &CheckedBackup) -> String {
 
 /// What a restore expects of the cluster that has made the backup.
 pub enum Source {
-    /// None of these members runs.
-    Stopped(Vec<SurveyedMember>),
+    /// No member runs. The restore checks this if it can read the backup.
+    Stopped(Option<CheckedBackup>),
     /// The restore is a drill.
     MayRun,
 }
@@ -134,13 +134,13 @@ impl Source {
     fn of(is_drill: bool, backup: Option<&CheckedBackup>, context: &Context) -> Source {
         match backup {
             _ if is_drill => Source::MayRun,
-            Some(backup) => Source::Stopped(backup.members.clone()),
+            Some(backup) => Source::Stopped(Some(backup.clone())),
             None => {
                 context.ui.warn(
                     "the backup cannot be read, because `binary` names no program for this machine. \
                      Make sure that the cluster of the backup does not run",
                 );
-                Source::Stopped(Vec::new())
+                Source::Stopped(None)
             }
         }
     }
@@ -192,8 +192,8 @@ impl Restore<'_> {
         let (lost, stopped) = (&self.lost, &self.start.stopped);
         let unknown = refuse_living(fleet, lost, &self.former, stopped, doing, self.still_runs);
         let mut unknown = BTreeSet::from_iter(unknown.await?);
-        if let Source::Stopped(members) = &self.source {
-            unknown.extend(refuse_living_source(fleet, members, &self.former, stopped).await?);
+        if let Source::Stopped(Some(backup)) = &self.source {
+            unknown.extend(refuse_living_source(fleet, backup, &self.former, stopped).await?);
         }
         Ok(Vec::from_iter(unknown))
     }

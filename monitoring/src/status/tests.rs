@@ -124,6 +124,9 @@ fn an_older_or_newer_page_is_still_read() {
     let page = r#"{"schema_version":1,"name":"n1","chosen_slot":7,"a_field_of_tomorrow":true}"#;
     let status: NodeStatus = serde_json::from_str(page).unwrap();
     assert_eq!((status.name.as_str(), status.chosen_slot), ("n1", 7));
+    let page = r#"{"backup":{"failure":{"kind":"of_tomorrow","reason":"why"}}}"#;
+    let status: NodeStatus = serde_json::from_str(page).unwrap();
+    assert_eq!(status.backup.unwrap().failure.unwrap().reason, "why");
 }
 
 #[test]

@@ -33,14 +33,15 @@ use crate::ballot::{NodeId, Slot};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Configuration {
+    /// The protocol only passes it on. So each snapshot and each backup names its cluster.
+    pub cluster_uuid: [u8; 16],
     pub number: u32,
     /// The slot that holds this configuration. It is in effect for the higher slots.
     pub slot: Slot,
     pub members: BTreeMap<NodeId, Member>,
     /// Ids of removed members. They are never used again (PITFALLS 27).
     pub removed: BTreeSet<NodeId>,
-    /// `None` if an old release has created the configuration. Every node then uses the values in
-    /// its own settings file, until [`Change::Settings`] sets common values.
+    /// With `None`, each replica uses its own settings, until [`Change::Settings`] sets common values.
     pub lease_terms: Option<LeaseTerms>,
     /// Version of the state machine that applies the slots of this configuration.
     pub store_version: u32,
@@ -360,7 +361,7 @@ impl Configuration {
     }
 
     /// Returns an error if `node` does not support the store version in effect. `newest` is the
-    /// newest version that it supports; `None` for an old release, which supports only version 1.
+    /// newest version that it supports; `None` if it is unknown, which is enough only for version 1.
     pub(crate) fn check_can_do(
         &self,
         node: NodeId,

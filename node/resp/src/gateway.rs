@@ -14,7 +14,8 @@ use super::command::{Command, put_word};
 
 /// The name of the command that carries a [`Request`] as its only argument.
 pub const NAME: &[u8] = b"GATEWAY";
-/// A node answers a request for another version with a [`Frame::Refusal`].
+/// A node serves the gateways of this version and of all earlier ones, because they are updated after
+/// the cluster. It answers a request for a newer version with a [`Frame::Refusal`].
 pub const VERSION: u16 = 1;
 /// Limits for [`Chunk::further`].
 pub const FURTHER_COUNT_MAX: usize = 511;
@@ -231,7 +232,11 @@ impl Request {
         if command.len() != 2 || command.name() != NAME {
             return None;
         }
-        borsh::from_slice(command.words_after(1).next()?).ok()
+        let mut body = command.words_after(1).next()?;
+        let request = decode(&mut body)?;
+        // A newer gateway may send more fields. The node must still learn its version.
+        let has_version = matches!(request, Request::Status { .. } | Request::Link { .. });
+        (has_version || body.is_empty()).then_some(request)
     }
 }
 

@@ -28,7 +28,6 @@ const CONFIGURATION_KNOWN_AFTER: Duration = Duration::from_secs(10);
 
 /// A configuration that an administrator has exported from one node, to import it on another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Exported {
     pub number: u32,
     pub removed: Vec<u32>,

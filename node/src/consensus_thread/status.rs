@@ -74,7 +74,7 @@ impl ConsensusThread {
             writers_slowed: status::writers_slowed(&peers),
             peers,
             cannot_serve: self.consensus.to_data.standing.service.why_not().map(str::to_lowercase),
-            is_ready_to_serve: Some(replica.is_ready_to_serve()),
+            is_ready_to_serve: replica.is_ready_to_serve(),
             can_accept: can_accept_reason.is_none(),
             can_accept_reason,
             disk_is_full: self.log_writer.state.is_full(),

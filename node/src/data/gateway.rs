@@ -42,11 +42,11 @@ impl Data {
         };
         match request {
             Request::Status { version, .. } | Request::Link { version, .. }
-                if version != VERSION =>
+                if !(1..=VERSION).contains(&version) =>
             {
                 let why = format!(
                     "this node has version {VERSION} of the gateway protocol, not {version}: \
-                     use the paxosctl of the cluster's release"
+                     use the paxosctl of the cluster's release, or update the cluster first"
                 );
                 self.refuse_gateway(id, &why);
             }

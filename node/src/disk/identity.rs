@@ -66,7 +66,6 @@ pub struct Public {
     /// The 32 raw bytes of the public key, as hex digits.
     pub public_key: String,
     /// The newest store version that the installed program supports.
-    #[serde(default)]
     pub store_version_newest: u32,
 }
 

@@ -182,7 +182,7 @@ fn what_a_newer_release_wrote_is_refused_and_left_alone() {
 
     let journal = FaultyDisk::new(1);
     let mut writer = Journal::create(Arc::new(journal.clone()), OPTIONS, &[]).expect("create");
-    let bytes = [wire::RECORD_VERSION + 1, 0, 0, 0, 0, 1];
+    let bytes = [wire::RECORD_VERSION + 1, 1];
     writer.append(Group { records: &[(1, &bytes)], checkpoint: &[] }).expect("append");
     writer.sync().expect("sync");
     drop(writer);

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Snapshots;
 use super::file::{self, Writer, name_of};
+use crate::consensus::RestoredState;
 use crate::disk::BACKUP_PREFIX;
 use crate::engine::Engine;
 use crate::log::order::Order;
@@ -54,7 +55,7 @@ pub fn check(path: &Path) -> Result<CheckedBackup> {
     let name = name.ok_or_else(|| anyhow!("cannot check {}: it is not a file", path.display()))?;
     let folder = path.parent().filter(|folder| *folder != Path::new(""));
     let disk = RealDisk::open_to_read(folder.unwrap_or(Path::new(".")))?;
-    let store_version_newest = Some(store_version_newest());
+    let store_version_newest = store_version_newest();
     let facts = facts(&disk, name)?;
     let (_, _, configuration, _) = file::open(&disk, name)?;
     Ok(CheckedBackup { facts, store_version_newest, members: members(&configuration) })
@@ -76,11 +77,12 @@ fn facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
     let (file, state) = file::read(disk, name, store::Loader::only_checking)?;
     let (_, below, configuration, (head, _)) = file::open(disk, name)?;
     Ok(BackupFacts {
+        cluster_uuid: hex::encode(configuration.cluster_uuid),
         bytes: file.bytes,
         below: below.0,
         keys: head.records,
         state_hash: format!("{:032x}", head.state_hash),
-        store_version: configuration.store_version.max(1),
+        store_version: configuration.store_version,
         time_ms: head.time_ms.saturating_add_signed(head.behind_ms),
         users: state.store.users().iter().map(|user| user.name.clone()).collect(),
     })
@@ -149,14 +151,21 @@ pub(crate) fn stream_pieces(
 /// snapshot does not cover.
 pub fn write(engine: &mut Engine, disk: &Arc<dyn Disk>) -> io::Result<Slot> {
     let state = engine.snapshot();
+    let below = state.below;
+    write_state(state, disk)?;
+    Ok(below)
+}
+
+/// Returns the length of the file.
+fn write_state(state: RestoredState, disk: &Arc<dyn Disk>) -> io::Result<u64> {
     let mut writer = Writer::create(disk, state.below, &state.head(), &state.configuration, None)?;
     state.store.snapshot_chunks(|chunk| writer.chunk(chunk))?;
-    writer.finish()?;
-    Ok(state.below)
+    writer.finish()
 }
 
 /// If the data directory of a new node holds a backup, turns it into the first snapshot of the
-/// node. The members come from `initial`, because the backup contains the old cluster.
+/// node. The members come from `initial`, because the backup contains the old cluster. The
+/// store version rises to that of `initial`.
 ///
 /// All nodes of the new cluster begin with the same backup, so they continue the log at the same
 /// slot. After an interruption, the next start repeats the work. A node that already has log
@@ -184,23 +193,22 @@ pub fn install(
             data_dir.display()
         );
     }
-    let (mut frames, below, former, (head, _order)) = file::open(&source, name)?;
-    let configuration = Configuration { store_version: former.store_version, ..initial.clone() };
+    let (_, RestoredState { below, order: _order, mut store, .. }) =
+        file::read(&source, name, store::Loader::new)?;
+    // This release may no longer apply the version of an old backup.
+    store.set_version(store.version().max(initial.store_version));
+    let configuration = Configuration { store_version: store.version(), ..initial.clone() };
     // A session in the backup does not know its later chunks, and would call them not executed.
-    let head = head.without_sessions();
+    store.clear_sessions();
     // In the new cluster, ballots and the start counts of nodes begin again.
-    let head = (head, rules::rule!(RestoreClearsOrder, Order::default(), instead_of = _order));
-    let mut writer = Writer::create(disk, below, &head, &configuration, None)?;
-    while let Some(chunk) = frames.next_chunk()? {
-        if !store::SnapshotHead::has_sessions(&chunk) {
-            writer.chunk(&chunk)?;
-        }
-    }
-    let bytes = writer.finish().context("cannot write the first snapshot from the backup")?;
+    let order = rules::rule!(RestoreClearsOrder, Order::default(), instead_of = _order);
+    let keys = store.len();
+    let bytes = write_state(RestoredState { below, configuration, order, store }, disk)
+        .context("cannot write the first snapshot from the backup")?;
     fs::remove_file(data_dir.join(name)).with_context(|| format!("cannot remove {name}"))?;
     // Sync the removal. If the backup came back after a power cut, the node would refuse to start.
     source.sync_dir().with_context(|| format!("cannot sync {}", data_dir.display()))?;
-    tracing::info!(%below, bytes, keys = head.0.records, "this node starts from a restored backup");
+    tracing::info!(%below, bytes, keys, "this node starts from a restored backup");
     Ok(())
 }
 

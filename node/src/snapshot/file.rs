@@ -23,7 +23,8 @@ use crate::wire::{FileId, Versions, WireError};
 use store::{Loader, SnapshotHead};
 
 /// The version of the whole format, including the head and the pieces of the store's `snapshot.rs`.
-const VERSION: u8 = 7;
+/// Backups are such files, so all later releases must read each released version.
+const VERSION: u8 = 8;
 const HEAD: u8 = b'H';
 const CHUNK: u8 = b'C';
 const END: u8 = b'E';

@@ -1,4 +1,4 @@
-//! The records of the journal. Each has a version, a group, and then a [`JournalRecord`]. The
+//! The records of the journal. Each has a version, and then a [`JournalRecord`]. The
 //! journal adds the length and a checksum.
 
 use std::io::Read;
@@ -7,9 +7,9 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::Bytes;
 use paxos::{Ballot, NodeId, Record, Slot};
 
-use super::{GROUP, Versions, WireError, check_group};
+use super::{Versions, WireError};
 
-pub const RECORD_VERSION: u8 = 7;
+pub const RECORD_VERSION: u8 = 8;
 
 /// What this node knows about the disk of a peer: see `peers/disk_history.rs`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -54,12 +54,11 @@ impl JournalRecord {
 
     pub fn decode(input: &mut impl Read) -> Result<JournalRecord, WireError> {
         Versions::only(RECORD_VERSION).check("record", u8::deserialize_reader(input)?)?;
-        check_group(u32::deserialize_reader(input)?)?;
         Ok(JournalRecord::deserialize_reader(input)?)
     }
 
     pub fn encode(&self, out: &mut Vec<u8>) {
-        (RECORD_VERSION, GROUP, self).serialize(out).expect("a record is shorter than 4 GiB");
+        (RECORD_VERSION, self).serialize(out).expect("a record is shorter than 4 GiB");
     }
 }
 

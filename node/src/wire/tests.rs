@@ -60,7 +60,15 @@ fn configurations() -> impl Strategy<Value = Configuration> {
     (any::<u32>(), members, settings).prop_map(|(number, members, (lease_terms, store_version))| {
         let removed = [NodeId(number / 3), NodeId(77)].into();
         let slot = Slot(u64::from(number) * 5);
-        Configuration { number, slot, members, removed, lease_terms, store_version }
+        Configuration {
+            cluster_uuid: [7; 16],
+            number,
+            slot,
+            members,
+            removed,
+            lease_terms,
+            store_version,
+        }
     })
 }
 
@@ -221,7 +229,7 @@ const PAXOS: u8 = 0;
 
 /// Appends a frame with a valid header and any fields.
 fn put_frame(out: &mut BytesMut, version: u8, kind: u8, fields: impl FnOnce(&mut BytesMut)) {
-    let mut body = BytesMut::from(&[version, 0, 0, 0, 0, kind][..]);
+    let mut body = BytesMut::from(&[version, kind][..]);
     fields(&mut body);
     out.put_u32_le(body.len() as u32);
     out.put_u32_le(checksum(body.len() as u32, &body, &[]));
@@ -262,7 +270,7 @@ proptest! {
         let version = if kind < HANDSHAKE_KIND_MIN { WIRE_VERSION } else { HANDSHAKE_VERSION };
         put_frame(&mut bytes, version, kind, |out| { out.put_u8(message_kind); out.put_slice(&fields) });
         let _ = decode_in_pieces(&bytes, 1 << 20);
-        let mut record = vec![RECORD_VERSION, 0, 0, 0, 0, 0, message_kind];
+        let mut record = vec![RECORD_VERSION, 0, message_kind];
         record.extend_from_slice(&fields);
         let _ = decode_records(&record);
     }
@@ -271,7 +279,7 @@ proptest! {
     /// message.
     #[test]
     fn a_cut_message_is_refused(message in messages(), cut in any::<prop::sample::Index>()) {
-        let fields = encode(&Frame::Paxos(message)).split_off(FRAME_HEAD_LEN + 6);
+        let fields = encode(&Frame::Paxos(message)).split_off(FRAME_HEAD_LEN + 2);
         let cut = cut.index(fields.len());
         let mut bytes = BytesMut::new();
         put_frame(&mut bytes, WIRE_VERSION, PAXOS, |out| out.put_slice(&fields[..cut]));
@@ -373,17 +381,17 @@ fn newer_versions_are_named() {
     let error = decode_in_pieces(&bytes, 99).expect_err("newer");
     assert_eq!(
         error.to_string(),
-        "frame version 9 is newer than 8, the newest that this release reads"
+        "frame version 10 is newer than 9, the newest that this release reads"
     );
     let next = RECORD_VERSION + 1;
-    let error = decode_records(&[next, 0, 0, 0, 0, 1]).expect_err("newer");
+    let error = decode_records(&[next, 1]).expect_err("newer");
     assert_eq!(
         error.to_string(),
         format!(
             "record version {next} is newer than {RECORD_VERSION}, the newest that this release reads"
         )
     );
-    let error = decode_records(&[0, 0, 0, 0, 0, 1]).expect_err("older");
+    let error = decode_records(&[0, 1]).expect_err("older");
     assert!(matches!(error, WireError::OlderVersion { .. }));
 }
 
@@ -413,7 +421,8 @@ fn unknown_refusal_is_read() {
 /// ranges, or report that there is none.
 #[test]
 fn versions_are_agreed_on() {
-    let agree = |oldest, newest| Versions::OURS.agree(Versions { oldest, newest });
+    let ours = Versions::only(8);
+    let agree = |oldest, newest| ours.agree(Versions { oldest, newest });
     assert_eq!(agree(8, 8), Some(8));
     assert_eq!(agree(8, 9), Some(8));
     assert_eq!(agree(9, 10), None);

@@ -23,7 +23,7 @@ use store::resp::gateway::{ChunkId, SessionId};
 use store::{Applying, Store};
 
 use super::golden;
-use super::samples::{a_configuration, ballot, one_of_each_record, user_changes, without_terms};
+use super::samples::{a_configuration, ballot, one_of_each_record, user_changes};
 
 fn encode(record: &Record) -> Vec<u8> {
     wire::encode_records(std::slice::from_ref(record), &[]).to_vec()
@@ -40,7 +40,7 @@ fn records_keep_their_format() {
         assert_eq!(decoded, Ok(vec![JournalRecord::Log(expected)]), "{name}");
         bytes[0] = RECORD_VERSION + 1;
         let error = wire::decode_records(&bytes).expect_err("a newer version").to_string();
-        assert!(error.contains("record version 8 is newer than 7"), "{name}: {error}");
+        assert!(error.contains(&format!("is newer than {RECORD_VERSION}")), "{name}: {error}");
     }
 }
 
@@ -73,7 +73,7 @@ fn checkpoint() -> Vec<Record> {
     vec![
         Record::Promised(ballot(7)),
         Record::TrimmedBelow(Slot(4)),
-        Record::Configuration(without_terms()),
+        Record::Configuration(a_configuration()),
     ]
 }
 
@@ -83,7 +83,7 @@ fn a_journal() -> FaultyDisk {
     let disk = FaultyDisk::new(1);
     let journal = Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).unwrap();
     let mut appender = Appender::new(journal);
-    let small = one_of_each_record(without_terms()).into_iter().map(|(_, record)| record);
+    let small = one_of_each_record(a_configuration()).into_iter().map(|(_, record)| record);
     let groups = [small.collect::<Vec<_>>()].into_iter();
     // After the last group of records, the log is trimmed, so the first segment is deleted.
     let large = (5..10).map(|slot| (vec![large(slot)], (slot == 9).then_some(7)));
@@ -175,14 +175,13 @@ const CHUNK: ChunkId = ChunkId { session: SessionId(0x0102), number: 3 };
 
 /// Returns a store with every kind of content: a plain key, a key with a time to live, a hash, a session,
 /// a user, and the slots in which keys were last changed (needed for `WATCH`).
-fn a_store() -> Store {
+pub(super) fn a_store() -> Store {
     let mut store = Store::new();
     let commands: [&[&[u8]]; 3] = [
         &[b"SET", b"plain", b"value"],
         &[b"SET", b"short-lived", b"\x00\xff", b"PXAT", b"99999999999"],
         &[b"HSET", b"hash", b"field", b"value", b"other", b""],
     ];
-    store.set_version(2);
     for (index, argv) in commands.iter().enumerate() {
         let applying = Applying { slot: index as u64 + 1, time_ms: 1_000, seed: 0 };
         let reply = store.apply(applying, argv);
@@ -196,7 +195,7 @@ fn a_store() -> Store {
 }
 
 /// Returns the content of a snapshot file, as the current code writes it.
-fn a_snapshot(store: &Store, below: Slot, configuration: Configuration) -> Vec<u8> {
+pub(super) fn a_snapshot(store: &Store, below: Slot, configuration: Configuration) -> Vec<u8> {
     let disk = FaultyDisk::new(1);
     let mut files = Files::new(Arc::new(disk.clone()));
     let done = files.work(Job::write(RestoredState {
@@ -236,7 +235,7 @@ fn snapshot_files_keep_their_format() {
 fn older_journal_and_snapshot_are_refused_and_not_changed() {
     for (journal, snapshots, words) in [
         (golden::read_files("older-journal.hex"), vec![], "format version 1, but"),
-        (vec![], golden::read_files("older-snapshot.hex"), "file version 1 is older than 7"),
+        (vec![], golden::read_files("older-snapshot.hex"), "file version 1 is older than"),
     ] {
         let disks = [disk_with(&journal), disk_with(&snapshots)];
         let origin = Origin {
@@ -294,8 +293,7 @@ fn identity_file_keeps_its_format() {
     let fresh = fs::read_to_string(&path).unwrap();
     let name = "identity-1.txt";
     assert!(fresh.starts_with(r#"{"schema":1,"#), "{fresh}");
-    let wants = std::env::var_os("FORMATS").is_some_and(|value| value == "write");
-    if wants && !golden::path(name).exists() {
+    if golden::should_write(name) {
         fs::write(golden::path(name), &fresh).unwrap();
     }
     let kept = golden::read(name);
@@ -445,11 +443,27 @@ fn settings_files_keep_their_format() {
     assert_eq!(ids, [1, 2, 3]);
     assert_eq!(members.members[2].peer, "10.0.0.3:7380");
     assert_eq!(members.members[2].role, config::Role::Learner);
-    // The node reads a `members.toml` without a schema version as schema 1, and refuses a file with
-    // a newer schema.
-    assert!(!text.contains("schema") && members.schema == 1);
     let newer = members.to_toml().replace("schema = 1", "schema = 2");
     refused(Members::parse(&newer, "members.toml").unwrap_err().to_string(), "members.toml");
     let again = Members::parse(&members.to_toml(), "written today");
     assert_eq!(again.unwrap_or_else(|found| panic!("{found}")), members);
+}
+
+/// A rollback keeps `access.toml`, and the former release refuses keys that it does not know.
+#[test]
+fn access_file_gets_no_new_key_without_a_change_of_the_inventory() {
+    let mut node = config(Path::new("/data"));
+    let (certificate, key) = ("PEM".to_owned(), "PEM".to_owned());
+    node.tls = Some(config::ClientTls { allow_plain: false, certificate, key });
+    assert_eq!(
+        config::split_node_toml(&node.to_toml()).1,
+        "clients = \"auth\"\nscrape_from = []\n\n\
+         [tls]\nallow_plain = false\ncertificate = \"PEM\"\nkey = \"PEM\"\n",
+        "the former release could not start after a rollback: leave out a new key that has its default"
+    );
+    assert_eq!(
+        config::RELOADED_BELOW,
+        "# The node reloads the next settings without a restart. If none follow, access.toml has them.",
+        "other releases find access.toml by this line: do not change it"
+    );
 }

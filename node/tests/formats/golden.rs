@@ -15,12 +15,16 @@ pub(crate) fn read(name: &str) -> String {
     std::fs::read_to_string(path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
+/// Whether the developer has asked to create this file. No test changes an existing one.
+pub(crate) fn should_write(name: &str) -> bool {
+    std::env::var_os("FORMATS").is_some_and(|value| value == "write") && !path(name).exists()
+}
+
 /// Checks that today's code still writes the golden file `name`. `today` is the text that the code
 /// writes now. The number in `name` is the version of the format, and `version` says where the code
 /// defines this number.
 pub(crate) fn check(name: &str, version: &str, today: &str) {
-    let wants = std::env::var_os("FORMATS").is_some_and(|value| value == "write");
-    if wants && !path(name).exists() {
+    if should_write(name) {
         std::fs::write(path(name), today).unwrap();
     }
     assert!(

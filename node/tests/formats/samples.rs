@@ -29,6 +29,7 @@ pub(crate) fn a_configuration() -> Configuration {
         (NodeId(2), member(Role::Learner, 2)),
     ]);
     Configuration {
+        cluster_uuid: [0xc1; 16],
         number: 5,
         slot: Slot(70),
         members,
@@ -36,11 +37,6 @@ pub(crate) fn a_configuration() -> Configuration {
         lease_terms: Some(LeaseTerms { lease_us: 123_000, drift_percent: 21 }),
         store_version: 6,
     }
-}
-
-/// A configuration without lease settings.
-pub(crate) fn without_terms() -> Configuration {
-    Configuration { lease_terms: None, ..a_configuration() }
 }
 
 pub(crate) fn a_change(configuration: Configuration) -> Value {

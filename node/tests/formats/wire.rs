@@ -18,7 +18,7 @@ use store::resp::Reply;
 use store::resp::gateway::{ChunkId, SessionId};
 
 use super::golden;
-use super::samples::{ballot, one_of_each, user_changes, without_terms};
+use super::samples::{a_configuration, ballot, one_of_each, user_changes};
 
 pub(crate) fn hello() -> Hello {
     Hello {
@@ -39,7 +39,7 @@ pub(crate) fn hello() -> Hello {
 }
 
 fn one_of_each_frame() -> Vec<(&'static str, Frame)> {
-    let mut frames: Vec<_> = one_of_each(without_terms())
+    let mut frames: Vec<_> = one_of_each(a_configuration())
         .into_iter()
         .map(|message| (message.kind(), Frame::Paxos(message)))
         .collect();

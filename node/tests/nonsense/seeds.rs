@@ -14,7 +14,7 @@ pub fn of(parser: &str) -> Vec<Vec<u8>> {
         "wire" => frames(),
         "record" => records(),
         "batch" => bytes_of("entry-8.hex"),
-        "journal" => vec![joined(&golden::read_files("journal-2-7.hex"))],
+        "journal" => vec![joined(&golden::read_files("journal-2-8.hex"))],
         "snapshot" => snapshots(),
         "part" => vec![parts()],
         "node_toml" => vec![golden::read("node-1.toml").into_bytes()],
@@ -44,7 +44,7 @@ fn requests() -> Vec<Vec<u8>> {
 }
 
 fn frames() -> Vec<Vec<u8>> {
-    let mut frames = bytes_of("wire-8.hex");
+    let mut frames = bytes_of("wire-9.hex");
     frames.push(frames.concat());
     // A list of very small elements takes the most memory for each byte of input.
     for values in [100, 20_000] {
@@ -58,7 +58,7 @@ fn frames() -> Vec<Vec<u8>> {
 }
 
 fn records() -> Vec<Vec<u8>> {
-    let mut records = bytes_of("record-7.hex");
+    let mut records = bytes_of("record-8.hex");
     let decoded = wire::decode_records(&records.concat()).expect("samples");
     let decoded = decoded.into_iter().filter_map(wire::JournalRecord::log);
     let decoded = decoded.collect::<Vec<_>>();
@@ -71,7 +71,7 @@ fn records() -> Vec<Vec<u8>> {
 }
 
 fn snapshots() -> Vec<Vec<u8>> {
-    let newest = golden::read_files("snapshot-7.hex").remove(0);
+    let newest = golden::read_files("snapshot-8.hex").remove(0);
     let older = ("snapshot-00000000000000000003".to_owned(), newest.1.clone());
     vec![joined(std::slice::from_ref(&newest)), joined(&[older, newest])]
 }

@@ -72,8 +72,8 @@ impl Replica {
                 return Err(ChangeRefusal::NotLeading { leader: None });
             }
             let next = match change {
-                // The change may state only one of the lease terms, and an old release has stored
-                // none in the configuration. So start with the terms that are in use now.
+                // The change may state only one of the lease terms, and the configuration may have
+                // none. So start with the terms that are in use now.
                 Change::Settings(_) => {
                     let lease_terms = Some(replica.lease_terms());
                     Configuration { lease_terms, ..replica.configuration.clone() }

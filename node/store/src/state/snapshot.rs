@@ -28,7 +28,7 @@ const KEY_VERSIONS: u8 = 16;
 const DATABASE: u8 = 17;
 /// Bytes of an unfinished long write.
 const LONG_WRITE: u8 = 18;
-/// Some sessions of gateways. This piece is alone in its chunk.
+/// Some sessions of gateways.
 const SESSIONS: u8 = 19;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,19 +42,6 @@ pub struct SnapshotHead {
     /// The number of keys, without the hidden databases.
     pub records: u64,
     pub state_hash: u128,
-    /// The part of `state_hash` that stands for the sessions.
-    sessions_hash: u128,
-}
-
-impl SnapshotHead {
-    /// Returns the head for this snapshot without the chunks that [have sessions](Self::has_sessions).
-    pub fn without_sessions(self) -> SnapshotHead {
-        SnapshotHead { state_hash: self.state_hash ^ self.sessions_hash, sessions_hash: 0, ..self }
-    }
-
-    pub fn has_sessions(chunk: &[u8]) -> bool {
-        chunk.first() == Some(&SESSIONS)
-    }
 }
 
 impl Store {
@@ -65,7 +52,6 @@ impl Store {
             secret: self.keyspace.secret.0,
             records: self.len() as u64,
             state_hash: self.state_hash(),
-            sessions_hash: self.sessions.state_hash(),
         }
     }
 
@@ -79,11 +65,6 @@ impl Store {
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut chunk = Vec::new();
-        for value in self.sessions.save() {
-            put_piece(&mut chunk, SESSIONS, natural(b"", &value, ExpiresAt::NEVER));
-            write(&chunk)?;
-            chunk.clear();
-        }
         let mut add = |kind: u8, parts: Parts<'_>| {
             if chunk.len() >= CHUNK_BYTES {
                 write(&chunk)?;
@@ -92,6 +73,9 @@ impl Store {
             put_piece(&mut chunk, kind, parts);
             Ok(())
         };
+        for value in self.sessions.save() {
+            add(SESSIONS, natural(b"", &value, ExpiresAt::NEVER))?;
+        }
         let numbers = borsh::to_vec(&self.keyspace.key_versions.save());
         add(KEY_VERSIONS, natural(b"", &numbers.expect("the table is short"), ExpiresAt::NEVER))?;
         for (key, value) in self.long_writes.save() {

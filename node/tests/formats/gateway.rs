@@ -1,0 +1,76 @@
+//! The protocol between gateways and nodes. A gateway may be older than its cluster.
+
+use store::resp::CommandBuf;
+use store::resp::gateway::{
+    Chunk, ChunkId, Frame, NAME, Position, Request, Resumption, SessionId, Status, VERSION,
+};
+
+use super::golden;
+
+const POSITION: Position = Position { slot: 7, index: 2 };
+
+fn requests() -> [(&'static str, Request); 7] {
+    let id = ChunkId { session: SessionId(0x0102), number: 3 };
+    let mut chunk = Chunk { id, waited_ms: 4, further: Vec::new() };
+    chunk.push(CommandBuf::of(["GET", "k"]).as_command());
+    let names = ["channel", "pattern", "shard"].map(|name| vec![name.into()]);
+    [
+        ("ask_status", Request::Status { version: VERSION, with_commands: true }),
+        ("link", Request::Link { version: VERSION, cluster_uuid: "c1".to_owned() }),
+        ("open", Request::Open(id.session)),
+        ("chunk", Request::Chunk(chunk)),
+        ("settle", Request::Settle(id)),
+        ("break_watch", Request::BreakWatch),
+        ("resume", Request::Resume(Resumption { position: POSITION, seen_count: 1, names })),
+    ]
+}
+
+#[test]
+fn gateway_protocol_keeps_its_format() {
+    let status = Status {
+        cluster_uuid: "c1".to_owned(),
+        cluster_name: "demo".to_owned(),
+        node: 2,
+        serves: true,
+        leads: false,
+        is_open: true,
+        command_bytes_max: 1 << 20,
+        members: vec![(2, "10.0.0.2:6379".to_owned())],
+        repeatable: vec!["get".to_owned()],
+    };
+    let pop = CommandBuf::of(["BLPOP", "k", "0"]);
+    let mut today = Vec::new();
+    for (name, request) in requests() {
+        let mut bytes = Vec::new();
+        request.put(&mut bytes);
+        today.push((name, bytes));
+    }
+    for (name, frame) in [
+        ("reply", Frame::Reply(b"+OK\r\n")),
+        ("executed", Frame::Executed(b"+OK\r\n")),
+        ("end", Frame::End),
+        ("unknown", Frame::Unknown),
+        ("blocked", Frame::Blocked(pop.as_command())),
+        ("push", Frame::Push(b"+line\r\n")),
+        ("message", Frame::Message(POSITION, b"text")),
+        ("position", Frame::Position(POSITION)),
+        ("close", Frame::Close),
+        ("status", Frame::Status(Box::new(status))),
+        ("refusal", Frame::Refusal(b"-ERR no\r\n")),
+    ] {
+        let mut bytes = Vec::new();
+        frame.put(&mut bytes);
+        today.push((name, bytes));
+    }
+    let place = "VERSION in node/resp/src/gateway.rs";
+    golden::check(&format!("gateway-{VERSION}.hex"), place, &golden::lines(today));
+}
+
+#[test]
+fn only_requests_with_a_version_may_have_unknown_fields() {
+    for (name, request) in requests() {
+        let longer = borsh::to_vec(&(&request, "of tomorrow")).unwrap();
+        let read = Request::read(CommandBuf::of([NAME, &longer]).as_command());
+        assert_eq!(read, matches!(name, "ask_status" | "link").then_some(request));
+    }
+}
