@@ -111,8 +111,8 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
 /// Returns whether a node that is down cannot start with this trouble. The other troubles only
 /// prevent an installation.
 pub(crate) fn prevents_start(trouble: &Trouble) -> bool {
-    use Cause::{Closed, FormerLayout, NoExec, ReadOnly, Unmounted};
-    matches!(trouble.cause, Unmounted | ReadOnly | NoExec | Closed | FormerLayout)
+    use Cause::{Closed, NoExec, ReadOnly, Unmounted};
+    matches!(trouble.cause, Unmounted | ReadOnly | NoExec | Closed)
 }
 
 /// Returns the login account for a suggested command. The name does not come from the host, because
