@@ -149,9 +149,8 @@ impl World {
 
     fn step(&mut self) {
         self.now_us += TICK_US;
-        while let Some((_, from, to, frame)) =
-            self.carried.pop_front_if(|(at_us, ..)| *at_us <= self.now_us)
-        {
+        while self.carried.front().is_some_and(|(at_us, ..)| *at_us <= self.now_us) {
+            let (_, from, to, frame) = self.carried.pop_front().unwrap();
             let now = self.now();
             let Machine { engine, snapshots, outbox, .. } = self.at(to);
             match frame {

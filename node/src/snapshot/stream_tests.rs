@@ -132,9 +132,8 @@ impl World {
     fn step(&mut self) {
         self.now_us += TICK_US;
         let now = self.now();
-        while let Some((_, from, to, part)) =
-            self.carried.pop_front_if(|(arrival_us, ..)| *arrival_us <= now.mono_us)
-        {
+        while self.carried.front().is_some_and(|(arrival_us, ..)| *arrival_us <= now.mono_us) {
+            let (_, from, to, part) = self.carried.pop_front().unwrap();
             if !self.cut && self.away.is_none_or(|away| ![from, to].contains(&away)) {
                 let Machine { engine, snapshots, outbox, .. } = self.at(to);
                 snapshots.received(now, from, part, &engine.replica, outbox);

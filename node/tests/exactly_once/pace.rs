@@ -105,9 +105,9 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
         slowed |= sender.driver.snapshots.slowed_for().next().is_some();
         carried += STEP_BYTES;
         let outbox = &sender.driver.outbox.0;
-        while let Some(part) =
-            outbox.borrow_mut().pop_front_if(|part| borsh::object_length(part).unwrap() <= carried)
+        while outbox.borrow().front().is_some_and(|it| borsh::object_length(it).unwrap() <= carried)
         {
+            let part = outbox.borrow_mut().pop_front().unwrap();
             carried -= borsh::object_length(&part).unwrap();
             receiver.receive(&cluster, leader, part);
         }
