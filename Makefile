@@ -12,27 +12,22 @@ PROJECT     ?= paxos
 PROJECT_DIR ?= .run/compose
 MONITOR_DIR ?= .monitor
 
-ARCH   := $(shell uname -m)
-TARGET := $(ARCH)-unknown-linux-gnu
+TARGET := $(shell uname -m)-unknown-linux-gnu
 BIN    := target/release
 CTL    := $(BIN)/paxosctl
 DEV    := $(BIN)/paxos-dev
 SCRIPTS := ctl/dev/scripts
 STATIC := -C target-feature=+crt-static
 DIST   ?= dist
-# `make dist ARCH=aarch64` packs for ARM servers on another machine. It needs `gcc-aarch64-linux-gnu`, and
-# `rustup target add aarch64-unknown-linux-gnu`.
-ifneq ($(ARCH),$(shell uname -m))
-BIN    := target/$(TARGET)/release
-STATIC += -C linker=$(ARCH)-linux-gnu-gcc
-endif
+# The processors that `make dist` builds for.
+ARCH   := x86_64 aarch64
 
 # No incremental builds: saving the data for them would take half of the build time.
 export CARGO_INCREMENTAL := 0
 
-.PHONY: help compile compile-dev compile-dist dist clean run soak up gen down kill show ssh_up ssh_down ssh_show test bench greedy sim \
+.PHONY: help compile compile-dev compile-dist dist-setup dist clean run soak up gen down kill show ssh_up ssh_down ssh_show test bench greedy sim \
         lab_up lab_down monitor_up monitor_down check style docs test-setup mutants model measures fuzz nemesis \
-        compat failover move test-hosts test-dist test-long
+        compat failover move test-hosts test-dist test-fresh test-long
 
 help: ## list all targets
 	@sed -n 's/^\([a-z_-]*\):.*## \(.*\)/  \1|\2/p' $(MAKEFILE_LIST) | column -t -s '|' 2>/dev/null \
@@ -41,15 +36,16 @@ help: ## list all targets
 
 # Each program is one static file, because it is copied to hosts and into an empty container image.
 # `--target` keeps the flag away from procedural macros, which cannot be static.
-CARGO_BUILD = RUSTFLAGS='$(STATIC)' cargo build --locked --target $(TARGET)
+CROSS :=
+CARGO_BUILD = RUSTFLAGS='$(STATIC)' $(CROSS) cargo build --locked --target $(TARGET)
 # Cargo chooses the features of the dependencies for all named packages. So all builds of a profile name the same ones.
 BUILD = $(CARGO_BUILD) -p node -p ctl -p paxos-host -p paxos-dev
 # The node that is shipped and measured. It is optimised as a whole, which takes too long for `make run`.
 FASTEST := target/$(TARGET)/fastest/paxos-node
 NODE    := $(FASTEST)
 .PHONY: $(FASTEST)
-# The folder with the programs that `make dist` packs.
-DIST_BIN := target/$(TARGET)/release
+# The programs that `make dist` packs, with a folder for each processor.
+DIST_BIN := target/dist
 
 # Copies the programs $(1) of the quick build to $(BIN). It also replaces a program that runs.
 define publish
@@ -71,12 +67,25 @@ $(FASTEST):
 	@.ci/setup build
 	$(CARGO_BUILD) -p node --profile fastest --bin paxos-node
 
-compile-dist: $(FASTEST)
-	$(BUILD) --release --bin paxos-host --bin paxosctl
-	@cp -f '$(FASTEST)' '$(DIST_BIN)'
+# The packages have the paxosctl and paxos-host of `make compile`, which the tests and benchmarks use.
+compile-for-%: TARGET = $*-unknown-linux-gnu
+compile-for-%: CROSS = $(SCRIPTS)/cross $*
+compile-for-%: dist-setup
+	$(BUILD) --profile quick --bin paxos-host --bin paxosctl
+	$(CARGO_BUILD) -p node --profile fastest --bin paxos-node
+	@install -D -t 'target/dist/$*' $(addprefix target/$(TARGET)/,quick/paxosctl quick/paxos-host fastest/paxos-node)
 
-dist: compile-dist ## build optimised programs, and pack them for machines without Rust: one program, a tarball, a Debian package and a wheel
-	@$(SCRIPTS)/dist '$(DIST_BIN)' '$(ARCH)' '$(DIST)'
+# Finds missing tools before the long builds.
+dist-setup:
+	@.ci/setup dist
+	@for arch in $(ARCH); do $(SCRIPTS)/cross $$arch true || \
+	  { echo "hint: to build only for this processor: make dist ARCH=$$(uname -m)"; exit 1; }; done
+	@rm -rf target/dist
+
+compile-dist: $(addprefix compile-for-,$(ARCH))
+
+dist: compile-dist ## build for x86-64 and ARM, or only for ARCH=x86_64, and pack for machines without Rust: one program, a tarball, a Debian package and a wheel
+	@$(SCRIPTS)/dist '$(DIST_BIN)' '$(DIST)'
 
 clean: ## remove all builds, and the data of local runs and of monitoring
 	cargo clean
@@ -206,9 +215,14 @@ test: test-setup compile-dev style ## check format and lints, and run the tests;
 test-hosts: test-setup compile-dev ## run the scenarios with ssh hosts and make targets, which `make test` leaves out (needs root)
 	@.ci/skips .ci/tests --suite ci scenarios::
 
-test-dist: test-setup compile-dev compile-dist ## test the optimised programs of `make dist`: their packages, and the node under all faults (needs root)
-	@PAXOS_PROGRAMS='$(abspath $(DIST_BIN))' .ci/skips .ci/tests scenarios::packages::
-	@NEMESIS_NODE='$(abspath $(DIST_BIN))/paxos-node' $(SCRIPTS)/nemesis
+test-dist: test-setup compile-dev compile-dist ## test the optimised programs of `make dist`: their packages, a cluster with both processors, and the node under all faults (needs root)
+	@for arch in $(ARCH); do .ci/setup emulate $$arch; done
+	@PAXOS_DIST_BIN='$(abspath $(DIST_BIN))' .ci/skips .ci/tests scenarios::packages::
+	@NEMESIS_NODE='$(abspath $(FASTEST))' $(SCRIPTS)/nemesis
+
+FRESH_PARTS = $(or $(ONLY),package source test debian)
+test-fresh: $(if $(filter package,$(FRESH_PARTS)),test-setup compile-dev dist) ## run the lines of README on a clean Debian (needs root); ONLY='package source test debian' selects
+	@$(SCRIPTS)/fresh '$(DEV)' '$(DIST)' $(FRESH_PARTS)
 
 test-setup:
 	@.ci/setup test
@@ -218,6 +232,7 @@ test-long: ## run all tests, also those that take hours: the optimised build, 10
 	@.ci/setup long
 	$(MAKE) test SUITE=all FROM=$$(date +%s)00000
 	$(MAKE) test-dist
+	$(MAKE) test-fresh
 	$(MAKE) sim SEEDS=100000 PROFILE=sim FROM=$$(date +%s)00000
 	$(MAKE) model
 	$(MAKE) mutants

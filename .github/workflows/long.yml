@@ -21,6 +21,7 @@ jobs:
         target:
           - test SUITE=all FROM=$(date +%s)00000
           - test-dist
+          - test-fresh
           - sim SEEDS=100000 PROFILE=sim FROM=$(date +%s)00000
           - model
           - mutants

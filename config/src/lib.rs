@@ -14,6 +14,7 @@
 
 mod behaviour;
 mod check;
+pub mod label;
 mod node;
 pub mod owners;
 mod presets;

@@ -113,8 +113,8 @@ pub enum Format {
 pub fn version() -> &'static str {
     static VERSION: LazyLock<String> = LazyLock::new(|| {
         let version = env!("CARGO_PKG_VERSION");
-        match deploy::carried::find(deploy::carried::NODE) {
-            Some(it) => format!("{version} (commit {}, node {})", it.commit, it.release_name()),
+        match deploy::carried::find(deploy::carried::NODE, std::env::consts::ARCH) {
+            Some(it) => format!("{version} (commit {}, node {})", it.commit, it.release),
             None => version.to_owned(),
         }
     });

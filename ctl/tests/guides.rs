@@ -13,11 +13,12 @@ const FOLDERS: [&str; 5] = ["", "deploy", "monitoring", "node", "node/paxos"];
 
 /// Targets of `make` that no test runs, because they compile or take long. The tests
 /// only check that `make` knows them.
-const NOT_RUN: [&str; 14] = [
+const NOT_RUN: [&str; 15] = [
     "compile",
     "sim",
     "test-dist",
     "test",
+    "test-fresh",
     "test-hosts",
     "test-long",
     "check",
@@ -229,6 +230,18 @@ fn nightly_workflow_runs_each_part_of_test_long() {
     let (_, matrix) = workflow.split_once("target:\n").expect("a list of targets");
     let jobs = matrix.lines().map_while(|line| line.trim().strip_prefix("- "));
     assert_eq!(Vec::from_iter(parts.map(|part| part.replace("$$", "$"))), Vec::from_iter(jobs));
+}
+
+#[test]
+fn actionlint_accepts_all_workflows() {
+    let actionlint = checkout().join("target/servers/actionlint/bin/actionlint");
+    if !actionlint.exists() {
+        return crate::skipped("there is no actionlint; see ctl/dev/scripts/servers");
+    }
+    let workflows = std::fs::read_dir(checkout().join(".github/workflows")).unwrap();
+    let mut command = Command::new(actionlint);
+    command.args(workflows.map(|file| file.unwrap().path()));
+    crate::lab_site::Said::of(command.output().unwrap()).expect(0);
 }
 
 #[test]

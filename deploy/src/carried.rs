@@ -1,8 +1,8 @@
 //! The file of `paxosctl` can contain the programs for the hosts. `make dist` appends each of them
-//! with a trailer of 128 bytes, which is filled with spaces:
+//! for each processor, with a trailer that is filled with spaces to 160 bytes:
 //!
 //! ```text
-//! paxosctl | paxos-host | "paxos-host DIGEST BYTES COMMIT" | paxos-node | "paxos-node DIGEST BYTES COMMIT"
+//! paxosctl | program | "NAME ARCH DIGEST BYTES RELEASE COMMIT" | program | …
 //! ```
 //!
 //! Linux ignores the appended bytes when it runs `paxosctl`.
@@ -18,29 +18,33 @@ use crate::error::{Error, Kind, Result};
 use crate::local_file;
 
 pub const NODE: &str = "paxos-node";
-const TRAILER_BYTES: u64 = 128;
+const TRAILER_BYTES: u64 = 160;
 const KEPT_UNUSED: Duration = Duration::from_secs(30 * 24 * 3600);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Carried {
-    pub digest: String,
-    pub bytes: u64,
-    /// The git commit that both programs were built from, or `unknown`.
+    arch: String,
+    /// The digest of all bytes of the program.
+    digest: String,
+    bytes: u64,
+    /// The name of the program on the hosts, which is the same for all processors.
+    pub release: String,
+    /// The git commit that all programs were built from, or `unknown`.
     pub commit: String,
     /// Where the program begins in the file.
     offset: u64,
 }
 
-/// Returns `None` if the file of this `paxosctl` does not contain the program `name`.
-pub fn find(name: &str) -> Option<Carried> {
-    read_trailer(&own_file().ok()?, name)
+/// Returns the builds of the program `name` in the file of this `paxosctl`, one for each processor.
+pub(crate) fn all(name: &str) -> Vec<Carried> {
+    own_file().map(|file| builds_in(&file, name)).unwrap_or_default()
+}
+
+pub fn find(name: &str, arch: &str) -> Option<Carried> {
+    all(name).into_iter().find(|carried| carried.arch == arch)
 }
 
 impl Carried {
-    pub fn release_name(&self) -> &str {
-        digest::name(&self.digest)
-    }
-
     /// Returns the program, or `None` if it is damaged.
     pub(crate) fn read(&self) -> Option<Vec<u8>> {
         let mut bytes = vec![0; usize::try_from(self.bytes).ok()?];
@@ -59,7 +63,7 @@ impl Carried {
                 )
         })?;
         let cache = cache.join("paxosctl");
-        let path = cache.join(self.release_name()).join("paxos-node");
+        let path = cache.join(digest::name(&self.digest)).join("paxos-node");
         let written = own_file().and_then(|own| self.write(own, &path));
         // Record the time of this use for `remove_unused`. Ignore errors, because a program that is
         // removed too early is copied again.
@@ -117,21 +121,28 @@ fn own_file() -> io::Result<File> {
 }
 
 /// Walks the trailers from the end of the file.
-fn read_trailer(file: &File, wanted: &str) -> Option<Carried> {
-    let mut end = file.metadata().ok()?.len();
-    loop {
-        let mut trailer = [0; TRAILER_BYTES as usize];
-        end = end.checked_sub(TRAILER_BYTES)?;
-        file.read_exact_at(&mut trailer, end).ok()?;
-        let words = Vec::from_iter(std::str::from_utf8(&trailer).ok()?.split_ascii_whitespace());
-        let [name, digest, bytes, commit] = words[..] else { return None };
-        let bytes = bytes.parse().ok()?;
-        end = end.checked_sub(bytes)?;
+fn builds_in(file: &File, wanted: &str) -> Vec<Carried> {
+    let mut builds = Vec::new();
+    let mut end = file.metadata().map_or(0, |file| file.len());
+    while let Some((name, carried)) = read_trailer(file, end) {
+        end = carried.offset;
         if name == wanted {
-            let (digest, commit) = (digest.to_owned(), commit.to_owned());
-            return Some(Carried { digest, bytes, commit, offset: end });
+            builds.push(carried);
         }
     }
+    builds
+}
+
+/// Returns the name and the description of the program whose trailer ends at `end`.
+fn read_trailer(file: &File, end: u64) -> Option<(String, Carried)> {
+    let mut trailer = [0; TRAILER_BYTES as usize];
+    let start = end.checked_sub(TRAILER_BYTES)?;
+    file.read_exact_at(&mut trailer, start).ok()?;
+    let words = std::str::from_utf8(&trailer).ok()?.split_ascii_whitespace().map(str::to_owned);
+    let [name, arch, digest, bytes, release, commit] = Vec::from_iter(words).try_into().ok()?;
+    let bytes = bytes.parse().ok()?;
+    let offset = start.checked_sub(bytes)?;
+    Some((name, Carried { arch, digest, bytes, release, commit, offset }))
 }
 
 fn cache_folder() -> Option<PathBuf> {
@@ -147,10 +158,11 @@ mod tests {
     /// Returns the folder, and the content of the trailer.
     fn packed(node: &[u8], digest: &str) -> (tempfile::TempDir, Carried) {
         let folder = tempfile::tempdir().unwrap();
-        let trailer = format!("paxos-node {digest} {:012} 169ae893f0c1", node.len());
-        let bytes = [b"\x7fELF paxosctl", node, format!("{trailer:<128}").as_bytes()].concat();
+        let trailer =
+            format!("paxos-node x86_64 {digest} {} 0123456789ab 169ae893f0c1", node.len());
+        let bytes = [b"\x7fELF paxosctl", node, format!("{trailer:<160}").as_bytes()].concat();
         fs::write(folder.path().join("paxosctl"), bytes).unwrap();
-        let carried = read_trailer(&open(&folder), NODE).expect("a trailer");
+        let carried = builds_in(&open(&folder), NODE).pop().expect("a trailer");
         (folder, carried)
     }
 
@@ -173,14 +185,18 @@ mod tests {
     }
 
     #[test]
-    fn program_is_found_before_another_one() {
+    fn builds_for_all_processors_are_found_among_other_programs() {
         let (folder, node) = packed(b"node", &digest::of_bytes(b"node"));
-        let trailer = format!("paxos-host {} 2 169ae893f0c1", digest::of_bytes(b"hi"));
         let mut file = File::options().append(true).open(folder.path().join("paxosctl")).unwrap();
-        io::Write::write_all(&mut file, format!("hi{trailer:<128}").as_bytes()).unwrap();
-        assert_eq!(read_trailer(&open(&folder), "paxos-host").unwrap().bytes, 2);
-        assert_eq!(read_trailer(&open(&folder), NODE), Some(node));
-        assert_eq!(read_trailer(&open(&folder), "other"), None);
+        for name in ["paxos-host", NODE] {
+            let trailer =
+                format!("{name} aarch64 {} 2 0123456789ab unknown", digest::of_bytes(b"hi"));
+            io::Write::write_all(&mut file, format!("hi{trailer:<160}").as_bytes()).unwrap();
+        }
+        let [arm, intel] = builds_in(&open(&folder), NODE).try_into().unwrap();
+        assert_eq!((&*arm.arch, arm.bytes), ("aarch64", 2));
+        assert_eq!(intel, node);
+        assert_eq!(builds_in(&open(&folder), "other"), []);
     }
 
     #[test]
@@ -207,6 +223,6 @@ mod tests {
 
     #[test]
     fn a_compiled_program_carries_nothing() {
-        assert_eq!(find(NODE), None);
+        assert_eq!(all(NODE), []);
     }
 }

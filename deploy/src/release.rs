@@ -13,10 +13,14 @@ use crate::error::{Error, Result};
 use crate::{carried, digest};
 
 const NAMED: &str = "check the path in the inventory (`binary` in [cluster])";
+/// What the user can do if a host has another architecture than the programs.
+pub(crate) const FOR_BOTH_PROCESSORS: &str = "use the `paxosctl` that `make dist` builds without ARCH, \
+    and no `binary` in the inventory. It has the programs for x86_64 and aarch64";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
     pub path: PathBuf,
+    /// The result of [`digest::of_program_for`].
     pub digest: String,
     pub bytes: u64,
 }
@@ -30,7 +34,7 @@ impl Release {
 /// Returns the node program to use if the user names none: the copy in the file of `paxosctl`, or
 /// the program beside this file, where `make compile` builds both.
 pub fn default_program() -> Result<PathBuf> {
-    if let Some(carried) = carried::find(carried::NODE) {
+    if let Some(carried) = carried::find(carried::NODE, std::env::consts::ARCH) {
         return carried.unpack();
     }
     let missing = |why: String| {
@@ -49,21 +53,15 @@ pub fn default_program() -> Result<PathBuf> {
 
 /// Returns the node programs that the inventory names, by architecture.
 pub fn find(binary: &hosts::Binary) -> Result<BTreeMap<String, Release>> {
-    let paths = match binary {
-        hosts::Binary::Built => {
-            let built = read(&default_program()?, "`make compile` builds the program")?;
-            return Ok(BTreeMap::from([built]));
-        }
-        hosts::Binary::File(path) => return Ok(BTreeMap::from([read(path, NAMED)?])),
-        hosts::Binary::PerArchitecture(paths) => paths,
-    };
-    let read_one = |(wanted, path): (&String, &PathBuf)| match read(path, NAMED)? {
-        found if found.0 == *wanted => Ok(found),
-        (arch, _) => Err(Error::usage(format!("cannot use {}", path.display())).because(format!(
-            "the program is built for {arch}, but the inventory names it as binary.{wanted}"
-        ))),
-    };
-    paths.iter().map(read_one).collect()
+    if let hosts::Binary::File(path) = binary {
+        return Ok(BTreeMap::from([read(path, NAMED)?]));
+    }
+    let carried = carried::all(carried::NODE);
+    if carried.is_empty() {
+        let built = read(&default_program()?, "`make compile` builds the program")?;
+        return Ok(BTreeMap::from([built]));
+    }
+    carried.iter().map(|build| read(&build.unpack()?, "install `paxosctl` again")).collect()
 }
 
 /// A `paxos-host` for one architecture.
@@ -74,31 +72,24 @@ pub(crate) struct HostProgram {
 }
 
 /// Returns the `paxos-host` for a host with the architecture `arch`: the one that comes with this
-/// `paxosctl`, or else the one beside a node program of the inventory. Reads each program only once.
+/// `paxosctl`, or else the one beside the node program of the inventory. Reads each program only once.
 pub(crate) fn host_program(binary: &hosts::Binary, arch: &str) -> Result<Arc<HostProgram>> {
     static KNOWN: Mutex<BTreeMap<String, Arc<HostProgram>>> = Mutex::new(BTreeMap::new());
     let mut known = KNOWN.lock().expect("no holder of this lock panics");
     if let Some(program) = known.get(arch) {
         return Ok(program.clone());
     }
-    let nodes: Vec<PathBuf> = match binary {
-        hosts::Binary::Built => Vec::new(),
-        hosts::Binary::File(path) => vec![path.clone()],
-        hosts::Binary::PerArchitecture(paths) => paths.values().cloned().collect(),
-    };
-    let beside = std::env::current_exe().into_iter().chain(nodes);
+    let beside = std::env::current_exe().into_iter().chain(binary.file().cloned());
     let beside = beside.filter_map(|path| std::fs::read(path.with_file_name(layout::PROGRAM)).ok());
-    let carried = carried::find(layout::PROGRAM).and_then(|carried| carried.read());
+    let carried = carried::find(layout::PROGRAM, arch).and_then(|carried| carried.read());
     let fits =
         |bytes: &Vec<u8>| bytes.first_chunk().is_some_and(|head| elf_machine(head) == Ok(arch));
     let Some(bytes) = carried.into_iter().chain(beside).find(fits) else {
         let arch = harmless(&format!("{arch:.20}"));
         return Err(Error::usage("there is no paxos-host program for this host")
             .because(format!("the host has the architecture {arch}"))
-            .hint(format!(
-                "build both programs with `make compile ARCH={arch}`. Set binary.{arch} in the inventory \
-                 to the path of paxos-node, and keep paxos-host beside it"
-            )));
+            .because("this `paxosctl` was built without the programs for it")
+            .hint(FOR_BOTH_PROCESSORS));
     };
     let program = Arc::new(HostProgram { digest: digest::of_bytes(&bytes), bytes });
     known.insert(arch.to_owned(), program.clone());
@@ -114,7 +105,7 @@ fn read(path: &Path, hint: &str) -> Result<(String, Release)> {
     let mut file = std::fs::File::open(path).map_err(unreadable)?;
     file.read_exact(&mut head).map_err(unreadable)?;
     let arch = elf_machine(&head).map_err(error)?.to_owned();
-    let digest = digest::of_file(path).map_err(unreadable)?;
+    let digest = digest::of_program_for(&arch, &file).map_err(unreadable)?;
     Ok((arch, Release { path: path.to_owned(), digest, bytes }))
 }
 

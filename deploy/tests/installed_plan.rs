@@ -127,18 +127,17 @@ fn second_rollback_starts_stopped_nodes() {
     ");
 }
 
-/// n3 has another architecture, so its releases have other names. The plan cannot know whether n3
-/// must return to its former release too, but it must say that n3 stays as it is.
 #[test]
-fn rollback_names_the_nodes_that_it_does_not_change() {
-    let mut world = changed(["aa", "ba", "dc"]);
-    world.of(1).former = None;
+fn rollback_compares_the_releases_of_all_processors() {
+    let mut world = changed(["ba", "ba", "cb"]);
     world.of(3).arch = "aarch64".to_owned();
     insta::assert_snapshot!(steps(&world), @r"
-    ~ n2  select the former release aaaaaaaaaaaa and its settings instead of bbbbbbbbbbbb
-    ~ n2  restart the node
-    ! the present release stays on n3. To return to the former release there too, run `paxosctl rollback -n n3`
+    ~ n3  select the former release bbbbbbbbbbbb and its settings instead of cccccccccccc
+    ~ n3  restart the node
+    ! the present release stays on n1,n2. To return to the former release there too, run `paxosctl rollback -n n1,n2`
     ");
+    world.of(3).former = None;
+    assert!(roll_back(&world).unwrap_err().to_string().contains("different releases"));
 }
 
 #[test]

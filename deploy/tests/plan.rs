@@ -355,7 +355,7 @@ fn a_node_that_is_down_needs_folders_that_work() {
 fn a_binary_for_another_machine_is_found_before_it_is_copied() {
     let mut world = World::new();
     world.of(2).arch = "aarch64".to_owned();
-    refused(&world, &["n2", "aarch64", "x86_64 only"], "binary.aarch64");
+    refused(&world, &["n2", "aarch64", "x86_64 only"], "make dist");
 }
 
 #[test]

@@ -52,8 +52,15 @@ pub enum Binary {
     #[default]
     Built,
     File(PathBuf),
-    /// One program for each architecture. The keys are the names that `uname -m` prints.
-    PerArchitecture(BTreeMap<String, PathBuf>),
+}
+
+impl Binary {
+    pub fn file(&self) -> Option<&PathBuf> {
+        match self {
+            Binary::Built => None,
+            Binary::File(path) => Some(path),
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -164,11 +171,7 @@ impl Inventory {
 
     /// Returns the files on this machine that the inventory names. Some may not exist yet.
     pub fn local_files(&self) -> impl Iterator<Item = &Path> {
-        let mut files = match &self.cluster.binary {
-            Binary::Built => Vec::new(),
-            Binary::File(path) => vec![path],
-            Binary::PerArchitecture(paths) => paths.values().collect(),
-        };
+        let mut files = Vec::from_iter(self.cluster.binary.file());
         if let ConfigChoice::File(path) = &self.cluster.config {
             files.push(path);
         }

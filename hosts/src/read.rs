@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use config::reader::{Section, set};
-use config::spanned::{Spanned, Value};
+use config::spanned::Spanned;
 use config::validate::{duration, size, word};
 use config::{Problem, Problems, Role};
 
@@ -94,7 +94,10 @@ fn read_cluster(table: &Section<'_>, folder: &Path) -> Cluster {
     let mut cluster = Cluster::default();
     set(&mut cluster.name, table.parsed("name", validate::cluster_name));
     set(&mut cluster.config, table.parsed("config", |text| config_choice(text, folder)));
-    set(&mut cluster.binary, read_binary(table, folder));
+    set(
+        &mut cluster.binary,
+        table.parsed("binary", |text| Ok(Binary::File(local_path(text, folder)))),
+    );
     cluster
 }
 
@@ -105,19 +108,6 @@ fn config_choice(text: &str, folder: &Path) -> Result<ConfigChoice, String> {
     word(text).map(ConfigChoice::Preset).map_err(|_| {
         "write the name of a preset, or the path of a TOML file beside the inventory".to_owned()
     })
-}
-
-fn read_binary(table: &Section<'_>, folder: &Path) -> Option<Binary> {
-    let path = |text: &str| Ok(local_path(text, folder));
-    if !matches!(table.get("binary")?.value, Value::Table(_)) {
-        return table.parsed("binary", path).map(Binary::File);
-    }
-    let architectures = ["x86_64", "aarch64", "riscv64", "s390x", "ppc64le", "armv7l"];
-    let files = table.table("binary", |files| {
-        let file = |name: &'static str| Some((name.to_owned(), files.parsed(name, path)?));
-        architectures.into_iter().filter_map(file).collect()
-    });
-    files.map(Binary::PerArchitecture)
 }
 
 /// Returns the default settings of a host.

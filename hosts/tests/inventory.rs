@@ -114,7 +114,7 @@ fn a_host_overrides_the_defaults() {
 schema = 1
 [cluster]
 name = "demo"
-binary.aarch64 = "bin/paxos-node"
+binary = "bin/paxos-node"
 [defaults]
 client_port = 6390
 data_dir = "/data/paxos"
@@ -146,8 +146,7 @@ clients = "open"
     assert_eq!((host.limits.memory_max, host.limits.nofile), (Some(512 << 20), Some(65536)));
     assert_eq!(host.labels, BTreeMap::from([("zone".to_owned(), "x".to_owned())]));
     assert_eq!(inventory.max_parallel, 3);
-    let hosts::Binary::PerArchitecture(files) = &inventory.cluster.binary else { panic!() };
-    assert_eq!(files["aarch64"], PathBuf::from("/git/bin/paxos-node"));
+    assert_eq!(inventory.cluster.binary.file(), Some(&PathBuf::from("/git/bin/paxos-node")));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! SHA-256 digests and random ids, both in lower-case hex.
 
+use std::fs::File;
 use std::io::{Read, Write};
 use std::path::Path;
 
@@ -12,7 +13,18 @@ pub fn of_bytes(bytes: &[u8]) -> String {
 }
 
 pub fn of_file(path: &Path) -> std::io::Result<String> {
-    copy(&mut std::fs::File::open(path)?, &mut std::io::sink())
+    copy(&mut File::open(path)?, &mut std::io::sink())
+}
+
+/// Returns the digest of a program on a host with the architecture `arch`. It is the same for all
+/// builds of a release ([`config::label`]).
+pub fn of_program_for(arch: &str, file: &File) -> std::io::Result<String> {
+    config::label::program_digest(file, arch, |bytes| copy(bytes, &mut std::io::sink()))
+}
+
+/// Returns the digest of a program on this host.
+pub(crate) fn of_program(file: &File) -> std::io::Result<String> {
+    of_program_for(std::env::consts::ARCH, file)
 }
 
 /// Copies all bytes, and returns their digest.
@@ -45,7 +57,7 @@ pub fn is_name(text: &str) -> bool {
 
 pub fn random(bytes: usize) -> std::io::Result<String> {
     let mut buffer = vec![0; bytes];
-    std::fs::File::open("/dev/urandom")?.read_exact(&mut buffer)?;
+    File::open("/dev/urandom")?.read_exact(&mut buffer)?;
     Ok(hex(&buffer))
 }
 

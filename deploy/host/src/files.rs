@@ -138,6 +138,11 @@ impl Dir {
         digest::copy(&mut self.open(name).ok()?, &mut io::sink()).ok()
     }
 
+    /// Returns `None` if the program cannot be read.
+    pub(crate) fn program_digest(&self, name: &str) -> Option<String> {
+        digest::of_program(&self.open(name).ok()?).ok()
+    }
+
     pub(crate) fn modified(&self, name: &str) -> Option<SystemTime> {
         self.join(name).metadata().ok()?.modified().ok()
     }
@@ -178,9 +183,20 @@ impl Dir {
         let random = digest::random(6).cannot(&doing)?;
         let partial = self.join(folder).join(format!("{PARTIAL_PREFIX}{random}"));
         let mut options = OpenOptions::new();
-        let mut file =
-            options.write(true).create_new(true).mode(0o600).open(&partial).cannot(&doing)?;
-        let written = digest::copy(source, &mut file).cannot(&doing).and_then(|found| {
+        let mut file = options
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&partial)
+            .cannot(&doing)?;
+        let found = match readers {
+            Readers::AllAsProgram => {
+                io::copy(source, &mut file).and_then(|_| digest::of_program(&file))
+            }
+            _ => digest::copy(source, &mut file),
+        };
+        let written = found.cannot(&doing).and_then(|found| {
             if found != expected {
                 return fail(format!(
                     "cannot {doing}: its digest is {found}, but must be {expected}"

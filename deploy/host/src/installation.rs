@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -24,7 +23,7 @@ pub(crate) const STARTS_WITHIN: Duration = Duration::from_secs(10);
 const LAUNCH_EVERY: Duration = Duration::from_millis(500);
 
 pub(crate) fn own_digest() -> Result<String> {
-    digest::of_file(Path::new(OWN_PROGRAM)).cannot("read this program")
+    File::open(OWN_PROGRAM).and_then(|file| digest::of_program(&file)).cannot("read this program")
 }
 
 /// Stores this program with its unit for `setup`. Nothing uses them yet.
@@ -62,7 +61,7 @@ pub(crate) fn can_run(site: &Site, installed: &Installation) -> bool {
 
 fn has_program(site: &Site, file: &str, installation: &Installation) -> bool {
     allows_node(site, file, 0o111)
-        && site.deploy.digest(file).as_ref() == Some(&installation.program)
+        && site.deploy.program_digest(file).as_ref() == Some(&installation.program)
 }
 
 /// `right` has the bit of one permission for the owner, the group and the others.

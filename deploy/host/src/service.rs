@@ -52,10 +52,13 @@ pub(crate) fn start(
 /// Returns the watcher of the deployment, or an error if one of its files is damaged.
 fn refuse_damaged(site: &Site, deployment: &Deployment) -> Result<Installation> {
     let Deployment { release, settings, .. } = deployment;
-    for (file, name) in
-        [(layout::release(release), release), (layout::settings(settings), settings)]
-    {
-        if !site.deploy.digest(&file).is_some_and(|digest| digest.starts_with(name)) {
+    let program_file = layout::release(release);
+    let settings_file = layout::settings(settings);
+    for (file, name, found) in [
+        (&program_file, release, site.deploy.program_digest(&program_file)),
+        (&settings_file, settings, site.deploy.digest(&settings_file)),
+    ] {
+        if !found.is_some_and(|digest| digest.starts_with(name)) {
             return fail(format!(
                 "{} is missing or was changed",
                 site.deploy.path.join(file).display()

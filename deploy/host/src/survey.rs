@@ -114,7 +114,7 @@ fn intact_releases(site: &Site) -> Result<Vec<String>> {
         let file = layout::release(name);
         digest::is_name(name)
             && site.deploy.join(&file).metadata().is_ok_and(|found| found.mode() & 0o100 != 0)
-            && site.deploy.digest(&file).is_some_and(|digest| digest.starts_with(name))
+            && site.deploy.program_digest(&file).is_some_and(|digest| digest.starts_with(name))
     });
     names.sort_by_key(|name| site.deploy.modified(&layout::release(name)));
     Ok(names)
@@ -135,7 +135,7 @@ fn process(site: &Site, node: &Running, intact: &[String]) -> Option<Process> {
         if intact.contains(&deployment.release) && is_same_file(&installed, Path::new(&program)) {
             return Ok(Some(deployment.release.clone()));
         }
-        Ok(match digest::of_file(Path::new(&program)) {
+        Ok(match fs::File::open(&program).and_then(|file| digest::of_program(&file)) {
             Ok(digest) => Some(digest::name(&digest).to_owned()),
             Err(error) if is_missing(&error) => None,
             Err(_) => Some(NO_RELEASE.to_owned()),

@@ -1,7 +1,7 @@
 //! Plans for `start`, `restart` and `rollback`. They use only the release and settings that
 //! are installed on the hosts, and need no node program on the operator's machine.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use hosts::{Host, Inventory};
 use monitoring::health;
@@ -116,13 +116,12 @@ fn same_version<'a>(
     facts: &'a AllFacts,
     target: impl Fn(&Host) -> Option<&'a Former>,
 ) -> Result<()> {
-    // Each architecture has its own releases.
-    let mut expected = BTreeMap::new();
+    let mut expected = None;
     for host in hosts.iter().filter(|host| membership_of(host.id, facts) == Membership::Member) {
         let Some(found) = facts.get(&host.id) else { continue };
         let former = target(host).map(version_of);
         let Some(after) = former.or_else(|| present(found)) else { continue };
-        let (other, first) = expected.entry(&found.arch).or_insert((host, after.clone()));
+        let (other, first) = expected.get_or_insert((host, after.clone()));
         if *first != after {
             return Err(Error::new(Kind::Guard, "cannot return all nodes to the same release")
                 .on(&*host.name)

@@ -92,10 +92,7 @@ pub(super) fn host_plan(
                 facts.arch,
                 have.join(", ")
             ))
-            .hint(format!(
-                "set binary.{0} in the inventory to the path of a node program for {0}",
-                facts.arch
-            ))
+            .hint(crate::release::FOR_BOTH_PROCESSORS)
     })?;
     let node_toml = render::node_toml(desired.inventory, host, uuid)?
         + &certificates::table(desired.inventory, host, facts.tls.as_ref())?;

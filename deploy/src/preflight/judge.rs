@@ -65,9 +65,9 @@ fn arch(architectures: &[String], arch: &str) -> Judgement {
         return pass(arch);
     }
     fail(format!(
-        "the host has the architecture {arch}, but the program is built for {}: set binary.{arch} \
-         in the inventory to the path of a node program for {arch}",
-        architectures.join(", ")
+        "the host has the architecture {arch}, but the program is built for {}: {}",
+        architectures.join(", "),
+        crate::release::FOR_BOTH_PROCESSORS
     ))
 }
 
@@ -319,7 +319,7 @@ mod tests {
     fn healthy_host_passes_and_each_problem_has_a_remedy() {
         use Outcome::{Fail, Warn};
         check(|_| (), &[]);
-        check(|it| it.facts.arch = "aarch64".to_owned(), &[("arch", Fail, "binary.aarch64")]);
+        check(|it| it.facts.arch = "aarch64".to_owned(), &[("arch", Fail, "make dist")]);
         let held = |name: &str| PortUse::Process { pid: 812, name: name.to_owned() };
         check(|it| it.probe.ports[0].1 = held("redis"), &[("ports", Fail, "redis (pid 812)")]);
         check(|it| it.probe.ports[1].1 = held("etcd"), &[("ports", Fail, "peer_port")]);

@@ -16,7 +16,7 @@ pub struct Destination {
     pub ssh: Ssh,
     pub deploy_dir: PathBuf,
     pub data_dir: PathBuf,
-    /// The node programs. The `paxos-host` for another architecture lies beside its node program.
+    /// The node program. A `paxos-host` for another architecture may lie beside it.
     pub binary: Binary,
     pub rights: Rights,
 }

@@ -383,11 +383,7 @@ groups:
         # The label `build` differs even between two builds of the same version. The programs for two
         # architectures are always two builds, so compare only the builds for the same architecture.
         expr: |
-          count by (cluster) (count by (cluster, version) (paxos_build_info)) > 1
-          or
-          max by (cluster) (
-            count by (cluster, arch) (count by (cluster, arch, version, build) (paxos_build_info))
-          ) > 1
+          count by (cluster) (count by (cluster, version, build) (paxos_build_info)) > 1
         for: 30m
         labels: {severity: warning}
         annotations:

@@ -245,12 +245,10 @@ impl<'a> View<'a> {
         self.configuration.members.is_empty() || self.configuration.member(id).is_some()
     }
 
-    /// Returns whether the node runs another version than most nodes, or another build than most
-    /// nodes with its architecture.
+    /// Returns whether the node runs another version or build than most nodes.
     fn is_other_version(&self, status: &NodeStatus) -> bool {
         let version = most_common(self.statuses.iter().map(|other| &other.version));
-        let comparable = self.statuses.iter().filter(|other| other.arch == status.arch);
-        let build = most_common(comparable.map(|other| &other.build));
+        let build = most_common(self.statuses.iter().map(|other| &other.build));
         version.is_some_and(|version| version != status.version)
             || build.is_some_and(|build| build != status.build)
     }

@@ -13,8 +13,8 @@ use config::owners::{Obstacle, is_open, obstacle};
 use ring::digest::{Context, SHA256};
 use serde::Deserialize;
 
-/// The name of a release is this many bytes of its digest, as hex digits.
-const NAME_BYTES: usize = 6;
+/// The name of a release is this many hex digits of its digest.
+const NAME_DIGITS: usize = 12;
 
 /// Identifies this build. If `paxosctl` has installed the program, this is the beginning of its
 /// digest. Otherwise, it is the git commit.
@@ -49,12 +49,18 @@ fn deploy_folder(config_path: &Path) -> Option<PathBuf> {
 }
 
 fn release_name(program: &Path) -> Option<String> {
-    let (mut file, mut digest) = (File::open(program).ok()?, Context::new(&SHA256));
+    let file = File::open(program).ok()?;
+    let digest = config::label::program_digest(file, std::env::consts::ARCH, sha256).ok()?;
+    Some(digest[..NAME_DIGITS].to_owned())
+}
+
+fn sha256(bytes: &mut dyn Read) -> std::io::Result<String> {
+    let mut digest = Context::new(&SHA256);
     let mut chunk = vec![0; 64 << 10];
-    while let count @ 1.. = file.read(&mut chunk).ok()? {
+    while let count @ 1.. = bytes.read(&mut chunk)? {
         digest.update(&chunk[..count]);
     }
-    Some(hex::encode(&digest.finish().as_ref()[..NAME_BYTES]))
+    Ok(hex::encode(digest.finish()))
 }
 
 /// Returns true if the installed release of this name is missing, or is another program.

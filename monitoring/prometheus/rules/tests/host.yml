@@ -306,7 +306,7 @@ tests:
       - {series: 'paxos_build_info{cluster="demo",node="n1",host="h-n1",version="0.4.0",build="a"}', values: '1x15 stale'}
       - {series: 'paxos_build_info{cluster="demo",node="n1",host="h-n1",version="0.4.1",build="b"}', values: '_x15 1x55'}
       - {series: 'paxos_build_info{cluster="demo",node="n2",host="h-n2",version="0.4.1",build="b"}', values: '1x70'}
-      - {series: 'paxos_build_info{cluster="demo",node="n3",host="h-n3",version="0.4.1",build="c",arch="aarch64"}', values: '1x70'}
+      - {series: 'paxos_build_info{cluster="demo",node="n3",host="h-n3",version="0.4.1",build="b",arch="aarch64"}', values: '1x70'}
     alert_rule_test:
       - alertname: PaxosVersionSkew
         eval_time: 1h

@@ -1,0 +1,66 @@
+//! Gives the builds of a program for different processors the same digest. So a release has one
+//! name on all hosts of a mixed cluster.
+//!
+//! `make dist` appends the same *label* to each build. It is filled with spaces to 256 bytes:
+//!
+//! ```text
+//! paxos-label aarch64=DIGEST x86_64=DIGEST
+//! ```
+//!
+//! If the label has the digest of the bytes before it, the digest of the label identifies the
+//! program. Every other file is identified by the digest of all its bytes. So any change of a
+//! program changes its name.
+
+use std::io::{self, Read, Seek, SeekFrom};
+
+const MARK: &[u8] = b"paxos-label ";
+const LABEL_BYTES: usize = 256;
+
+/// Returns the digest that identifies `file` as a program for the architecture `arch`. `sha256`
+/// returns the digest of all bytes of a reader, in hex.
+pub fn program_digest(
+    mut file: impl Read + Seek,
+    arch: &str,
+    sha256: impl Fn(&mut dyn Read) -> io::Result<String>,
+) -> io::Result<String> {
+    if let Some(build_bytes) = file.seek(SeekFrom::End(0))?.checked_sub(LABEL_BYTES as u64) {
+        let mut label = [0; LABEL_BYTES];
+        file.seek(SeekFrom::Start(build_bytes))?;
+        file.read_exact(&mut label)?;
+        if let Some(builds) = label.strip_prefix(MARK) {
+            file.rewind()?;
+            let own = format!("{arch}={}", sha256(&mut (&mut file).take(build_bytes))?);
+            if builds.split(|byte| *byte == b' ').any(|build| build == own.as_bytes()) {
+                return sha256(&mut &label[..]);
+            }
+        }
+    }
+    file.rewind()?;
+    sha256(&mut file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// In these tests, each text is its own digest.
+    fn digest(file: &str, arch: &str) -> String {
+        program_digest(io::Cursor::new(file), arch, |bytes| io::read_to_string(bytes)).unwrap()
+    }
+
+    #[test]
+    fn only_unchanged_builds_on_their_own_processor_share_a_digest() {
+        let label = format!("{:256}", "paxos-label aarch64=arm x86_64=intel");
+        assert_eq!(digest(&format!("arm{label}"), "aarch64"), label);
+        assert_eq!(digest(&format!("intel{label}"), "x86_64"), label);
+        for other in [
+            format!("arm{label}"),
+            format!("inte{label}"),
+            format!("intel{label} "),
+            "intel".to_owned(),
+            "intel".repeat(100),
+        ] {
+            assert_eq!(digest(&other, "x86_64"), other);
+        }
+    }
+}

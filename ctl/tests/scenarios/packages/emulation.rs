@@ -1,0 +1,45 @@
+//! Lets a lab host run the programs of another processor, with qemu.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use crate::lab_site::Site;
+
+/// The kernel has one table of emulators for all hosts. So each entry matches only one program, and
+/// ends with this value.
+pub(super) struct Emulation<'a> {
+    site: &'a Site,
+    host: &'a str,
+}
+
+const TABLE: &str = "/proc/sys/fs/binfmt_misc";
+const ELF_HEADER_BYTES: usize = 64;
+
+impl<'a> Emulation<'a> {
+    /// `programs` is the folder with the programs for `arch`.
+    pub(super) fn start(site: &'a Site, host: &'a str, arch: &str, programs: &Path) -> Self {
+        let uname = format!("#!/bin/sh\necho {arch}\n");
+        for (name, script) in [("uname", &*uname), ("emulate", include_str!("emulate.sh"))] {
+            let path = site.disk(host).with_file_name("bin").join(name);
+            fs::write(&path, script).unwrap();
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        }
+        site.lab.output(host, &format!("mount -t binfmt_misc none {TABLE}")).unwrap();
+        let emulation = Emulation { site, host };
+        for name in ["paxos-host", "paxos-node"] {
+            let header = &fs::read(programs.join(name)).unwrap()[..ELF_HEADER_BYTES];
+            let magic: String = header.iter().map(|byte| format!("\\x{byte:02x}")).collect();
+            let entry = format!(":{}-{name}:M::{magic}::/mnt/bin/emulate:", site.lab.name());
+            site.lab.output(host, &format!("printf %s '{entry}' > {TABLE}/register")).unwrap();
+        }
+        emulation
+    }
+}
+
+impl Drop for Emulation<'_> {
+    fn drop(&mut self) {
+        let lab = &self.site.lab;
+        let _ = lab.run(self.host, &format!("echo -1 | tee {TABLE}/{}-*", lab.name()));
+    }
+}
