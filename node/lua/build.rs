@@ -3,8 +3,10 @@
 use std::env;
 
 /// These flags give signed overflow, `char` and rounding the same meaning on all processors.
-/// Lua's `unpack` is only safe with `-fwrapv`.
-const FLAGS: &str = "-fwrapv -fno-strict-aliasing -fsigned-char -ffp-contract=off";
+/// Lua's `unpack` is only safe with `-fwrapv`. With C23 or `_GNU_SOURCE`, the `strtoul` of a newer glibc
+/// would accept `0b1`.
+const FLAGS: &str = "-std=gnu11 -U_GNU_SOURCE -fwrapv -fno-strict-aliasing -fsigned-char \
+                     -fno-fast-math -ffp-contract=off";
 
 fn main() {
     println!("cargo:rerun-if-changed=c");

@@ -35,6 +35,7 @@
 #include "ldebug.h"
 #include "ldo.h"
 #include "lgc.h"
+#include "llex.h"
 #include "lstate.h"
 #include "lstring.h"
 #include "ltable.h"
@@ -92,6 +93,14 @@ static inline void sandbox_set_number(TValue *slot, double n) {
 
 #undef luai_numpow
 #define luai_numpow(a, b) (sandbox_spend(20), sandbox_pow(a, b))
+
+/* C does not define the order in which arguments are computed, and it differs between x86 and ARM. This
+ * matters in the functions of `math` with two arguments, which math.rs replaces. It also matters in one
+ * error of the parser, which names two tokens. So the name of a token is not allocated. */
+__typeof__(luaX_token2str) sandbox_token;
+#define sandbox_tokenllex_c(lexer, token) \
+    ((token) < FIRST_RESERVED ? (const char[]){token, 0} : sandbox_token(lexer, token))
+#define luaX_token2str SANDBOX_JOIN(sandbox_token, llex_c)
 
 /* 3. Read-only libraries. */
 
@@ -169,7 +178,7 @@ static inline int sandbox_printed(int bytes) {
 #define strcoll sandbox_strcoll
 #define strcspn(text, set) strcspn(sandbox_scanned(text), set)
 #define strpbrk(text, set) strpbrk(sandbox_scanned(text), set)
-#define strtod(text, end) strtod(sandbox_scanned(text), end)
+#define strtod(text, end) sandbox_strtod(sandbox_scanned(text), end)
 #define strtoul(text, end, base) strtoul(sandbox_scanned(text), end, base)
 #define sprintf(...) sandbox_printed(sprintf(__VA_ARGS__))
 

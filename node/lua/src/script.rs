@@ -14,6 +14,8 @@ const COMPILE_STEPS_MAX: u64 = 100_000_000;
 const COMPILE_STEPS_PER_BYTE: u64 = 200;
 const COMPILE_STEPS_MIN: u64 = 200_000;
 const COMPILE_MEMORY_BYTES: usize = 16 << 20;
+/// About the memory of a [`Function`] without its texts.
+const FUNCTION_BYTES: usize = 56;
 
 thread_local! {
     static MACHINE: RefCell<Machine> = RefCell::new(Machine::new(library::install));
@@ -128,7 +130,7 @@ impl Script {
                     let text_bytes =
                         function.name.len() + function.description.map_or(0, <[u8]>::len);
                     lua.spend(200 + 8 * text_bytes);
-                    copied_bytes += size_of::<Function>() + text_bytes;
+                    copied_bytes += FUNCTION_BYTES + text_bytes;
                     if copied_bytes > budget.memory_bytes {
                         lua.stop(Stop::OutOfMemory);
                     }

@@ -2,6 +2,7 @@
 
 mod command;
 mod double;
+pub mod float;
 pub mod gateway;
 pub mod glob;
 pub mod inline;

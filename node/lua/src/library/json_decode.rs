@@ -168,9 +168,9 @@ impl<'a> Decoder<'a> {
 
     fn number(&self) -> (Token<'a>, usize) {
         self.lua.spend(20);
-        match self.text.number_at(self.position) {
-            (_, 0) => (Token::Invalid("invalid number"), 0),
-            (number, length) => (Token::Scalar(Value::Number(number)), length),
+        match resp::float::parse_start(self.rest()) {
+            None => (Token::Invalid("invalid number"), 0),
+            Some((number, length)) => (Token::Scalar(Value::Number(number)), length),
         }
     }
 

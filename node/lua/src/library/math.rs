@@ -1,4 +1,4 @@
-//! The functions of `math` whose results would depend on the C library.
+//! The functions of `math` whose results would depend on the C library or the C compiler.
 
 use crate::vm::{Lua, Native, Value};
 
@@ -19,6 +19,7 @@ pub(super) const FUNCTIONS: &[(&str, Native)] = &[
     ("fmod", |lua| binary(lua, libm::fmod)),
     ("mod", |lua| binary(lua, libm::fmod)),
     ("pow", |lua| binary(lua, libm::pow)),
+    ("ldexp", ldexp),
     ("random", random),
     ("randomseed", randomseed),
 ];
@@ -30,9 +31,18 @@ fn unary(lua: Lua, function: fn(f64) -> f64) -> usize {
     lua.give(Value::Number(function(lua.number(1))))
 }
 
+/// Checks the second argument first, as Redis does on x86.
 fn binary(lua: Lua, function: fn(f64, f64) -> f64) -> usize {
     lua.spend(FUNCTION_STEPS);
-    lua.give(Value::Number(function(lua.number(1), lua.number(2))))
+    let second = lua.number(2);
+    lua.give(Value::Number(function(lua.number(1), second)))
+}
+
+/// `math.ldexp(number, power)`
+fn ldexp(lua: Lua) -> usize {
+    lua.spend(FUNCTION_STEPS);
+    let power = lua.integer(2) as i32;
+    lua.give(Value::Number(libm::ldexp(lua.number(1), power)))
 }
 
 /// `math.random([[low,] high])`. The generator is `lrand48` of POSIX, as in Redis.

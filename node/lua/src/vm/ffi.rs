@@ -159,6 +159,18 @@ extern "C" fn sandbox_pow(base: f64, exponent: f64) -> f64 {
     libm::pow(base, exponent)
 }
 
+/// Replaces `strtod` in Lua's source.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn sandbox_strtod(start: *const c_char, end: *mut *const c_char) -> f64 {
+    // SAFETY: A zero follows the bytes.
+    let text = unsafe { std::ffi::CStr::from_ptr(start) }.to_bytes();
+    let spaces = text.iter().take_while(|byte| matches!(byte, b' ' | b'\t'..=b'\r')).count();
+    let parsed = resp::float::parse_start(&text[spaces..]);
+    // SAFETY: Lua passes the address of a variable.
+    unsafe { end.write(start.wrapping_add(parsed.map_or(0, |(_, length)| spaces + length))) };
+    parsed.map_or(0.0, |(number, _)| number)
+}
+
 /// Ends the script.
 ///
 /// # Safety

@@ -37,15 +37,6 @@ impl<'a> Text<'a> {
     pub(super) fn as_c_string(self) -> *const c_char {
         self.0.wrapping_add(1).cast()
     }
-
-    /// Parses the number at `start` as C does. Returns it and its length, which is 0 if there is none.
-    pub(crate) fn number_at(self, start: usize) -> (f64, usize) {
-        let start = self.as_c_string().wrapping_add(start.min(self.bytes().len()));
-        let mut end = ptr::null_mut();
-        // SAFETY: A zero follows the bytes.
-        let number = unsafe { libc::strtod(start, &mut end) };
-        (number, end.addr() - start.addr())
-    }
 }
 
 impl Table<'_> {

@@ -43,15 +43,6 @@ fn budget_can_end_at_every_step() {
     assert_eq!(run(text, needed), whole);
 }
 
-/// The steps decide whether a logged script takes effect. So a change of this number changes the
-/// meaning of existing logs, and needs a new version of the store.
-#[test]
-fn steps_are_equal_for_all_compilers_and_processors() {
-    let text = b"local t = {} for i = 1, 100 do t[i] = ('%5.2f'):format(i ^ 0.5 % 3) end table.sort(t) \
-                 return cmsgpack.pack(cjson.decode(cjson.encode(t)), table.concat(t):gsub('%d+', '<%0>'))";
-    assert_eq!(&run(text, u64::MAX)[..30], "27540 steps, 85994abb13863b1cd");
-}
-
 #[test]
 fn text_that_is_bytecode_or_too_slow_to_compile_is_refused() {
     assert!(run(b"\x1bLuaQ\0", 1000).contains("unexpected symbol"));

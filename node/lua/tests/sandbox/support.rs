@@ -95,6 +95,10 @@ pub(crate) fn run_in_two_processes(test: &str, scripts: &[Vec<u8>], steps: u64) 
     }
 
     let mut child = Command::new(env::current_exe().unwrap());
+    // `make test-arm` names these tests in a build for another processor.
+    if let Some(other) = env::var_os("LUA_OTHER_BUILD") {
+        child = Command::new(other);
+    }
     let output = child.args(["--exact", test, "--nocapture"]).env(IS_CHILD, "1").output().unwrap();
     assert!(
         output.status.success(),

@@ -32,30 +32,8 @@ pub(super) fn parse_decimal(text: &[u8]) -> Option<f64> {
 
 /// Parses a float in decimal or hexadecimal notation. A number out of range becomes infinite or zero.
 pub(super) fn parse_rounded(text: &[u8]) -> Option<f64> {
-    let text = str::from_utf8(text).ok()?;
-    let Some(digits) = hexadecimal_digits(text) else {
-        return text.parse().ok().filter(|number: &f64| !number.is_nan());
-    };
-    let number = parse_hexadecimal(digits)?;
-    Some(if text.starts_with('-') { -number } else { number })
-}
-
-/// Returns the text behind the sign and `0x`.
-fn hexadecimal_digits(text: &str) -> Option<&str> {
-    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
-    unsigned.strip_prefix("0x").or(unsigned.strip_prefix("0X"))
-}
-
-/// Parses a text such as `1.8p3`, with at most 32 significant digits.
-fn parse_hexadecimal(text: &str) -> Option<f64> {
-    let (digits, power) = text.split_once(['p', 'P']).unwrap_or((text, "0"));
-    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
-    if digits.contains('+') {
-        return None;
-    }
-    let mantissa = u128::from_str_radix(&[whole, fraction].concat(), 16).ok()?;
-    let power = power.parse::<i64>().ok()?.saturating_sub(4 * fraction.len() as i64);
-    Some(libm::scalbn(mantissa as f64, power.clamp(-10_000, 10_000) as i32))
+    let (number, length) = resp::float::parse_start(text)?;
+    (length == text.len() && !number.is_nan()).then_some(number)
 }
 
 /// Parses an argument that must be a float. A number out of range also gets the error `message`.
