@@ -10,7 +10,6 @@ use store::resp::{Command, CommandBuf};
 
 use super::Data;
 use super::batching::{STEPS_MAX, own_steps};
-use super::chunks::REPLY_BYTES_MAX;
 use super::clients::{Call, Client, Growth, RequestId};
 use crate::log::batch::Mode;
 use crate::log::session_command::{ChunkHead, OVERHEAD_BYTES, further_commands};
@@ -44,7 +43,8 @@ impl Data {
         for command in further_commands(&chunk.further).take(count_max) {
             let next_end = end + size_of::<u32>() + command.encoded().len();
             let bytes = OVERHEAD_BYTES + first.len_bytes() + next_end;
-            let is_full = further.steps >= STEPS_MAX || further.reply_bytes >= REPLY_BYTES_MAX;
+            let is_full = further.steps >= STEPS_MAX
+                || further.reply_bytes >= store::CHUNK_LIMITS.reply_bytes_max;
             if is_full || self.batches.is_long(bytes) || self.batches.holds_back(bytes) {
                 break;
             }

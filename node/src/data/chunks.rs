@@ -2,7 +2,7 @@
 //!
 //! Each command of a chunk is a request of its own, as if a direct client had sent it. But all nodes execute
 //! the reads too, and keep the replies (`kept_replies.rs`). All nodes must end a chunk at the same command.
-//! So a change of the limits in this file needs a new store version.
+//! So a change of these rules needs a new store version.
 
 use monitoring::crash::Position;
 use paxos::NodeId;
@@ -11,7 +11,7 @@ use store::activity::CallLog;
 use store::commands::{self, Answered};
 use store::resp::gateway::{ChunkId, Frame};
 use store::resp::{Command, Reply};
-use store::{Applying, Settled};
+use store::{Applying, CHUNK_LIMITS, Settled};
 
 use super::batching::BatchedRequest;
 use super::blocking::NULL_BYTES_MAX;
@@ -22,12 +22,6 @@ use crate::log::session_command::{ChunkBody, ChunkHead, SessionAction};
 use crate::os::crash;
 use crate::status::metrics::Op;
 
-/// A chunk ends behind the command with which its replies or the steps of its writes reach these limits.
-pub(super) const REPLY_BYTES_MAX: usize = 256 << 10;
-const WRITE_STEPS_MAX: usize = 128 * 1024;
-/// A chunk ends before a read with a longer reply, or with which its reads would need more steps.
-const READ_BYTES_MAX: usize = 64 << 10;
-const READ_STEPS_MAX: usize = 4 * 1024;
 /// The store loads the keys of this many commands together.
 pub(super) const PREFETCHED: usize = 32;
 
@@ -138,7 +132,9 @@ impl Data {
         progress: &mut Progress,
         command: Command<'_>,
     ) -> bool {
-        if progress.reply_bytes >= REPLY_BYTES_MAX || progress.write_steps >= WRITE_STEPS_MAX {
+        if progress.reply_bytes >= CHUNK_LIMITS.reply_bytes_max
+            || progress.write_steps >= CHUNK_LIMITS.write_steps_max
+        {
             return false;
         }
         match commands::check(command).ok().filter(|spec| spec.since <= self.store.version()) {
@@ -194,10 +190,10 @@ impl Data {
     ) -> bool {
         let _recorded = crash::Applying::begin(source.position, source.wall_ms, command.name());
         let reading = self.store.begin_logged_read(source.applying);
-        self.reply.restart(source.mode.protocol, READ_BYTES_MAX);
+        self.reply.restart(source.mode.protocol, CHUNK_LIMITS.read_bytes_max);
         let log = self.trackers.call_log_for(&self.clients, source.id());
         let (read, steps_max) =
-            ((source.mode.sender(), command), READ_STEPS_MAX - progress.read_steps);
+            ((source.mode.sender(), command), CHUNK_LIMITS.read_steps_max - progress.read_steps);
         match self.store.read_command(reading, read, steps_max, &log, &mut self.reply) {
             Ok(steps) if self.reply.is_complete() => progress.read_steps += steps,
             _ => return false,

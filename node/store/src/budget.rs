@@ -35,6 +35,44 @@ pub enum Limit {
     Script,
 }
 
+/// An item of a temporary list.
+pub(crate) trait Counted {
+    /// The counted memory. It is not `size_of`, because another compiler may choose another layout.
+    const BYTES: usize;
+}
+
+impl Counted for u8 {
+    const BYTES: usize = 1;
+}
+
+impl Counted for f64 {
+    const BYTES: usize = 8;
+}
+
+impl Counted for &[u8] {
+    const BYTES: usize = 16;
+}
+
+impl Counted for Option<&[u8]> {
+    const BYTES: usize = 16;
+}
+
+impl Counted for [&[u8]; 2] {
+    const BYTES: usize = 32;
+}
+
+impl Counted for Vec<u8> {
+    const BYTES: usize = 24;
+}
+
+impl Counted for resp::Command<'_> {
+    const BYTES: usize = 24;
+}
+
+impl<A: Counted, B: Counted> Counted for (A, B) {
+    const BYTES: usize = A::BYTES + B::BYTES;
+}
+
 pub(crate) struct Budget {
     steps_left: Cell<usize>,
     bytes_max: usize,
@@ -90,20 +128,25 @@ impl Budget {
         self.hold(MAP_ENTRY_BYTES)
     }
 
-    /// Makes room for `count` more items, and counts it. Only this function may let `list` grow.
-    pub(crate) fn reserve<T>(&self, list: &mut Vec<T>, count: usize) -> Result<(), Limit> {
-        if list.capacity() - list.len() < count {
-            // The standard library may change its own rule for the capacity with each release.
-            let capacity = list.len().saturating_add(count).max(2 * list.capacity());
-            self.hold((capacity - list.capacity()).saturating_mul(size_of::<T>()))?;
-            list.reserve_exact(capacity - list.len());
-        }
-        Ok(())
+    /// Counts a list of `count` items.
+    pub(crate) fn hold_items<T: Counted>(&self, count: usize) -> Result<(), Limit> {
+        self.hold(count.saturating_mul(T::BYTES))
     }
 
-    /// Like `Vec::push`, but counts the memory.
-    pub(crate) fn push<T>(&self, list: &mut Vec<T>, item: T) -> Result<(), Limit> {
-        self.reserve(list, 1)?;
+    /// Like `Vec::with_capacity`, but counts the memory.
+    pub(crate) fn list<T: Counted>(&self, capacity: usize) -> Result<Vec<T>, Limit> {
+        self.hold_items::<T>(capacity)?;
+        Ok(Vec::with_capacity(capacity))
+    }
+
+    /// Like `Vec::push`, but counts the memory. Only this function may let `list` grow.
+    pub(crate) fn push<T: Counted>(&self, list: &mut Vec<T>, item: T) -> Result<(), Limit> {
+        // The count must not depend on the capacity, which the standard library chooses.
+        if list.is_empty() || list.len().is_power_of_two() {
+            let count = list.len().max(1);
+            self.hold_items::<T>(count)?;
+            list.reserve_exact(count);
+        }
         list.push(item);
         Ok(())
     }

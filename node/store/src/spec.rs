@@ -208,6 +208,11 @@ impl Spec {
         range
     }
 
+    /// Returns the other table entry that some calls of this subcommand have.
+    pub fn variant(&self) -> Option<&'static Spec> {
+        self.variant.map(|variant| variant.spec)
+    }
+
     /// Returns the table entry for this call of a subcommand.
     pub(crate) fn variant_for(&'static self, command: Command<'_>) -> &'static Spec {
         let Some(Variant { spec, argument }) = self.variant else { return self };

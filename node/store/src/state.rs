@@ -36,7 +36,7 @@ pub(crate) use execution::{Consumption, Execution, Outcome, Request, Stop, error
 pub use limits::Limits;
 pub use long_writes::{Joined, Part};
 pub(crate) use read::View;
-pub use sessions::{Settled, TooManySessions};
+pub use sessions::{CHUNK_LIMITS, ChunkLimits, Settled, TooManySessions};
 pub use snapshot::{LoadError, Loader, SnapshotHead};
 pub use users::{Digest, LoginId, User, UserChange, Users, UsersRefusal, UsersRequest};
 pub(crate) use write::Db;

@@ -227,8 +227,7 @@ fn bitop(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
     for key in args.clone().chain([first]) {
         length = length.max(bitmap(&mut db, key)?.len());
     }
-    let mut result = Vec::new();
-    db.view().budget().reserve(&mut result, length)?;
+    let mut result = db.view().budget().list(length)?;
     result.extend_from_slice(paid_bitmap(&mut db, first)?);
     match combine {
         Some(combine) => {

@@ -75,7 +75,7 @@ pub(super) fn scan_elements<'a>(
         return Ok((0, Vec::new()));
     }
     let scan = Scan::parse(args, Some(kind))?;
-    view.budget().hold(scan.count.min(collection.len()) * size_of::<(Element<'_>, ExpiresAt)>())?;
+    view.budget().hold_items::<(Element<'_>, ExpiresAt)>(scan.count.min(collection.len()))?;
     let (cursor, found) = collection.scan(cursor, scan.count);
     let mut wanted = Vec::new();
     for (element, expires) in found {
@@ -108,9 +108,8 @@ pub(super) fn choose<'a>(
     let all = collection.len();
     let takes_all = all == 0 || count >= all as i64;
     let wanted = if takes_all { all } else { count.unsigned_abs() as usize };
-    let mut chosen = Vec::new();
     view.spend(if takes_all { all } else { wanted.saturating_mul(TREE_STEPS) })?;
-    view.budget().reserve(&mut chosen, wanted)?;
+    let mut chosen = view.budget().list(wanted)?;
     if takes_all {
         chosen.extend(collection.iter());
     } else if count < 0 {

@@ -1,6 +1,6 @@
 //! The names that every file with commands on data needs.
 
-pub(super) use crate::budget::{Budget, Limit, STEP_BYTES, TREE_STEPS};
+pub(super) use crate::budget::{Budget, Counted, Limit, STEP_BYTES, TREE_STEPS};
 pub(super) use crate::keyspace::{Collection, Element, ExpiresAt, Kind, Parts, Record, natural};
 pub(super) use crate::resp::number::{integer, parse_i64};
 pub(super) use crate::resp::{Args, Reply, ReplyWriter};

@@ -215,7 +215,7 @@ fn smove(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Out
 }
 
 fn sets<'a>(view: View<'a>, keys: Args<'_>) -> Outcome<Vec<Collection<'a>>> {
-    view.budget().hold(keys.len() * size_of::<Collection<'_>>())?;
+    view.budget().hold_items::<Collection<'_>>(keys.len())?;
     keys.map(|key| view.collection(key, Kind::Set)).collect()
 }
 

@@ -115,6 +115,10 @@ struct Weighted<'a> {
     text: Option<&'a [u8]>,
 }
 
+impl Counted for Weighted<'_> {
+    const BYTES: usize = 40;
+}
+
 impl<'a> Sort<'a> {
     fn parse(mut args: Args<'a>, may_store: bool) -> Outcome<Sort<'a>> {
         let mut sort = Sort {
@@ -213,7 +217,7 @@ impl<'a> Sort<'a> {
     ) -> Outcome<Vec<&'v [u8]>> {
         let comparisons_each = items.len().max(1).ilog2() as usize;
         // The sort needs half as much again.
-        view.budget().hold(items.len() * size_of::<Weighted<'_>>() * 3 / 2)?;
+        view.budget().hold_items::<Weighted<'_>>(items.len() * 3 / 2)?;
         let mut all = Vec::with_capacity(items.len());
         for item in items {
             let weight = by.find(view, item)?;

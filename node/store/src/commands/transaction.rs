@@ -114,7 +114,7 @@ pub(super) fn execute(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     // Each queued command has at least two words.
-    execution.budget().hold(command.len() / 2 * size_of::<Command<'_>>())?;
+    execution.budget().hold_items::<Command<'_>>(command.len() / 2)?;
     let Some(Transaction { watches, commands }) = Transaction::read(command) else {
         reply.error("ERR the log contains a transaction that cannot be read");
         return Ok(());

@@ -26,6 +26,10 @@ pub(crate) enum Collection<'a> {
     Trees(&'a Trees),
 }
 
+impl crate::budget::Counted for Collection<'_> {
+    const BYTES: usize = 24;
+}
+
 #[derive(Clone)]
 pub(crate) struct Trees {
     pub(super) kind: Kind,

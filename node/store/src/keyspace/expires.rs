@@ -11,6 +11,10 @@ pub(crate) struct ExpiresAt(pub(crate) u64);
 /// The highest bit of a deadline. It is set if the deadline is in wall time.
 const WALL: u64 = 1 << 63;
 
+impl crate::budget::Counted for ExpiresAt {
+    const BYTES: usize = 8;
+}
+
 impl ExpiresAt {
     pub(crate) const NEVER: ExpiresAt = ExpiresAt(0);
 

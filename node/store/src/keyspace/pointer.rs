@@ -20,6 +20,8 @@ pub(super) enum Target<'a, T> {
     Value(&'a T),
 }
 
+/// Its size is a part of the counted memory, so its layout is fixed.
+#[repr(C)]
 struct Header {
     references: AtomicU32,
     /// The number of bytes that follow the header.

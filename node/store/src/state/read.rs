@@ -6,7 +6,7 @@ use rules::rule;
 
 use super::Store;
 use super::execution::{Execution, Outcome, Stop};
-use crate::budget::{Budget, STEP_BYTES, TREE_STEPS};
+use crate::budget::{Budget, Counted, STEP_BYTES, TREE_STEPS};
 use crate::keyspace::{Collection, Database, ExpiresAt, Field, Kind, Place, Record, Unexpired};
 use crate::rights::Rights;
 
@@ -49,7 +49,7 @@ impl<'a> View<'a> {
     }
 
     /// Like `collect`, but counts the memory, and one step for each item.
-    pub(crate) fn gather<T>(self, items: impl IntoIterator<Item = T>) -> Outcome<Vec<T>> {
+    pub(crate) fn gather<T: Counted>(self, items: impl IntoIterator<Item = T>) -> Outcome<Vec<T>> {
         let mut list = Vec::new();
         for item in items {
             self.spend(1)?;

@@ -20,6 +20,24 @@ const SHARD_SESSIONS_MAX: usize = 256;
 /// A new session may replace a session that was not used for this long.
 const IDLE_MS_MIN: u64 = 60_000;
 
+/// Says where a chunk ends. All nodes must end it at the same command, so this belongs to the store version.
+#[derive(Debug)]
+pub struct ChunkLimits {
+    /// A chunk ends behind the command with which its replies or the steps of its writes reach these limits.
+    pub reply_bytes_max: usize,
+    pub write_steps_max: usize,
+    /// A chunk ends before a read with a longer reply, or with which its reads would need more steps.
+    pub read_bytes_max: usize,
+    pub read_steps_max: usize,
+}
+
+pub const CHUNK_LIMITS: ChunkLimits = ChunkLimits {
+    reply_bytes_max: 256 << 10,
+    write_steps_max: 128 * 1024,
+    read_bytes_max: 64 << 10,
+    read_steps_max: 4 * 1024,
+};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "ERR the command was not executed, because gateways have used about {} sessions within the last \

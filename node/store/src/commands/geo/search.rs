@@ -17,6 +17,10 @@ struct Found<'a> {
     distance: f64,
 }
 
+impl Counted for Found<'_> {
+    const BYTES: usize = 32;
+}
+
 /// Returns the members in the area, in the order of their scores.
 fn members_inside<'a>(
     query: &Query<'_>,

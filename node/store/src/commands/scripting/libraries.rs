@@ -31,11 +31,19 @@ pub(super) struct Library<'a> {
     function_keys: &'a [u8],
 }
 
+impl Counted for Library<'_> {
+    const BYTES: usize = 88;
+}
+
 pub(super) struct Function<'a> {
     pub(super) library: &'a [u8],
     pub(super) name: &'a [u8],
     pub(super) flags: lua::Flags,
     pub(super) description: Option<&'a [u8]>,
+}
+
+impl Counted for Function<'_> {
+    const BYTES: usize = 56;
 }
 
 impl<'a> Library<'a> {
@@ -49,8 +57,9 @@ impl<'a> Library<'a> {
         let mut functions = Vec::new();
         for key in self.function_keys.split(|&byte| byte == b' ') {
             view.spend(8 + key.len() / BYTES_PER_STEP)?;
-            view.budget().reserve(&mut functions, 1)?;
-            functions.extend(function(view.store, key));
+            if let Some(function) = function(view.store, key) {
+                view.budget().push(&mut functions, function)?;
+            }
         }
         Ok(functions)
     }
@@ -76,8 +85,9 @@ pub(super) fn all(view: View<'_>) -> Outcome<Vec<Library<'_>>> {
     let mut libraries = Vec::new();
     for (_, record) in view.store.keyspace.database(LIBRARIES).table.iter_from(0) {
         view.spend(16 + record.key().len() / BYTES_PER_STEP)?;
-        view.budget().reserve(&mut libraries, 1)?;
-        libraries.extend(Library::of(record));
+        if let Some(library) = Library::of(record) {
+            view.budget().push(&mut libraries, library)?;
+        }
     }
     libraries.sort_unstable_by_key(|library| library.name);
     Ok(libraries)

@@ -54,7 +54,7 @@ pub(super) fn run(
         (target, _) => target,
     };
     execution.spend(arguments.words.len())?;
-    execution.budget().hold(arguments.words.len() * size_of::<&[u8]>())?;
+    execution.budget().hold_items::<&[u8]>(arguments.words.len())?;
     let words = SmallVec::<[_; 8]>::from_iter(arguments.words);
     let (keys, arguments) = words.split_at(arguments.key_count);
     let budget = budget(target.store(), execution)?;

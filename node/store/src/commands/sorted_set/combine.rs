@@ -36,6 +36,10 @@ struct Input<'a> {
     weight: f64,
 }
 
+impl Counted for Input<'_> {
+    const BYTES: usize = 32;
+}
+
 struct Combination<'a> {
     view: View<'a>,
     operation: Operation,
@@ -101,7 +105,7 @@ impl<'a> Combination<'a> {
         view: View<'a>,
     ) -> Outcome<Combination<'a>> {
         let keys = input_keys(&mut args)?;
-        view.budget().hold(keys.len() * size_of::<Input<'_>>())?;
+        view.budget().hold_items::<Input<'_>>(keys.len())?;
         let mut combination = Combination {
             view,
             operation,

@@ -114,7 +114,7 @@ pub(super) fn xclaim(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWr
         let group = key_and_group(editor.view(), key, name, "")?;
         let idle_ms_min = number(&mut args, "min-idle-time", "XCLAIM")?;
         let mut claim = Claim { consumer, idle_ms_min, ..Claim::default() };
-        editor.budget().hold(2 * args.len() * size_of::<Id>())?;
+        editor.budget().hold_items::<Id>(2 * args.len())?;
         let ids = Vec::from_iter(args.clone().map_while(|word| Id::parse(word).ok()));
         args.take_command(ids.len());
         claim.read_options(args, editor.clock)?;

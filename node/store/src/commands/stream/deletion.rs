@@ -68,7 +68,7 @@ impl<'a> Deletion<'a> {
             let is_found = (group.is_some() || editor.view().has_entry(id)?) && deleted.insert(id);
             reply.integer(if is_found { DELETED } else { NOT_FOUND });
         }
-        editor.budget().hold(2 * deleted.len() * size_of::<Id>())?;
+        editor.budget().hold_items::<Id>(2 * deleted.len())?;
         delete(editor, &Vec::from_iter(deleted))
     }
 }
@@ -94,7 +94,7 @@ pub(super) fn xdel(mut args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWrit
         if !editor.view().exists() {
             return Ok(0);
         }
-        editor.budget().hold(2 * args.len() * size_of::<Id>())?;
+        editor.budget().hold_items::<Id>(2 * args.len())?;
         let mut ids = args.map(Id::parse).collect::<Outcome<Vec<Id>>>()?;
         ids.sort_unstable();
         delete(editor, &ids)

@@ -12,6 +12,10 @@ const TEXT_BYTES_MAX: usize = 127;
 #[derive(BorshSerialize, BorshDeserialize)]
 pub(super) struct Id(u128);
 
+impl Counted for Id {
+    const BYTES: usize = 16;
+}
+
 impl Id {
     pub(super) const ZERO: Id = Id(0);
     pub(super) const MAX: Id = Id(u128::MAX);

@@ -79,6 +79,10 @@ pub(super) struct Group {
     pub(super) entries_read: Option<i64>,
 }
 
+impl Counted for Group {
+    const BYTES: usize = 48;
+}
+
 #[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
 pub(super) struct Consumer {
     pub(super) number: u64,
@@ -87,6 +91,10 @@ pub(super) struct Consumer {
     /// The log time at which it last got a pending entry, or [`NEVER`]. An `Option` would grow, and a
     /// full store would refuse that.
     pub(super) active_ms: i64,
+}
+
+impl Counted for Consumer {
+    const BYTES: usize = 24;
 }
 
 #[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
@@ -331,12 +339,15 @@ impl<'a> Stream<'a> {
     /// Returns the first `count` IDs of these elements.
     pub(super) fn first_ids(self, ranks: Range<usize>, count: usize) -> Outcome<Vec<Id>> {
         self.execution.spend(ranks.len().min(count))?;
-        self.execution.budget().hold(ranks.len().min(count) * size_of::<Id>())?;
+        self.execution.budget().hold_items::<Id>(ranks.len().min(count))?;
         Ok(self.ids(ranks).take(count).collect())
     }
 
     /// Returns all groups or all consumers of a group, in the order of their names.
-    pub(super) fn named<T: BorshDeserialize>(self, prefix: &Name) -> Outcome<Vec<(&'a [u8], T)>> {
+    pub(super) fn named<T: BorshDeserialize + Counted>(
+        self,
+        prefix: &Name,
+    ) -> Outcome<Vec<(&'a [u8], T)>> {
         let mut all = Vec::new();
         for [name, value] in self.elements.range(self.ranks(prefix)) {
             self.execution.spend(4 + name.len() / STEP_BYTES)?;

@@ -130,7 +130,7 @@ pub(in crate::commands) fn restore(
     let mut builder = Builder { db, key, release, last_block: None, top_id: Id::ZERO, len: 0 };
     for _ in 0..input.number()? {
         let base = input.string()?;
-        require(base.len() == size_of::<Id>())?;
+        require(base.len() == size_of::<u128>())?;
         builder.add_node(Id::at_end_of(&base), &input.string()?)?;
     }
     builder.finish_block()?;
