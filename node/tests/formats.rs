@@ -15,5 +15,4 @@ mod disk;
 mod gateway;
 pub(crate) mod golden;
 mod samples;
-mod states;
 mod wire;

@@ -1,0 +1,315 @@
+//! Applies the lines of the golden log, with the same calls of the store as a node.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+
+use store::activity::CallLog;
+use store::commands::{self, Cost, SubscriberUpdate, SubscriptionChange};
+use store::resp::gateway::{ChunkId, SessionId};
+use store::resp::{Command, CommandBuf, Protocol, Reply, ReplyWriter};
+use store::{
+    Applying, Joined, Limits, LoginId, Part, Sender, Store, Topic, UserChange, UsersRefusal,
+    UsersRequest,
+};
+
+use crate::words::{self, Word, digest, number, shown, text};
+
+const FIRST_TIME_MS: u64 = 1_700_000_000_000;
+const FIRST_LIMITS: Limits =
+    Limits { data_bytes_max: 0, value_bytes_max: 0, steps_max: 50_000_000, working_bytes: 0 };
+
+/// The fields that can follow a reply, and their meanings.
+const FIELDS: [(&str, &str); 8] = [
+    ("steps", "the price in steps"),
+    ("peak", "the counted working memory"),
+    ("resp2", "the reply or the price in RESP2"),
+    ("sent", "the messages and keyspace events"),
+    ("lost", "the loss of messages"),
+    ("mem", "the counted memory of the data"),
+    ("hash", "the state hash (the data or its encoding)"),
+    ("all", "a result in one of the rounds"),
+];
+
+#[derive(Clone)]
+pub(crate) struct Node {
+    store: Store,
+    applying: Applying,
+    sender: Sender,
+    /// The latest reply that was one string. The word `<reply>` stands for it.
+    last_string: Word,
+    /// The reads that had no error, and the writes that had an effect.
+    pub(crate) succeeded: BTreeSet<&'static str>,
+}
+
+/// What the requests of one entry have returned.
+#[derive(Default)]
+struct Results {
+    replies: Vec<String>,
+    costs: Vec<Cost>,
+    /// The results for a client with RESP2, where they differ from those with RESP3.
+    in_resp2: Vec<u8>,
+    message_count: usize,
+    messages: CommandBuf,
+}
+
+/// Says in which parts two results of a line differ.
+pub(crate) fn changes(recorded: &str, now: &str) -> String {
+    let [recorded, now] = [recorded, now].map(|it| it.split_once(" |").unwrap_or((it, "")));
+    let mut text = String::new();
+    if recorded.0 != now.0 {
+        writeln!(text, "  the reply was: {}\n     and is now: {}", recorded.0, now.0).unwrap();
+    }
+    for (name, meaning) in FIELDS {
+        let [old, new] = [recorded.1, now.1].map(|fields| {
+            let mut fields = fields.split(' ').filter_map(|field| field.split_once('='));
+            fields.find(|(found, _)| *found == name).map_or("nothing", |(_, value)| value)
+        });
+        if old != new {
+            writeln!(text, "  {meaning}: {old} is recorded, but it is now {new}").unwrap();
+        }
+    }
+    text
+}
+
+impl Node {
+    pub(crate) fn new(version: u32) -> Node {
+        let mut node = Node {
+            store: Store::new(),
+            applying: Applying { slot: 0, time_ms: FIRST_TIME_MS, seed: 0 },
+            sender: Sender::OPEN,
+            last_string: Word::new(),
+            succeeded: BTreeSet::new(),
+        };
+        node.store.set_version(version);
+        node.store.set_limits(FIRST_LIMITS);
+        node.begin_entry();
+        node
+    }
+
+    /// Returns the results as a text.
+    pub(crate) fn apply_line(&mut self, line: &str) -> String {
+        if let Some(line) = line.strip_prefix("@try ") {
+            let mut copy = self.clone();
+            let results = copy.apply_line(line);
+            self.succeeded = copy.succeeded;
+            return results;
+        }
+        let ["@each", first, last, pattern] = Vec::from_iter(line.splitn(4, ' '))[..] else {
+            return self.apply_entry(line);
+        };
+        let mut rounds = Vec::new();
+        for round in number::<i64>(first.as_bytes())..=number(last.as_bytes()) {
+            rounds.push(self.apply_entry(&pattern.replace("$n", &round.to_string())));
+        }
+        format!("{} all={}", rounds.last().unwrap(), digest(rounds.join("\n").as_bytes()))
+    }
+
+    fn begin_entry(&mut self) {
+        self.applying.slot += 1;
+        self.applying.seed = self.applying.slot.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        self.store.mark_time(self.applying);
+    }
+
+    fn state(&self) -> String {
+        format!(" mem={} hash={:08x}", self.store.memory_bytes(), self.store.state_hash() as u32)
+    }
+
+    fn apply_entry(&mut self, line: &str) -> String {
+        let state_before = self.state();
+        let mut results = Results::default();
+        self.begin_entry();
+        for words in words::split(line).split_mut(|word| word == b";") {
+            for word in words.iter_mut().filter(|word| *word == b"<reply>") {
+                word.clone_from(&self.last_string);
+            }
+            self.act(words, &mut results);
+        }
+        self.take_messages(&mut results);
+
+        let mut text = format!("{} |", results.replies.join(" ; "));
+        let steps = Vec::from_iter(results.costs.iter().map(|cost| cost.steps.to_string()));
+        let peaks = Vec::from_iter(results.costs.iter().map(|cost| cost.peak_bytes.to_string()));
+        for (name, numbers) in [("steps", steps), ("peak", peaks)] {
+            if numbers.iter().any(|number| number != "0") {
+                write!(text, " {name}={}", numbers.join(",")).unwrap();
+            }
+        }
+        if !results.in_resp2.is_empty() {
+            write!(text, " resp2={}", digest(&results.in_resp2)).unwrap();
+        }
+        if results.message_count > 0 {
+            let messages = digest(results.messages.as_command().encoded());
+            write!(text, " sent={}:{messages}", results.message_count).unwrap();
+        }
+        match (self.store.take_has_lost_events(), self.store.take_has_lost_unheard()) {
+            (true, true) => text += " lost=both",
+            (true, false) => text += " lost=events",
+            (false, true) => text += " lost=unheard",
+            (false, false) => {}
+        }
+        if self.state() != state_before {
+            text += &self.state();
+        }
+        text
+    }
+
+    /// Executes one request, or one of the actions in `README.md`.
+    fn act(&mut self, words: &[Word], results: &mut Results) {
+        match (&words[0][..], &words[1..]) {
+            (b"@wait", [ms]) => {
+                self.applying.time_ms += number::<u64>(ms);
+                self.begin_entry();
+            }
+            (b"@behind", [ms]) => self.store.set_behind_ms(number(ms)),
+            (b"@limits", [data, value, steps, working]) => self.store.set_limits(Limits {
+                data_bytes_max: number(data),
+                value_bytes_max: number(value),
+                steps_max: number(steps),
+                working_bytes: number(working),
+            }),
+            (b"@db", [db]) => self.sender.db = number(db),
+            (b"@login", [id]) => self.sender.login = LoginId(number(id)),
+            (b"@user", [revision, name, change @ ..]) => {
+                results.replies.push(self.change_user(number(revision), text(name), change));
+            }
+            (b"@subscribers", [node, start, changes @ ..]) => {
+                let counts = self.update_subscribers(number(node), start == b"reset", changes);
+                results.replies.push(counts.to_string());
+            }
+            (b"@session", words) => results.replies.push(self.use_session(words)),
+            (b"@part", [node, id, start, end, write @ ..]) => {
+                let write = CommandBuf::of(write);
+                let encoded = [write.as_command().encoded()];
+                let part = Part::command(number(id), &encoded, number(start)..number(end));
+                match self.store.add_part(number(node), part.as_command()) {
+                    Joined::Whole(whole) => self.request(Command::decode(&whole), results),
+                    Joined::Unfinished => results.replies.push("unfinished".to_owned()),
+                    Joined::Lost => results.replies.push("lost".to_owned()),
+                }
+            }
+            (b"@read", [steps_max, read @ ..]) => {
+                self.read_in_chunk(number(steps_max), CommandBuf::of(read).as_command(), results);
+            }
+            ([b'@', ..], _) => panic!("{} is no action, or has other arguments", text(&words[0])),
+            _ => self.request(CommandBuf::of(words).as_command(), results),
+        }
+    }
+
+    fn request(&mut self, command: Command<'_>, results: &mut Results) {
+        self.take_messages(results);
+        let before = (self.store.state_hash(), results.message_count);
+        let (applying, request) = (self.applying, (self.sender, command));
+        let apply = |store: &mut Store, protocol| {
+            let mut reply = ReplyWriter::new(protocol, usize::MAX);
+            let cost = store.apply_command(applying, request, &[], &CallLog::default(), &mut reply);
+            (reply.into_bytes(), cost)
+        };
+        let (older_reply, older_cost) = apply(&mut self.store.clone(), Protocol::Resp2);
+        let (reply, cost) = apply(&mut self.store, Protocol::Resp3);
+        if older_reply != reply || older_cost != cost {
+            let Cost { steps, peak_bytes } = older_cost;
+            results.in_resp2.extend(older_reply);
+            results.in_resp2.extend(format!("{steps} {peak_bytes}").bytes());
+        }
+        self.take_messages(results);
+        let has_effect = before != (self.store.state_hash(), results.message_count);
+        if let Ok(spec) = commands::check(command)
+            && !reply.starts_with(b"-")
+            && (spec.is_read() || has_effect)
+        {
+            self.succeeded.insert(spec.name);
+        }
+        if reply.starts_with(b"$")
+            && let Some(Reply::Bulk(string)) = Reply::take(&mut &reply[..])
+        {
+            self.last_string = string.to_vec();
+        }
+        results.replies.push(shown(&reply));
+        results.costs.push(cost);
+    }
+
+    fn read_in_chunk(&mut self, steps_max: usize, command: Command<'_>, results: &mut Results) {
+        let reading = self.store.begin_logged_read(self.applying);
+        let (log, mut reply) = (CallLog::default(), ReplyWriter::new(Protocol::Resp3, usize::MAX));
+        match self.store.read_command(reading, (self.sender, command), steps_max, &log, &mut reply)
+        {
+            Ok(steps) => {
+                results.replies.push(shown(&reply.into_bytes()));
+                results.costs.push(Cost { steps, peak_bytes: 0 });
+            }
+            Err(_) => results.replies.push("unfinished".to_owned()),
+        }
+    }
+
+    fn take_messages(&mut self, results: &mut Results) {
+        for message in self.store.take_messages() {
+            let kind = [message.topic as u8, message.is_heard.into(), message.lacks_payload.into()];
+            results.message_count += 1;
+            results.messages.push(&kind);
+            for word in [message.channel, message.payload].into_iter().chain(message.patterns) {
+                results.messages.push(&word);
+            }
+        }
+    }
+
+    /// Only an operator reads the text of a refusal. So the text is not recorded, and may change.
+    fn change_user(&mut self, revision: u32, name: &str, words: &[Word]) -> String {
+        let digest = |password: &[u8]| {
+            std::array::from_fn(|index| password.get(index).copied().unwrap_or_default())
+        };
+        let change = match (text(&words[0]), &words[1..]) {
+            ("add", [password, rules]) => {
+                UserChange::Add { digest: digest(password), rules: text(rules).to_owned() }
+            }
+            ("rules", [rules]) => UserChange::SetRules(text(rules).to_owned()),
+            ("add-password", [password]) => UserChange::AddPassword(digest(password)),
+            ("drop-password", []) => UserChange::DropOldPassword,
+            ("remove", []) => UserChange::Remove,
+            (other, _) => panic!("{other} is no change of a user"),
+        };
+        let request = UsersRequest::Change { revision, name: name.to_owned(), change }.command();
+        let outcome = match self.store.apply_users_request(self.applying, request.as_command()) {
+            Ok(()) => "done",
+            Err(UsersRefusal::TryAgain(_)) => "outdated",
+            Err(UsersRefusal::Invalid(_)) => "invalid",
+        };
+        outcome.to_owned()
+    }
+
+    fn update_subscribers(&mut self, node: u32, resets: bool, changes: &[Word]) -> bool {
+        let mut update = SubscriberUpdate::new(resets);
+        for [change, name] in changes.as_chunks().0 {
+            let topic = match text(&change[1..]) {
+                "channel" => Topic::Channel,
+                "pattern" => Topic::Pattern,
+                "shard" => Topic::ShardChannel,
+                other => panic!("{other} is no topic"),
+            };
+            update.push(SubscriptionChange { topic, subscribes: change[0] == b'+' }, name);
+        }
+        self.store.update_subscribers(self.applying, node, update.as_command())
+    }
+
+    fn use_session(&mut self, words: &[Word]) -> String {
+        let chunk = |id, at| ChunkId { session: SessionId(number(id)), number: number(at) };
+        match (text(&words[0]), &words[1..]) {
+            ("open", [first, last]) => {
+                let ids = (number::<u128>(first)..=number(last)).map(SessionId);
+                format!("{} open", ids.filter(|id| self.store.open_session(*id).is_ok()).count())
+            }
+            ("execute", [id, at]) => {
+                let accepts = self.store.accepts_chunk(chunk(id, at));
+                if accepts {
+                    self.store.note_executed_chunk(chunk(id, at));
+                }
+                accepts.to_string()
+            }
+            ("settle", [id, at]) => format!("{:?}", self.store.settle_chunk(chunk(id, at))),
+            ("clear", []) => {
+                self.store.clear_sessions();
+                "done".to_owned()
+            }
+            (other, _) => panic!("{other} is no action on a session"),
+        }
+    }
+}
