@@ -3,6 +3,7 @@
 
 mod backup;
 mod bench;
+mod changed_commands;
 mod cloud_hosts;
 mod compose;
 mod copies;

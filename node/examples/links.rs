@@ -115,7 +115,7 @@ async fn answer(links: Links, mut events: LinkEvents) {
     while let Some(event) = events.recv().await {
         let (from, frames) = match event {
             LinkEvent::Disconnected(_) => break,
-            LinkEvent::Connected(_) => continue,
+            LinkEvent::Connected(_) | LinkEvent::Restarted(_) => continue,
             LinkEvent::Received { from, frames } => (from, frames),
         };
         for frame in frames {

@@ -13,6 +13,7 @@ mod leading;
 mod log_time;
 mod own_batches;
 mod read_rounds;
+pub mod replay_check;
 mod service;
 mod snapshots;
 
@@ -35,9 +36,10 @@ use self::leading::{Leading, WriteThrottle};
 use self::log_time::LogTimeTracker;
 use self::own_batches::OwnBatches;
 use self::read_rounds::ReadRounds;
+use self::replay_check::ReplayCheck;
 use self::service::Lag;
 pub use self::snapshots::RestoredState;
-use crate::exchange::{Event, Report, Standing, ToConsensus, ToData};
+use crate::exchange::{Event, Report, Standing, State, ToConsensus, ToData};
 use crate::log::order::{BatchName, ProcessId};
 use crate::{settings, wire};
 
@@ -48,6 +50,8 @@ pub struct Effects {
     /// `position`.
     pub records: Vec<Record>,
     pub position: Position,
+    /// A confirmed state hash, which the journal gets after `records`.
+    pub confirmed: Option<State>,
     /// The replica's state before the first of these `records`, stored as records (a checkpoint).
     /// If the journal begins a new segment for `records`, it writes this checkpoint first. It is encoded.
     pub checkpoint: Bytes,
@@ -61,6 +65,13 @@ pub struct Effects {
     pub wakes_data: bool,
     /// Whether the next iteration has work to do already, so that it need not wait for an event.
     pub more: bool,
+}
+
+impl Effects {
+    /// Whether this iteration writes to the journal.
+    pub fn has_records(&self) -> bool {
+        !self.records.is_empty() || self.confirmed.is_some()
+    }
 }
 
 /// A result of [`Replica::checkpoint`]. Each group of records needs it, but it rarely changes.
@@ -122,6 +133,7 @@ pub struct Consensus {
     data_limit: DataLimit,
     /// Compares the hashes of the newest states of all nodes, to detect a node with different data.
     pub divergence: DivergenceCheck,
+    pub replay: ReplayCheck,
     pub counts: Counts,
     behaviour: Behaviour,
     random: SmallRng,
@@ -160,6 +172,7 @@ impl Consensus {
             log_time: LogTimeTracker::new(now),
             data_limit: DataLimit::default(),
             divergence: DivergenceCheck::default(),
+            replay: ReplayCheck::default(),
             counts: Counts::default(),
             behaviour,
             random,
@@ -183,7 +196,9 @@ impl Consensus {
     pub fn take_from_data(&mut self, now: Now, message: &mut ToConsensus) {
         self.report = message.report;
         self.log.forget_applied(self.report.first_unapplied);
-        message.states.drain(..).for_each(|state| self.divergence.add(state));
+        for state in message.states.drain(..) {
+            self.add_state(state);
+        }
         for (give_ups, batch) in message.batches.drain(..) {
             self.own.add(now, give_ups, batch);
         }
@@ -346,6 +361,7 @@ impl Consensus {
                 break;
             }
         }
+        self.record_confirmed(now, effects);
         self.report_chosen(&mut effects.sends);
         self.update_service(now);
         let standing = self.standing(now);

@@ -133,6 +133,7 @@ impl ConsensusThread {
                 self.consensus.connected(clock::now(), peer);
             }
             LinkEvent::Disconnected(peer) => self.consensus.disconnected(clock::now(), peer),
+            LinkEvent::Restarted(peer) => self.consensus.divergence.forget(peer),
             LinkEvent::Received { from, frames } => {
                 for frame in frames {
                     self.on_frame(from, frame);
@@ -298,8 +299,9 @@ impl ConsensusThread {
             event_trace::trace(&note);
         }
         self.follow_configuration(now);
-        self.links
-            .note_state(self.consensus.measured_time(), self.consensus.divergence.newest_own());
+        let state =
+            self.consensus.divergence.newest_own().filter(|_| self.consensus.replay.has_passed());
+        self.links.note_state(self.consensus.measured_time(), state);
         if status_is_old {
             self.publish(now);
         }
@@ -308,6 +310,7 @@ impl ConsensusThread {
 
     fn publish(&mut self, now: Now) {
         self.say_what_differs(now);
+        self.consensus.ask_for_confirmation();
         self.send_states();
         self.publish_metrics(now);
         let status = self.status(now);
@@ -355,7 +358,7 @@ pub async fn run(
     drop(watchdog);
     thread.setup.mailboxes.order(Order::End);
     let _ = std::fs::remove_file(thread.setup.config.data_dir.join(ADMIN_SOCKET));
-    ended.map_err(shutdown::record_failure)?;
+    ended.map_err(|failure| thread.record_failure(failure))?;
     thread.finish().await
 }
 

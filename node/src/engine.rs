@@ -4,8 +4,9 @@
 use std::ops::{Deref, DerefMut};
 
 use config::Behaviour;
-use paxos::{Now, Output, Replica};
+use paxos::{Now, Output, Replica, Slot};
 
+use crate::consensus::replay_check::ReplayCheck;
 use crate::consensus::{Consensus, Effects, RestoredState};
 use crate::data::{self, Data};
 use crate::log::order::ProcessId;
@@ -25,9 +26,27 @@ impl Engine {
         output: Output,
         now: Now,
     ) -> Engine {
-        let consensus = Consensus::new(replica, &loaded, behaviour.clone(), process, output, now);
+        Engine::checked_by(ReplayCheck::default(), replica, loaded, behaviour, process, output, now)
+    }
+
+    /// Like [`Engine::new`], for a journal with state hashes.
+    pub(crate) fn checked_by(
+        replay: ReplayCheck,
+        replica: Replica,
+        loaded: RestoredState,
+        behaviour: Behaviour,
+        process: ProcessId,
+        output: Output,
+        now: Now,
+    ) -> Engine {
+        let mut consensus =
+            Consensus::new(replica, &loaded, behaviour.clone(), process, output, now);
         let RestoredState { below, configuration, mut store, .. } = loaded;
         store.set_version(configuration.store_version);
+        consensus.replay = replay;
+        if below > Slot::FIRST {
+            consensus.add_state((below.previous(), store.state_hash()));
+        }
         let mut engine =
             Engine { consensus, data: Data::new(below, store, behaviour, !process.nonce) };
         engine.turn_data(now, &mut data::Effects::default());

@@ -15,6 +15,7 @@ use monitoring::crash::Position;
 use paxos::{Configuration, Now, OnDisk, Output, Replica, Settings, Slot};
 
 use self::outline::Outline;
+use crate::consensus::replay_check::ReplayCheck;
 use crate::consensus::{RestoredState, UnsupportedStoreVersion};
 use crate::disk::log_reader::StoredLog;
 use crate::engine::Engine;
@@ -84,7 +85,8 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
     let log = StoredLog::new(journal.reader(), origin.skipped);
     let on_disk =
         outline.on_disk(&log, granted_us).map_err(|error| refusal(&origin.name, error))?;
-    let mut engine = start_engine(settings, behaviour, process, loaded, on_disk, now)?;
+    let mut engine =
+        start_engine(settings, behaviour, process, loaded, on_disk, outline.replay, now)?;
     apply_evicted(&mut engine, &log, now, watch)?;
     Ok(Start {
         journal,
@@ -104,6 +106,7 @@ pub(crate) fn start_engine(
     process: ProcessId,
     loaded: RestoredState,
     on_disk: OnDisk,
+    replay: ReplayCheck,
     now: Now,
 ) -> Result<Engine> {
     let mut output = Output::default();
@@ -112,10 +115,16 @@ pub(crate) fn start_engine(
     refuse_unsupported(UnsupportedStoreVersion::of(&loaded.configuration, newest))?;
     let configuration = loaded.configuration.clone();
     let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
-    let engine = Engine::new(replica, loaded, behaviour, process, output, now);
-    refuse_unsupported(engine.unsupported_store_version())?;
+    let engine = Engine::checked_by(replay, replica, loaded, behaviour, process, output, now);
+    check_applied(&engine)?;
     refuse_unsupported(UnsupportedStoreVersion::of(engine.configuration(), newest))?;
     Ok(engine)
+}
+
+/// Returns an error if this release cannot apply the log, or computes other data from it.
+fn check_applied(engine: &Engine) -> Result<()> {
+    refuse_unsupported(engine.unsupported_store_version())?;
+    engine.replay.failure().map_or(Ok(()), |differs| Err(differs.into()))
 }
 
 fn refuse_unsupported(beyond: Option<UnsupportedStoreVersion>) -> Result<()> {
@@ -138,7 +147,7 @@ fn apply_evicted(
         replica.finish_journal_read(now, &read, values, output);
         engine.pass_on_chosen(now);
         engine.turn_data(now, &mut data::Effects::default());
-        refuse_unsupported(engine.unsupported_store_version())?;
+        check_applied(engine)?;
     }
     Ok(())
 }

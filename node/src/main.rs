@@ -11,6 +11,7 @@ use clap::{Parser, Subcommand};
 use config::{Members, NodeConfig};
 use journal::Error::{Corrupt, Missing};
 use monitoring::crash::Position;
+use node::consensus::replay_check::ReplayDiffers;
 use node::consensus_thread::admin::{self, Refusal};
 use node::disk::identity::{self, Unformatted};
 use node::disk::retired::RetiredError::{Outvoted, Removed, RunsTwice};
@@ -109,8 +110,8 @@ enum BackupVerb {
 const EXIT_REFUSED: u8 = 3;
 /// Exit code if the data directory contains no node, or a removed member. A restart would not help.
 const EXIT_NO_NODE: u8 = 4;
-/// Exit code if the data on disk is damaged, is a copy, or differs from other nodes. A restart
-/// would not help.
+/// Exit code if the data on disk is damaged, is a copy, or differs from other nodes or from its
+/// recorded hashes. A restart would not help.
 const EXIT_DATA: u8 = 74;
 /// Exit code if a file with settings is missing or invalid.
 const EXIT_SETTINGS: u8 = 78;
@@ -144,6 +145,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
         if matches!(cause.downcast_ref(), Some(Corrupt { .. } | Missing { .. }))
             || matches!(cause.downcast_ref(), Some(SnapshotError::NoneGood { .. }))
             || matches!(cause.downcast_ref(), Some(Outvoted { .. } | RunsTwice { .. }))
+            || cause.is::<ReplayDiffers>()
         {
             return EXIT_DATA;
         }

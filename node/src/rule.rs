@@ -78,4 +78,11 @@ rules::names! {
     DismissedClientDoesNotMove,
     OutvotedNodeStops,
     DividedNodesStop,
+    HashesOfFormerProcessAreForgotten,
+    LastSlotIsConfirmed,
+    OnlyConfirmedHashIsRecorded,
+    HashFollowsChosenRecord,
+    ReplayIsChecked,
+    UncheckedStateIsNotUsed,
+    UnconfirmedSnapshotIsSetAside,
 }

@@ -38,7 +38,7 @@ use crate::status::metrics::{Metrics, SnapshotKind};
 use crate::wire::{FileId, TransferMessage};
 use store::StoreFigures;
 
-pub use self::file::{Found, SnapshotError, load_newest, newest_on};
+pub use self::file::{Found, SnapshotError, load_newest, newest_on, set_aside_after};
 pub use self::worker::{Done, Files, Job, Jobs, NewSnapshot};
 
 /// If the disk is full, the node writes a snapshot only if the log has at least this many bytes.
@@ -417,6 +417,7 @@ impl Snapshots {
         if self.writing.is_some()
             || consensus.unsupported_store_version().is_some()
             || !consensus.replica.has_store()
+            || !consensus.replay.has_passed()
         {
             return;
         }

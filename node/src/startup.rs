@@ -30,7 +30,7 @@ use crate::os::memory::{self, MemoryGuard};
 use crate::os::{clock, crash, descriptors, sockets, threads};
 use crate::peers::{self, LinkSettings, Links};
 use crate::settings::{configuration, is_open, settings};
-use crate::snapshot::{Snapshots, backup};
+use crate::snapshot::{self, Snapshots, backup};
 use crate::status::http::{self, latest_status::LatestStatus};
 use crate::status::metrics::Metrics;
 use crate::wire::Versions;
@@ -86,7 +86,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     let log_bytes_max = memory::share_out(&mut config.behaviour, memory::available_bytes());
     memory::start_purging()?;
-    retired::refuse(&config.data_dir, &config.name)?;
+    let outvoted = retired::refuse_start(&config.data_dir, &config.name)?;
     let identity = identity::load(&config)?;
     let members = members(&config, config_path)?;
     let journal_disk = journal_disk(&config)?;
@@ -103,6 +103,10 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let peer_port = peers::reserve_port(config.listen.peer, config.security.peers)?;
     let snapshot_disk: Arc<dyn Disk> =
         Arc::new(RealDisk::create(config.data_dir.join(SNAPSHOT_DIR))?);
+    if let Some(outvoted) = &outvoted {
+        snapshot::set_aside_after(&*snapshot_disk, outvoted.confirmed)
+            .context("cannot rename the snapshots of the outvoted release")?;
+    }
     let metrics = Arc::new(Metrics::new(crate::VERSION, &crate::BUILD));
     let latest_status = Arc::new(LatestStatus::new(Arc::clone(&metrics)));
     let scrape_from = http::ScrapeFrom::default();
@@ -148,6 +152,9 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     };
     let Start { journal, log, engine, snapshots, uncovered_bytes, peer_disks, .. } =
         start.context("the thread that reads the data from disk ended unexpectedly")??;
+    if let Some(outvoted) = outvoted {
+        outvoted.remove(&config.data_dir)?;
+    }
     identity::count_process(&config.data_dir, &process)?;
     let restarts = Restarts::note_start(&config.data_dir, clock::now().wall_ms);
 

@@ -25,6 +25,7 @@ use paxos::{Ballot, BatchId, NodeId, OnDisk, Record, Slot, Value};
 use serde_json::json;
 
 use crate::consensus::RestoredState;
+use crate::consensus::replay_check::ReplayCheck;
 use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, retired, skipped};
 use crate::engine::Engine;
 use crate::loading::start_engine;
@@ -379,6 +380,7 @@ fn apply(
             ProcessId::default(),
             loaded,
             on_disk,
+            ReplayCheck::default(),
             clock::now(),
         )
     };

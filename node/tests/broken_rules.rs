@@ -17,7 +17,7 @@ use crate::exactly_once::{
     tracking, users, waiting,
 };
 #[cfg(feature = "mutants")]
-use crate::{follower_reads, rules};
+use crate::{follower_reads, rules, rules::replay};
 #[cfg(feature = "mutants")]
 use gateway_core::Rule as GatewayRule;
 #[cfg(feature = "mutants")]
@@ -114,6 +114,13 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     DismissedClientDoesNotMove: links::client_that_is_closed_on_purpose_is_told_not_to_move,
     OutvotedNodeStops: exactly_once::node_with_a_different_state_is_outvoted,
     DividedNodesStop: exactly_once::two_nodes_with_different_states_stop_without_a_majority,
+    HashesOfFormerProcessAreForgotten: replay::restarted_peer_is_not_judged_by_its_former_hashes,
+    LastSlotIsConfirmed: exactly_once::idle_cluster_confirms_its_last_slot_and_then_sends_no_hashes,
+    OnlyConfirmedHashIsRecorded: replay::unconfirmed_state_does_not_lock_out_the_good_release,
+    HashFollowsChosenRecord: replay::last_accepted_slot_is_checked_without_peers,
+    ReplayIsChecked: replay::replay_with_another_result_is_refused_and_changes_nothing,
+    UncheckedStateIsNotUsed: replay::node_that_needs_peers_for_its_replay_uses_no_unchecked_state,
+    UnconfirmedSnapshotIsSetAside: replay::wrong_snapshots_of_an_outvoted_release_are_not_loaded,
 });
 
 #[cfg(feature = "mutants")]

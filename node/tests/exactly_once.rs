@@ -251,6 +251,24 @@ pub(crate) fn node_with_a_different_state_is_outvoted() {
     }
 }
 
+#[test]
+pub(crate) fn idle_cluster_confirms_its_last_slot_and_then_sends_no_hashes() {
+    for count in [1, 3] {
+        let (mut cluster, leader, client) = Cluster::with_client(count);
+        for _ in 0..2 {
+            cluster.ask(leader, client, "INCR n");
+            cluster.wait(500);
+            cluster.exchange_states();
+            cluster.exchange_states();
+            for node in &mut cluster.nodes {
+                assert_eq!(node.confirmed_slot().next(), node.first_unapplied());
+                node.ask_for_confirmation();
+                assert_eq!(node.take_unsent_states(), []);
+            }
+        }
+    }
+}
+
 /// Two nodes differ, and the third member is down. So it is unknown which state is right, and both
 /// nodes must stop.
 #[test]

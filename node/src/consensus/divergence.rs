@@ -7,9 +7,12 @@
 //! its own one for the same slot. So the nodes detect a divergence before they accept votes from
 //! each other. They then ignore each other's protocol messages ([`DivergenceCheck::contradicts`]).
 //!
+//! The leader and a stopping node also send the hash for their newest slot, and all others answer
+//! with theirs. So a majority *confirms* the last slot of an idle cluster too (`replay_check.rs`).
+//!
 //! Only a quorum of nodes with the same state may continue:
-//! - A node stops permanently if more than half of all members agree on another state. A file in
-//!   its data directory prevents another start, because its snapshots contain the wrong state too.
+//! - A node stops if more than half of all members agree on another state. A file in its data
+//!   directory prevents another start of this release (`disk/retired.rs`).
 //! - If no state has such a majority, the nodes with different states wait [`DISPUTE_US`] for the
 //!   other members, then stop. Without a quorum with the same state, the cluster could not serve
 //!   clients anyway. The nodes may be started again, until enough members are running to decide.
@@ -47,6 +50,14 @@ pub struct Divergence {
     pub newest: Vec<(NodeId, Slot)>,
 }
 
+impl Divergence {
+    /// Returns the state that most members have.
+    pub fn most_common(&self) -> State {
+        let largest = self.groups.iter().max_by_key(|(_, holders)| holders.len());
+        (self.slot, *largest.expect("a divergence has two groups").0)
+    }
+}
+
 #[derive(Debug, Default)]
 pub struct DivergenceCheck {
     /// Hashes of this node's own state after each of the newest slots, without gaps.
@@ -58,6 +69,8 @@ pub struct DivergenceCheck {
     /// `told`.
     wanted: BTreeSet<Slot>,
     told: BTreeSet<Slot>,
+    /// The last slot for which this node has asked its peers for a confirmation.
+    asked: Slot,
     /// Divergent slots before this one are already counted in `mismatches`.
     uncounted: Slot,
     mismatches: u64,
@@ -97,12 +110,17 @@ impl DivergenceCheck {
         places.filter_map(|place| self.own_at(Slot(place * HASH_EVERY_SLOTS)))
     }
 
+    /// Returns the newest state that this node shares with a majority.
+    pub fn confirmed(&self) -> Option<State> {
+        self.own_at(self.backed)
+    }
+
     /// Number of slots for which another node reported a different hash.
     pub fn mismatches(&self) -> u64 {
         self.mismatches
     }
 
-    /// Returns the divergence that forces this node to stop permanently.
+    /// Returns the divergence that forces this node to stop, and not to start again.
     pub fn outvoted(&self) -> Option<&Divergence> {
         self.outvoted.as_ref()
     }
@@ -135,6 +153,16 @@ impl DivergenceCheck {
         untold
     }
 
+    /// Lets the peers confirm the newest slot. Does this only once for each slot.
+    fn ask_for_confirmation(&mut self) {
+        if let Some((slot, _)) = self.newest_own()
+            && slot > self.asked.max(self.backed)
+        {
+            self.asked = slot;
+            self.wanted.insert(slot);
+        }
+    }
+
     pub fn has_wanted(&self) -> bool {
         !self.wanted.is_empty()
     }
@@ -146,8 +174,17 @@ impl DivergenceCheck {
         self.wanted.extend(self.newest_own().map(|(slot, _)| slot));
     }
 
-    /// Stores the hashes of a peer. A new hash replaces the old one for the same slot, because the
-    /// peer may have restarted with another state.
+    /// Forgets the hashes of a peer that has restarted, because it may have another state now.
+    pub fn forget(&mut self, peer: NodeId) {
+        if rule!(HashesOfFormerProcessAreForgotten, true) {
+            self.peers.remove(&peer);
+            if self.opponents.remove(&peer) && self.opponents.is_empty() {
+                self.disputed = None;
+            }
+        }
+    }
+
+    /// Stores the hashes of a peer.
     pub fn hear(&mut self, from: NodeId, states: Vec<State>) {
         let heard = self.peers.entry(from).or_default();
         for state in states {
@@ -165,8 +202,17 @@ impl DivergenceCheck {
         if self.outvoted.is_some() {
             return None;
         }
+        if let Some((slot, _)) = self.newest_own().filter(|_| members == [me]) {
+            self.backed = slot;
+        }
+        let compared = self.groups(me, members);
+        self.told.retain(|slot| compared.contains_key(slot) || *slot == self.asked);
+        // A node that joins the cluster is no member yet.
+        let is_majority = |holders: &&Vec<NodeId>| {
+            holders.iter().filter(|id| members.contains(id)).count() > members.len() / 2
+        };
         let mut found = None;
-        for (slot, groups) in self.groups(me, members) {
+        for (slot, groups) in compared {
             // This slot has no periodic hash, so the peers need this node's hash separately.
             if slot.0 % HASH_EVERY_SLOTS != 0 && !self.told.contains(&slot) {
                 self.wanted.insert(slot);
@@ -178,10 +224,10 @@ impl DivergenceCheck {
                     self.opponents.extend(holders);
                 }
             }
-            let majority = groups.values().find(|holders| holders.len() > members.len() / 2);
+            let majority = groups.values().find(is_majority);
             let is_backed = majority.is_some_and(|holders| holders.contains(&me));
             if is_backed {
-                self.backed = slot;
+                self.backed = self.backed.max(slot);
                 self.disputed = self.disputed.take().filter(|(disputed, _)| disputed.slot > slot);
             }
             if groups.len() == 1 {
@@ -206,12 +252,13 @@ impl DivergenceCheck {
         found
     }
 
-    /// Groups the members by their hash after each slot from `backed` on. Skips slots for which
-    /// this node has no hash.
+    /// Groups the members by their hash after each slot from `backed` on, and after the newest slot
+    /// of a lagging peer. Skips slots for which this node has no hash.
     fn groups(&self, me: NodeId, members: &[NodeId]) -> BTreeMap<Slot, Groups> {
         let mut groups = BTreeMap::new();
         for (peer, states) in self.peers.iter().filter(|(peer, _)| members.contains(peer)) {
-            for (slot, hash) in states.iter().filter(|(slot, _)| *slot >= self.backed) {
+            let newest = states.iter().map(|(slot, _)| *slot).max().unwrap_or_default();
+            for (slot, hash) in states.iter().filter(|(slot, _)| *slot >= self.backed.min(newest)) {
                 let Some((_, own)) = self.own_at(*slot) else { continue };
                 let known = groups.entry(*slot).or_insert_with(|| Groups::from([(own, vec![me])]));
                 known.entry(*hash).or_default().push(*peer);
@@ -235,11 +282,18 @@ impl Consensus {
         self.judge_states();
     }
 
+    /// Call this function about ten times in a second, before [`Consensus::take_unsent_states`].
+    pub fn ask_for_confirmation(&mut self) {
+        if rule!(LastSlotIsConfirmed, self.serves_as_leader() || self.is_stopping) {
+            self.divergence.ask_for_confirmation();
+        }
+    }
+
     /// Compares all hashes again, because this node may have applied more slots. Returns the hashes
     /// that must be sent to the peers now.
     pub fn take_unsent_states(&mut self) -> Vec<State> {
         self.judge_states();
-        self.divergence.take_untold()
+        if self.replay.has_passed() { self.divergence.take_untold() } else { Vec::new() }
     }
 
     fn judge_states(&mut self) {
@@ -383,6 +437,34 @@ mod tests {
             divergence.judge(ME, &THREE);
             assert_eq!(divergence.outvoted().is_some(), outvoted, "{slot} {state}");
             assert_eq!(divergence.divided(2 * DISPUTE_US).is_some(), outvoted, "{slot} {state}");
+        }
+    }
+
+    #[test]
+    fn only_members_confirm_a_state() {
+        for (members, is_confirmed) in
+            [(&THREE[..1], true), (&THREE[..], true), (&THREE[1..], false)]
+        {
+            let mut divergence = DivergenceCheck::default();
+            divergence.add((Slot(5), 1));
+            divergence.hear(NodeId(2), vec![(Slot(5), 1)]);
+            divergence.judge(ME, members);
+            assert_eq!(divergence.confirmed().is_some(), is_confirmed, "{members:?}");
+        }
+    }
+
+    #[test]
+    fn peer_behind_the_confirmed_slot_is_compared_and_gets_one_answer() {
+        let mut divergence = disputed();
+        divergence.hear(NodeId(3), vec![(Slot(80), 1)]);
+        divergence.judge(ME, &THREE);
+        divergence.take_untold();
+        divergence.forget(NodeId(2));
+        for answer in [&[(Slot(71), 1)][..], &[]] {
+            divergence.hear(NodeId(2), vec![(Slot(71), 2)]);
+            divergence.judge(ME, &THREE);
+            assert!(divergence.contradicts(NodeId(2)));
+            assert_eq!(divergence.take_untold(), answer);
         }
     }
 

@@ -78,6 +78,7 @@ impl Consensus {
         let has_leader = self.replica.happy_with(now).is_some_and(|leader| leader != me)
             && required!(UnheardNodeDoesNotServe, self.replica.is_heard_by_leader(now));
         match self.serving_leader(now) {
+            Some(_) if !self.replay.has_passed() => Contact::Behind,
             Some(leader) if leader.node == me => Contact::Leads,
             _ if self.configuration().removed.contains(&me) => Contact::Removed,
             _ if !has_leader && self.expects_leader(now) => Contact::Electing,

@@ -21,7 +21,7 @@ impl ConsensusThread {
     /// Gives new records to the sync thread, which writes them to the journal. Sometimes adds a
     /// record with the peers' latest reports about their own disks.
     pub(super) fn append(&mut self, now: Now, effects: &mut Effects) {
-        let with_records = !effects.records.is_empty();
+        let with_records = effects.has_records();
         if !with_records && self.log_writer.state.is_full() {
             return;
         }

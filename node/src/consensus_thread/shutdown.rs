@@ -1,24 +1,27 @@
-//! How a node ends. After a failure, it stops at once. A planned stop has three steps:
+//! How a node ends. After a failure, it stops at once. A planned stop has four steps:
 //! 1. The node is no longer ready (`consensus/service.rs`), so new clients and gateways use other nodes.
 //! 2. A leader transfers its leadership. The node still serves its clients.
 //! 3. The data thread answers the remaining requests and closes the connections
-//!    (`data_thread/stopping.rs`). The node exits after one second in any case.
+//!    (`data_thread/stopping.rs`).
+//! 4. The peers confirm the last state, so that the next replay can check all writes. Steps 3 and 4
+//!    end after one second in any case.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use paxos::{HandoverRefusal, NodeId, Note, Now, PeerView};
+use paxos::{HandoverRefusal, NodeId, Note, Now, PeerView, Slot};
 
 use super::ConsensusThread;
 use crate::consensus::{Consensus, Effects};
 use crate::disk::recent_starts;
-use crate::disk::retired::{self, RetiredError};
+use crate::disk::retired::{self, Outvoted, RetiredError};
 use crate::mailboxes::{Order, REFUSES_AFTER_US};
+use crate::os::{clock, program};
 
 /// A stopping leader waits at most this long for a new leader.
 const LEAVE_US_MAX: u64 = 2_000_000;
-/// Time limit for closing all client connections of a stopping node.
+/// Time limit for closing all client connections of a stopping node, and for confirming its state.
 const CLOSES_US_MAX: u64 = 1_000_000;
 /// A removed node waits this long before it stops, so that its last replies can be sent.
 const ANSWERS_LEAVE: Duration = Duration::from_millis(50);
@@ -37,6 +40,8 @@ pub struct NodeShutdown {
     pub(super) removed_by: Option<u32>,
     /// When the node began to close the connections of its clients.
     closes_since_us: Option<u64>,
+    /// The last slot of the log when all connections were closed.
+    last_slot: Option<Slot>,
 }
 
 impl NodeShutdown {
@@ -153,16 +158,37 @@ impl ConsensusThread {
         if closing_us >= REFUSES_AFTER_US {
             self.consensus.give_up_unsent_batches();
         }
-        self.setup.mailboxes.has_closed_connections.load(Relaxed) || closing_us >= CLOSES_US_MAX
+        let has_closed = self.setup.mailboxes.has_closed_connections.load(Relaxed);
+        (has_closed && self.confirm_last_state(now)) || closing_us >= CLOSES_US_MAX
     }
 
-    /// Returns an error if the node must stop at once and must write nothing more: its disk has
+    /// Returns true if the last state of this node is confirmed, or if too few members are left for
+    /// this. An accepted slot counts too, because the leader may have acknowledged its writes.
+    fn confirm_last_state(&mut self, now: Now) -> bool {
+        self.consensus.ask_for_confirmation();
+        self.send_states();
+        let (consensus, replica) = (&self.consensus, &self.consensus.replica);
+        let last_slot =
+            *self.shutdown.last_slot.get_or_insert(replica.last_slot().unwrap_or_default());
+        let running = 1 + replica.peer_views(now).iter().filter(|peer| peer.connected).count();
+        // A peer that has stopped may have sent the hash of a slot that this node still has to apply.
+        let is_possible = running > consensus.configuration().members.len() / 2
+            || consensus.first_unapplied() < consensus.first_unpassed();
+        consensus.confirmed_slot() >= last_slot
+            || !is_possible
+            || self.shutdown.removed_by.is_some()
+    }
+
+    /// Returns an error if the node must stop at once and must send nothing more: its disk has
     /// failed, it runs twice, or its data differs from the data of other nodes.
     pub(super) fn check_failures(&mut self, now: Now) -> Result<()> {
         let of_journal = self.log_writer.state.failure();
         if let Some(failure) = of_journal.or_else(|| self.snapshots.failure.clone()) {
             let what = "the disk failed, so it is unknown which data it holds; this node stops";
             return Err(anyhow!(failure).context(what));
+        }
+        if let Some(differs) = self.consensus.replay.failure() {
+            bail!(differs);
         }
         let own = || (self.setup.config.name.clone(), self.setup.config.data_dir.clone());
         if self.consensus.runs_twice() {
@@ -202,17 +228,30 @@ impl ConsensusThread {
         }
         Ok(())
     }
-}
 
-/// Prevents another start if `failure` says that the majority has other data than this node.
-pub(super) fn record_failure(failure: anyhow::Error) -> anyhow::Error {
-    if let Some(RetiredError::Outvoted { data_dir, contradiction, .. }) = failure.downcast_ref()
-        && let Err(error) = retired::mark_outvoted(data_dir, contradiction)
-    {
-        return failure.context(format!(
-            "this node must not start again, but it could not record this on disk ({error}): do not \
-             start it by hand"
-        ));
+    /// If the majority has other data than this node, prevents another start of this release.
+    /// Another release must compute the state of the majority.
+    pub(super) fn record_failure(&mut self, failure: anyhow::Error) -> anyhow::Error {
+        let (Some(RetiredError::Outvoted { .. }), Some(divergence)) =
+            (failure.downcast_ref(), self.consensus.divergence.outvoted().cloned())
+        else {
+            return failure;
+        };
+        let mark = Outvoted {
+            release: program::RELEASE.clone(),
+            confirmed: self.consensus.confirmed_slot().min(divergence.slot.previous()),
+            contradiction: divergence.to_string(),
+        };
+        if let Err(error) = mark.write(&self.setup.config.data_dir) {
+            return failure.context(format!(
+                "this node must not start again, but it could not record this on disk ({error}): do \
+                 not start it by hand"
+            ));
+        }
+        let mut effects = Effects::default();
+        self.consensus.record_state(divergence.most_common(), &mut effects);
+        self.append(clock::now(), &mut effects);
+        self.log_writer.finish();
+        failure
     }
-    failure
 }

@@ -1,12 +1,15 @@
 //! Files that prevent a node from starting again. A node writes one if it was removed from the
-//! cluster, or if its data differs from the data of a majority.
+//! cluster, or if its data differs from the data of a majority. In the second case, the program
+//! may be the cause, so another release may try again.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
+use paxos::Slot;
 
 use super::small_file::SmallFile;
+use crate::os::program::RELEASE;
 
 const TOMBSTONE: SmallFile = SmallFile { name: "tombstone", version: 2 };
 const OUTVOTED: SmallFile = SmallFile { name: "outvoted", version: 1 };
@@ -23,10 +26,12 @@ pub enum RetiredError {
     #[error(
         "the data of {name} differs from the data of the other members: {contradiction}. More than \
          half of the members agree with each other, but not with this node. So this node stops, and \
-         it will not start again. Either its memory, disk or program is faulty, or the others continued \
-         from an older copy of a disk. In the second case, this node holds writes that the \
-         others have lost. Keep {data_dir} until the cause is known. Then rebuild the node from its \
-         peers under a new id: paxosctl member replace {name} NEW"
+         it will not start again with the same release. If the others run another release, install \
+         theirs (`paxosctl rollback` or `paxosctl up`). Otherwise the memory, disk or program of \
+         this node is faulty, or the others continued from an older copy of a disk. In the last \
+         case, this node holds writes that the others have lost. Keep {data_dir} until the cause is \
+         known. Then rebuild the node from its peers under a new id: \
+         paxosctl member replace {name} NEW"
     )]
     Outvoted { name: String, data_dir: PathBuf, contradiction: String },
     #[error(
@@ -48,17 +53,22 @@ pub enum RetiredError {
     RunsTwice { name: String, data_dir: PathBuf },
 }
 
-/// Returns an error if a file says that this node must not start again. A file that this release
-/// cannot read is an error too.
-pub fn refuse(data_dir: &Path, name: &str) -> Result<()> {
+/// Returns an error if a file says that this release must not start. A file that it cannot read is
+/// an error too. Returns `Some` if another release was outvoted.
+pub fn refuse_start(data_dir: &Path, name: &str) -> Result<Option<Outvoted>> {
     if let Some(text) = TOMBSTONE.read(data_dir)? {
         bail!(RetiredError::Removed { path: TOMBSTONE.path(data_dir), text });
     }
-    if let Some(contradiction) = OUTVOTED.read(data_dir)? {
-        let (name, data_dir) = (name.to_owned(), data_dir.to_owned());
-        bail!(RetiredError::Outvoted { name, data_dir, contradiction });
+    match Outvoted::read(data_dir)? {
+        Some(outvoted) if outvoted.release == *RELEASE => Err(outvoted.into_error(data_dir, name)),
+        outvoted => Ok(outvoted),
     }
-    Ok(())
+}
+
+/// Returns an error if this node was removed, or was outvoted under any release.
+pub fn refuse(data_dir: &Path, name: &str) -> Result<()> {
+    refuse_start(data_dir, name)?
+        .map_or(Ok(()), |outvoted| Err(outvoted.into_error(data_dir, name)))
 }
 
 /// Stores on disk that configuration `number` has removed this node from the cluster.
@@ -66,7 +76,49 @@ pub fn mark_removed(data_dir: &Path, number: u32) -> io::Result<()> {
     TOMBSTONE.write(data_dir, &format!("removed by configuration {number}"))
 }
 
-/// Stores on disk that the data of this node differs from the data of a majority.
-pub fn mark_outvoted(data_dir: &Path, contradiction: &str) -> io::Result<()> {
-    OUTVOTED.write(data_dir, contradiction)
+/// The content of the file `outvoted`: the data of this node differs from the data of a majority.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Outvoted {
+    /// The release that has computed this data.
+    pub release: String,
+    /// The last slot after which the state is known to be right. Later snapshots may be wrong.
+    pub confirmed: Slot,
+    pub contradiction: String,
+}
+
+impl Outvoted {
+    pub fn write(&self, data_dir: &Path) -> io::Result<()> {
+        let Outvoted { release, confirmed, contradiction } = self;
+        OUTVOTED.write(data_dir, &format!("{release} {} {contradiction}", confirmed.0))
+    }
+
+    fn read(data_dir: &Path) -> Result<Option<Outvoted>> {
+        let Some(text) = OUTVOTED.read(data_dir)? else { return Ok(None) };
+        if let [release, slot, contradiction] = Vec::from_iter(text.splitn(3, ' '))[..]
+            && let Ok(confirmed) = slot.parse().map(Slot)
+        {
+            let (release, contradiction) = (release.to_owned(), contradiction.to_owned());
+            return Ok(Some(Outvoted { release, confirmed, contradiction }));
+        }
+        bail!(
+            "{} is damaged; nothing was changed. Replace the node under a new id with `paxosctl \
+             member replace`",
+            OUTVOTED.path(data_dir).display()
+        )
+    }
+
+    /// Removes the file, after another release has replayed the journal with success.
+    pub(crate) fn remove(self, data_dir: &Path) -> Result<()> {
+        tracing::warn!(
+            "release {} was outvoted on this node; this release tries again",
+            self.release
+        );
+        let failure = || format!("cannot remove {}", OUTVOTED.path(data_dir).display());
+        OUTVOTED.remove(data_dir).with_context(failure)
+    }
+
+    fn into_error(self, data_dir: &Path, name: &str) -> anyhow::Error {
+        let (name, data_dir) = (name.to_owned(), data_dir.to_owned());
+        RetiredError::Outvoted { name, data_dir, contradiction: self.contradiction }.into()
+    }
 }

@@ -42,6 +42,12 @@ impl SmallFile {
         }
     }
 
+    /// Removes the file durably.
+    pub(crate) fn remove(&self, data_dir: &Path) -> io::Result<()> {
+        std::fs::remove_file(self.path(data_dir))?;
+        std::fs::File::open(data_dir)?.sync_all()
+    }
+
     /// Writes the file durably.
     pub(crate) fn write(&self, data_dir: &Path, content: &str) -> io::Result<()> {
         assert!(!content.contains('\n'), "`{content}` has more than one line");

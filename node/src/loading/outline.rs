@@ -6,6 +6,7 @@ use std::ops::Range;
 use journal::{Entry, Refusal};
 use paxos::{Ballot, Evicted, NodeId, OnDisk, Record, Slot};
 
+use crate::consensus::replay_check::ReplayCheck;
 use crate::disk::log_reader::StoredLog;
 use crate::wire::{self, JournalRecord, PeerDisk};
 
@@ -22,6 +23,7 @@ pub(super) struct Outline {
     tail: Tail,
     /// The reports of the peers, by node id and incarnation (the random id of the data directory).
     pub(super) peer_disks: BTreeMap<(NodeId, u64), PeerDisk>,
+    pub(super) replay: ReplayCheck,
 }
 
 impl Outline {
@@ -40,6 +42,7 @@ impl Outline {
         for record in wire::decode_records(bytes)? {
             match record {
                 JournalRecord::Log(record) => self.add(record),
+                JournalRecord::Confirmed { slot, hash } => self.replay.expect((slot, hash)),
                 JournalRecord::PeerDisk(disk) => {
                     self.peer_disks.insert((disk.node, disk.incarnation), disk);
                 }

@@ -19,8 +19,12 @@ const NAME_DIGITS: usize = 12;
 /// Identifies this build. If `paxosctl` has installed the program, this is the beginning of its
 /// digest. Otherwise, it is the git commit.
 pub static BUILD: LazyLock<String> = LazyLock::new(|| {
-    let name = DEPLOY_FOLDER.get().and_then(|_| release_name(Path::new("/proc/self/exe")));
-    name.unwrap_or_else(|| crate::GIT_SHA.to_owned())
+    if DEPLOY_FOLDER.get().is_some() { RELEASE.clone() } else { crate::GIT_SHA.to_owned() }
+});
+
+/// The beginning of the digest of this program. The first use reads the whole program.
+pub(crate) static RELEASE: LazyLock<String> = LazyLock::new(|| {
+    release_name(Path::new("/proc/self/exe")).unwrap_or_else(|| crate::GIT_SHA.to_owned())
 });
 
 /// The folder into which `paxosctl` has installed this node. Not set for other nodes.

@@ -11,6 +11,8 @@ pub enum LinkEvent {
     Connected(NodeId),
     /// The connection to this peer is lost.
     Disconnected(NodeId),
+    /// Another process of this peer has connected. This event comes before its state hashes.
+    Restarted(NodeId),
     /// The messages, parts of snapshots and state hashes that arrived with one read, in order.
     Received { from: NodeId, frames: Vec<Frame> },
 }

@@ -104,6 +104,13 @@ impl Arrival {
             former.close.notify_one();
         }
         peer.alive.notify_waiters();
+        let process = self.hello.process;
+        if lane == Lane::Control
+            && peer.last_process.replace(Some(process)).is_some_and(|last| last != process)
+        {
+            // Sending fails only if the node is stopping.
+            let _ = shared.events[lane as usize].send(LinkEvent::Restarted(peer.id)).await;
+        }
         let mut gone = peer.gone.subscribe();
         let outcome = tokio::select! {
             biased;

@@ -60,6 +60,8 @@ pub(super) struct Peer {
     /// While this is true, the node reads nothing from the peer, as if the network lost its packets.
     /// Only an injected fault sets it (`consensus_thread/fault_injection.rs`).
     pub(super) is_deaf: Cell<bool>,
+    /// The random number of the last process that has connected on the control lane.
+    pub(super) last_process: Cell<Option<u64>>,
 }
 
 /// An incoming connection whose handshake is finished.
@@ -218,6 +220,7 @@ impl Shared {
                 reached_at: Cell::default(),
                 knows_us_at: Cell::default(),
                 is_deaf: Cell::new(false),
+                last_process: Cell::default(),
             });
             added.push(Rc::clone(&peer));
             self.peers.borrow_mut().insert(id, peer);

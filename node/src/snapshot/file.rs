@@ -73,6 +73,23 @@ pub fn newest_on(disk: &dyn Disk) -> io::Result<Slot> {
     Ok(disk.list()?.iter().filter_map(|name| slot_of(name)).max().unwrap_or(Slot::FIRST))
 }
 
+/// Renames the snapshots that cover a slot after `slot`, so that no node loads them.
+pub fn set_aside_after(disk: &dyn Disk, slot: Slot) -> io::Result<()> {
+    for name in disk.list()? {
+        let is_later = slot_of(&name).is_some_and(|below| below > slot.next());
+        if rules::rule!(UnconfirmedSnapshotIsSetAside, is_later) {
+            let aside = format!("outvoted-{name}");
+            disk.rename(&name, &aside)?;
+            tracing::warn!(
+                file = %disk.path(&aside).display(),
+                "this snapshot may hold wrong data, so the node does not use it; delete it when \
+                 the node is healthy again"
+            );
+        }
+    }
+    sync_names(disk)
+}
+
 /// Lists complete snapshot files, oldest first: the first slot that the file does not cover, and
 /// its size in bytes. Removes unfinished files.
 fn list(disk: &dyn Disk) -> Result<Vec<(Slot, u64)>, SnapshotError> {

@@ -42,13 +42,18 @@ pub struct PeerDisks {
 pub enum JournalRecord {
     Log(Record),
     PeerDisk(PeerDisk),
+    /// The state hash of a majority after this slot: see `consensus/replay_check.rs`.
+    Confirmed {
+        slot: Slot,
+        hash: u128,
+    },
 }
 
 impl JournalRecord {
     pub fn log(self) -> Option<Record> {
         match self {
             JournalRecord::Log(record) => Some(record),
-            JournalRecord::PeerDisk(_) => None,
+            JournalRecord::PeerDisk(_) | JournalRecord::Confirmed { .. } => None,
         }
     }
 

@@ -474,6 +474,7 @@ impl Cluster {
     /// does this from time to time.
     pub(crate) fn exchange_states(&mut self) {
         for from in 0..self.nodes.len() {
+            self.nodes[from].ask_for_confirmation();
             let states = self.nodes[from].take_unsent_states();
             if states.is_empty() {
                 continue;

@@ -44,6 +44,17 @@ fn records_keep_their_format() {
     }
 }
 
+#[test]
+fn confirmed_hash_keeps_its_format() {
+    let name = format!("confirmed-{RECORD_VERSION}.hex");
+    let record = JournalRecord::Confirmed { slot: Slot(4), hash: (0xfeed << 64) + 7 };
+    let mut bytes = Vec::new();
+    record.encode(&mut bytes);
+    let today = golden::lines([("confirmed", bytes)]);
+    golden::check(&name, "RECORD_VERSION in node/src/wire/record.rs", &today);
+    assert_eq!(wire::decode_records(&golden::read_lines(&name)[0].1), Ok(vec![record]));
+}
+
 /// An example of what a node stores about the disk of another node, here n2.
 const PEER_DISK: PeerDisk = PeerDisk {
     node: NodeId(2),
@@ -366,10 +377,16 @@ fn outvoted_file_keeps_its_format() {
     let path = directory.path().join("outvoted");
     let refuse = || retired::refuse(directory.path(), "n3");
     refuse().expect("nobody has outvoted it");
-    retired::mark_outvoted(directory.path(), "behind slot 64 the nodes differ").unwrap();
+    let outvoted = retired::Outvoted {
+        release: "0123456789ab".to_owned(),
+        confirmed: Slot(60),
+        contradiction: "behind slot 64 the nodes differ".to_owned(),
+    };
+    outvoted.write(directory.path()).unwrap();
     let today = fs::read_to_string(&path).unwrap();
     golden::check("outvoted-1.txt", "OUTVOTED in node/src/disk/retired.rs", &today);
     fs::write(&path, golden::read("outvoted-1.txt")).unwrap();
+    assert_eq!(retired::refuse_start(directory.path(), "n3").unwrap(), Some(outvoted));
     let error = refuse().unwrap_err().to_string();
     for words in
         ["differs from the data of the other members: behind slot 64", "paxosctl member replace n3"]

@@ -87,6 +87,15 @@ impl Follower {
         snapshot_disk: FaultyDisk,
         skipped: Vec<Position>,
     ) -> Follower {
+        Follower::try_start(journal, snapshot_disk, skipped)
+            .unwrap_or_else(|error| panic!("{error:#}"))
+    }
+
+    pub fn try_start(
+        journal: FaultyDisk,
+        snapshot_disk: FaultyDisk,
+        skipped: Vec<Position>,
+    ) -> anyhow::Result<Follower> {
         let behaviour = config::Behaviour { window_bytes: TAIL_BYTES / 2, ..Default::default() };
         let origin = Origin {
             name: "n2".to_owned(),
@@ -100,13 +109,13 @@ impl Follower {
             process: ProcessId { start: 2, nonce: 0 },
             skipped,
         };
-        let start = load(origin, NOW, &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}"));
+        let start = load(origin, NOW, &mut |_| ())?;
         let metrics = Arc::new(Metrics::new("0", "0"));
         let shared: Arc<dyn Disk> = Arc::new(snapshot_disk.clone());
         let (snapshots, jobs) =
             Snapshots::new(Arc::clone(&shared), EVERY_BYTES, start.snapshots, metrics);
         let (log_reader, reads) = LogReader::new(start.log);
-        Follower {
+        Ok(Follower {
             journal,
             snapshot_disk,
             node: start.engine,
@@ -118,7 +127,7 @@ impl Follower {
             sent: Vec::new(),
             files: Files::new(shared),
             journal_bytes: 0,
-        }
+        })
     }
 
     /// Tells the node that these slots are chosen. Each slot increments a counter, and sets a

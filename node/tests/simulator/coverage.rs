@@ -28,6 +28,7 @@ rare! {
     OlderSnapshotUsed: "a node restarted from its older snapshot",
     SentFromJournal: "evicted entries were read from the journal for a peer",
     AppliedFromJournal: "a starting node applied entries that it did not keep in memory",
+    HashRecorded: "a journal recorded a confirmed state hash",
     JournalTrimmed: "a journal was trimmed",
     RotRefused: "a node refused to start on a damaged journal",
     RotHarmless: "a node started although its disk was damaged",

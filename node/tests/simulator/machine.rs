@@ -110,6 +110,8 @@ pub struct Process {
     stops_at_once: bool,
     /// The last leader that this node's heartbeats named (see [`Broken::ContentForEver`]).
     was_happy_with: Option<NodeId>,
+    /// When the process sends its state hashes next.
+    next_states_us: u64,
     snapshots: Snapshots,
     pub links: Links,
     decoder: FrameDecoder,
@@ -166,6 +168,7 @@ pub struct Turned {
     pub is_gone: bool,
     /// Whether the process was told to stop and may stop now.
     pub has_left: bool,
+    pub records_hash: bool,
     /// Whether writers are throttled to let a peer catch up.
     pub slows: bool,
     /// Whether the replica has asked for entries from the journal.
@@ -348,6 +351,7 @@ impl Machine {
             broken,
             stops_at_once: false,
             was_happy_with: None,
+            next_states_us: 0,
             job: None,
             node,
             appender,

@@ -51,6 +51,8 @@ impl Simulation {
             && (self.cut_next_install && process.is_installing()
                 || self.cut_next_storeless && !has_store);
         let runs_twice = process.node.runs_twice();
+        let differs = process.node.replay.failure();
+        let is_outvoted = process.node.divergence.outvoted().is_some();
         machine.remember_lease();
         // A node on an older copy of its disks is not checked, because no peer accepts its
         // messages.
@@ -61,6 +63,12 @@ impl Simulation {
             }
             if runs_twice {
                 self.checker.fail(format!("{node} believes that it runs twice"));
+            }
+            if let Some(differs) = differs {
+                self.checker.fail(format!("{node} stops: {differs}"));
+            }
+            if is_outvoted {
+                self.checker.fail(format!("{node} is outvoted"));
             }
             self.checker.said(node, &turned.said, turned.claimed);
         }
@@ -155,6 +163,7 @@ impl Simulation {
 
     fn carry_out(&mut self, node: NodeId, nonce: u64, turned: Turned) {
         self.coverage.add(Rare::WritersSlowed, u64::from(turned.slows));
+        self.coverage.add(Rare::HashRecorded, u64::from(turned.records_hash));
         self.coverage.add(Rare::BatchResent, turned.counts.batches_resent);
         self.coverage.add(Rare::BatchVoid, turned.counts.batches_void);
         self.coverage.add(Rare::EntryVoid, turned.counts.entries_void);

@@ -19,7 +19,7 @@ impl Replica {
         let wanted = self.acceptor.start_of_tail(applied_below, tail_bytes);
         // Without this record, a restart would have to load the entries into memory again.
         if wanted > self.journal.chosen_below {
-            self.call(self.now, output, Replica::record_chosen_below);
+            self.record_chosen(output);
         }
         // Before the sync, a reader could find an older value of a slot, which was not chosen.
         let (position, evictable_below) = self.journal.evictable;

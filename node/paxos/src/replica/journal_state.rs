@@ -8,7 +8,7 @@ use rules::rule;
 use super::Replica;
 use crate::ballot::{NodeId, Slot};
 use crate::message::Message;
-use crate::output::{Position, Record, Withheld};
+use crate::output::{Output, Position, Record, Withheld};
 
 /// Invariant: between two calls of the replica, every message to another node in `withheld` waits
 /// for records that are not synced yet.
@@ -92,6 +92,11 @@ impl Replica {
     pub(super) fn record(&mut self, record: Record) {
         self.journal.written.0 += 1;
         self.output.records.push(record);
+    }
+
+    /// Records now which slots are chosen, so that a restart applies them without other nodes.
+    pub fn record_chosen(&mut self, output: &mut Output) {
+        self.call(self.now, output, Replica::record_chosen_below);
     }
 
     /// Records which slots are chosen, unless the journal contains this already.

@@ -56,7 +56,7 @@ impl Append {
     ///
     /// [`Consensus::checkpoint`]: crate::consensus::Consensus::checkpoint
     pub fn of(effects: &mut Effects, disks: &PeerDisks) -> Option<Append> {
-        if effects.records.is_empty() && disks.news.is_empty() {
+        if !effects.has_records() && disks.news.is_empty() {
             return None;
         }
         let trimmed_below = |record: &Record| match record {
@@ -68,7 +68,9 @@ impl Append {
         let must_write = trim_below.is_some() || effects.records.iter().any(promises);
         let checkpoint =
             [&effects.checkpoint[..], &wire::encode_records(&[], &disks.all)].concat().into();
-        let records = effects.records.drain(..).map(JournalRecord::Log);
+        let confirmed =
+            effects.confirmed.take().map(|(slot, hash)| JournalRecord::Confirmed { slot, hash });
+        let records = effects.records.drain(..).map(JournalRecord::Log).chain(confirmed);
         let records =
             records.chain(disks.news.iter().copied().map(JournalRecord::PeerDisk)).collect();
         Some(Append { records, checkpoint, position: effects.position, must_write, trim_below })

@@ -36,7 +36,21 @@ impl Process {
             Ok(Some(Frame::Durable { promised, last_slot })) => {
                 self.links.stated(from, Remembered { promised, last_slot });
             }
+            Ok(Some(Frame::States(states))) => {
+                self.node.receive_states(from, states);
+                if self.node.divergence.has_wanted() {
+                    self.send_states();
+                }
+            }
             other => panic!("a frame of {from} cannot be read: {other:?}"),
+        }
+    }
+
+    fn send_states(&mut self) {
+        let states = self.node.take_unsent_states();
+        let members = self.node.configuration().members.keys();
+        for peer in members.filter(|id| !states.is_empty() && **id != self.node.replica.id()) {
+            self.outbox.push(*peer, Frame::States(states.clone()), false);
         }
     }
 
@@ -112,6 +126,11 @@ impl Process {
         let _ = self.leaving.transfer(&mut self.node, now);
         let journal_bytes = state.written_bytes.load(std::sync::atomic::Ordering::Relaxed);
         self.snapshots.tick(now, &mut self.node, &self.outbox, journal_bytes);
+        if now.mono_us >= self.next_states_us {
+            self.next_states_us = now.mono_us + 100 * crate::MS;
+            self.node.ask_for_confirmation();
+            self.send_states();
+        }
         let Remembered { promised, last_slot } = self.links.durable;
         for peer in self.links.due(now) {
             self.outbox.push(peer, Frame::Durable { promised, last_slot }, false);
@@ -188,9 +207,10 @@ impl Process {
         turned.more = std::mem::take(&mut effects.more);
         turned.records = effects.records.clone();
         turned.position = effects.position;
-        let disks = match effects.records.is_empty() {
-            true => PeerDisks::default(),
-            false => self.links.disks_for_journal(),
+        turned.records_hash = effects.confirmed.is_some();
+        let disks = match effects.has_records() {
+            true => self.links.disks_for_journal(),
+            false => PeerDisks::default(),
         };
         if let Some(append) = Append::of(&mut effects, &disks) {
             self.state.hand_over(append.len_bytes(), now.mono_us);
