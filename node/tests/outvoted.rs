@@ -7,6 +7,8 @@ use std::sync::Arc;
 use crate::processes::{Process, Site};
 use config::NodeConfig;
 use journal::{Group, Journal, Options, RealDisk};
+use monitoring::crash::Position;
+use node::disk::skipped;
 use node::log::batch::BatchBuilder;
 use node::log::entry::{Entry, Head};
 use node::log::order::{BatchName, ProcessId};
@@ -46,6 +48,72 @@ fn outvoted_node_stops_and_does_not_start_again() {
             assert!(said.contains(words), "`{words}` is missing: {said}");
         }
         assert_eq!(said.contains("node started"), starts == 1, "{said}");
+    }
+    // The log itself is wrong, so another release does not get to the peers.
+    blame_another_release(&site.configs[2]);
+    expect_refused_replay(&site, 3);
+}
+
+fn blame_another_release(config: &NodeConfig) {
+    let file = config.data_dir.join("outvoted");
+    std::fs::write(&file, format!("other-{}", std::fs::read_to_string(&file).unwrap())).unwrap();
+}
+
+fn expect_refused_replay(site: &Site, id: u32) {
+    let (code, said) = site.start(id, &[]).ended();
+    assert_eq!(code, Some(EXIT_DATA), "{said}");
+    assert!(said.contains("computes other data") && !said.contains("node started"), "{said}");
+}
+
+/// Lets a node leave out the first write of `node` in any of the first slots, like a bad release.
+fn skip_first_write(config: &NodeConfig, node: NodeId) {
+    for slot in 1..=SLOTS {
+        let position = Position { slot, node: node.0.into(), start: 1, batch: 0, index: 0 };
+        skipped::add(&config.data_dir, position).unwrap();
+    }
+}
+
+#[test]
+fn another_release_does_not_load_the_wrong_snapshot_of_an_outvoted_node() {
+    let site = Site::format();
+    for config in &site.configs {
+        write_log(config, FORMER_MEMBER, b"right");
+    }
+    let config = &site.configs[2];
+    skip_first_write(config, FORMER_MEMBER);
+    let alone = site.start(3, &[]);
+    until("a snapshot begins", || site.ask(3, &["admin", "snapshot", "65"]).status.success());
+    until("a wrong snapshot", || alone.said().contains("snapshot written"));
+    drop(alone);
+    let _others = [site.start(1, &[]), site.start(2, &[])];
+    until("a write without n3", || site.set("before"));
+    assert_eq!(site.start(3, &[]).ended().0, Some(EXIT_DATA));
+
+    std::fs::remove_file(config.data_dir.join("skipped")).unwrap();
+    blame_another_release(config);
+    let _repaired = site.start(3, &[]);
+    until("n3 serves all keys", || site.answers(3, "EXISTS key before\r\n", ":2"));
+    assert!(!config.data_dir.join("outvoted").exists());
+}
+
+/// A stopping node waits only one second for its peers.
+mod alone_on_machine {
+    use super::*;
+
+    #[test]
+    fn write_just_before_a_stop_of_all_nodes_is_checked_by_each_replay() {
+        let site = Site::format();
+        let nodes = [1, 2, 3].map(|id| site.start(id, &[]));
+        until("all nodes serve", || (1..=3).all(|id| site.answers(id, "EXISTS key\r\n", ":0")));
+        assert!(site.answers(1, "SET key value\r\n", "+OK"));
+        for node in &nodes {
+            node.signal("TERM");
+        }
+        assert_eq!(nodes.map(|node| node.ended().0), [Some(0); 3]);
+        for config in &site.configs {
+            skip_first_write(config, NodeId(1));
+            expect_refused_replay(&site, config.id);
+        }
     }
 }
 

@@ -90,7 +90,12 @@ fn updated_node_fails_its_trial_or_is_outvoted_and_goes_back() {
     cluster.good_release_serves(100);
 
     // A snapshot covers the script, so no replay executes it, and the trial succeeds.
-    cluster.ctl(&["backup", "-n", "n3"]).expect(0);
+    let admin = |words: &str| -> serde_json::Value {
+        let command = format!("/opt/paxos/paxos-host node admin {words}");
+        serde_json::from_str(&site.lab.output("n3", &command).unwrap()).unwrap()
+    };
+    let below = admin("status")["applied_slot"].as_u64().unwrap() + 1;
+    until("a snapshot", || admin(&format!("snapshot {below}"))["below"].as_u64() >= Some(below));
     cluster.ctl(&["up", "--yes", "-n", "n3"]).expect(0);
     let changed = cluster.ask("n3", &["RENAME", "missing", "other"]).unwrap_err();
     assert_eq!(changed.detail(), Some("No such key"));
