@@ -1,6 +1,7 @@
 //! Compares what the nodes report about a request that crashes them. All functions are pure.
 
 use hosts::{Host, Inventory};
+use monitoring::backup::Survey;
 use monitoring::crash::{Crash, CrashReport, Position};
 
 use crate::error::{Error, Kind, Result};
@@ -87,6 +88,17 @@ pub(crate) fn refuse_applied(
         _ => None,
     };
     Error::merge(hosts.iter().filter_map(refusal).collect())
+}
+
+/// Returns an error if a journal has a state hash that includes the request. Unlike the record of the
+/// applied slots, this proof survives a power cut.
+pub(crate) fn refuse_confirmed(disks: &[Survey], position: Position) -> Result<()> {
+    let slot = position.slot;
+    if disks.iter().all(|disk| disk.confirmed_slot < slot) {
+        return Ok(());
+    }
+    let why = format!("a majority has applied slot {slot}, so clients may have seen its effects");
+    Err(Error::new(Kind::Guard, DOING).because(why).hint(OTHER_WAYS))
 }
 
 fn applied_by(host: &Host, position: Position) -> String {

@@ -144,6 +144,7 @@ mod tests {
         Survey {
             snapshot_below: 1,
             last_slot: 9,
+            confirmed_slot: 8,
             time_ms: 0,
             configuration: 0,
             members: (1..=4).map(member).collect(),
@@ -153,6 +154,14 @@ mod tests {
 
     /// A node whose disk is damaged does not start. If `lost` counted it for the majority,
     /// `recover` would refuse to work, although the cluster cannot start either.
+    #[test]
+    fn request_under_a_recorded_hash_cannot_be_skipped() {
+        let disks = [Survey { confirmed_slot: 0, ..disk(None) }, disk(None)];
+        let refuses =
+            |at: &str| crate::crashes::refuse_confirmed(&disks, at.parse().unwrap()).is_err();
+        assert!(refuses("8.1.1.0.0") && !refuses("9.1.1.0.0"));
+    }
+
     #[test]
     fn damaged_disks_are_no_majority() {
         let (whole, damaged) = (disk(None), disk(Some("bad checksum")));

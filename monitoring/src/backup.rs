@@ -43,6 +43,8 @@ pub struct Survey {
     pub snapshot_below: u64,
     /// The highest slot whose value is on the disk.
     pub last_slot: u64,
+    /// The highest slot whose state hash is in the journal. A majority has applied this slot.
+    pub confirmed_slot: u64,
     /// Time of the last write, by the leader's wall clock, in milliseconds since 1970.
     pub time_ms: u64,
     /// Number of the newest configuration on this disk.

@@ -224,16 +224,27 @@ fn load_snapshot(config: &NodeConfig, path: &Path) -> Result<(RestoredState, Opt
     Ok((newest.unwrap_or_else(|| RestoredState::nothing(initial)), unreadable))
 }
 
-/// Calls `add` with each record that can be read. Returns the damage of the journal, if it has any.
+struct JournalFindings {
+    damage: Option<String>,
+    /// The highest slot with a recorded state hash.
+    confirmed: Slot,
+}
+
+/// Calls `add` with each record of the log that can be read.
 fn read_journal(
     journal: &StoppedJournal,
     mut add: impl FnMut(Record) -> Result<()>,
-) -> Result<Option<String>> {
+) -> Result<JournalFindings> {
+    let mut confirmed = Slot::ZERO;
     // An error of `add` is no damage of the journal.
     let mut added = Ok(());
     let mut visit = |entry: Entry<'_>, usable: fn(Record) -> Option<Record>| {
         let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
-        let records = wire::decode_records(bytes)?.into_iter().filter_map(JournalRecord::log);
+        let records = wire::decode_records(bytes)?;
+        if let [JournalRecord::Confirmed { slot, .. }] = records[..] {
+            confirmed = confirmed.max(slot);
+        }
+        let records = records.into_iter().filter_map(JournalRecord::log);
         if added.is_ok() {
             added = records.filter_map(usable).try_for_each(|mut record| {
                 skip::leave_out(&mut record, &journal.skipped);
@@ -247,7 +258,7 @@ fn read_journal(
         // Also use the entries after the damaged part of the journal.
         journal::salvage(&journal.disk, &mut |entry| drop(visit(entry, salvaged)))?;
     }
-    added.map(|()| damage.map(|error| error.to_string()))
+    added.map(|()| JournalFindings { damage: damage.map(|error| error.to_string()), confirmed })
 }
 
 /// Returns what a record proves if it may come after the damaged part of a journal.
@@ -276,7 +287,7 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
     let mut log = Log::default();
     let mut last_slot = Slot::ZERO;
     let mut last_stamp = None;
-    let damage = read_journal(&journal, |record| {
+    let JournalFindings { damage, confirmed } = read_journal(&journal, |record| {
         if let Record::Accepted { slot, value, .. } | Record::Chosen { slot, value } = &record {
             last_slot = last_slot.max(*slot);
             last_stamp = last_stamp.max(stamp(value).map(|time_ms| (*slot, time_ms)));
@@ -299,6 +310,7 @@ pub fn survey(config: &NodeConfig, path: &Path) -> Result<Survey> {
     Ok(Survey {
         snapshot_below: loaded.below.0,
         last_slot: last_slot.max(configuration.slot).max(loaded.below.previous()).0,
+        confirmed_slot: confirmed.0,
         time_ms: time_ms
             .unwrap_or(loaded.store.time_ms().saturating_add_signed(loaded.store.behind_ms())),
         configuration: configuration.number,

@@ -120,6 +120,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     HashFollowsChosenRecord: replay::last_accepted_slot_is_checked_without_peers,
     ReplayIsChecked: replay::replay_with_another_result_is_refused_and_changes_nothing,
     UncheckedStateIsNotUsed: replay::node_that_needs_peers_for_its_replay_uses_no_unchecked_state,
+    UncheckedStateIsNotUsed: exactly_once::node_serves_no_client_before_its_last_recorded_hash,
     UnconfirmedSnapshotIsSetAside: replay::wrong_snapshots_of_an_outvoted_release_are_not_loaded,
 });
 

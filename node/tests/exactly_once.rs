@@ -269,6 +269,19 @@ pub(crate) fn idle_cluster_confirms_its_last_slot_and_then_sends_no_hashes() {
     }
 }
 
+#[test]
+pub(crate) fn node_serves_no_client_before_its_last_recorded_hash() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    for place in [follower, leader] {
+        let client = cluster.client(place);
+        cluster.nodes[place].replay.expect((paxos::Slot(1_000), 7));
+        cluster.wait(100);
+        cluster.send(place, client, "GET k");
+        cluster.wait(500);
+        assert_eq!(cluster.replies(place, client), "");
+    }
+}
+
 /// Two nodes differ, and the third member is down. So it is unknown which state is right, and both
 /// nodes must stop.
 #[test]

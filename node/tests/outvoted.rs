@@ -106,11 +106,14 @@ mod alone_on_machine {
         let nodes = [1, 2, 3].map(|id| site.start(id, &[]));
         until("all nodes serve", || (1..=3).all(|id| site.answers(id, "EXISTS key\r\n", ":0")));
         assert!(site.answers(1, "SET key value\r\n", "+OK"));
+        until("all nodes have it", || (1..=3).all(|id| site.answers(id, "EXISTS key\r\n", ":1")));
         for node in &nodes {
             node.signal("TERM");
         }
         assert_eq!(nodes.map(|node| node.ended().0), [Some(0); 3]);
         for config in &site.configs {
+            let path = config.data_dir.with_file_name("node.toml");
+            assert!(node::survivor::survey(config, &path).unwrap().confirmed_slot > 1);
             skip_first_write(config, NodeId(1));
             expect_refused_replay(&site, config.id);
         }

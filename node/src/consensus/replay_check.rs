@@ -50,7 +50,7 @@ pub struct ReplayCheck {
 impl ReplayCheck {
     /// Adds a hash from the journal. The last hash is not enough, because a later write can hide a
     /// difference. If there are too many hashes, every second one is dropped.
-    pub(crate) fn expect(&mut self, state: State) {
+    pub fn expect(&mut self, state: State) {
         if self.expected.len() == EXPECTED_MAX {
             self.expected = self.expected.iter().copied().skip(1).step_by(2).collect();
         }
