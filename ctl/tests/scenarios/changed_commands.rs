@@ -55,7 +55,6 @@ impl Cluster {
     #[track_caller]
     fn update_fails(&self, args: &[&str]) {
         let said = self.ctl(&[&["up", "--yes"], args].concat());
-        println!("{}", said.stderr);
         let said = said.says(REASON).says(&format!("went back to release {}", self.good));
         assert_ne!(said.code, 0);
     }
@@ -94,7 +93,7 @@ fn updated_node_fails_its_trial_or_is_outvoted_and_goes_back() {
         let command = format!("/opt/paxos/paxos-host node admin {words}");
         serde_json::from_str(&site.lab.output("n3", &command).unwrap()).unwrap()
     };
-    let below = admin("status")["applied_slot"].as_u64().unwrap() + 1;
+    let below = admin("status")["applied_slot"].as_str().unwrap().parse::<u64>().unwrap() + 1;
     until("a snapshot", || admin(&format!("snapshot {below}"))["below"].as_u64() >= Some(below));
     cluster.ctl(&["up", "--yes", "-n", "n3"]).expect(0);
     let changed = cluster.ask("n3", &["RENAME", "missing", "other"]).unwrap_err();

@@ -27,8 +27,8 @@ const EXPECTED_MAX: usize = 1 << 16;
 #[error(
     "this release computes other data from the log than the cluster has confirmed: after slot \
      {slot}, the state hash is {computed:032x} instead of {confirmed:032x}. This node does not \
-     start, and its data is unchanged. Start the release that executed these writes (`paxosctl \
-     rollback` or `paxosctl up`). If that release fails too, use `paxosctl member replace`"
+     start, and its data is unchanged. It needs the release that executed these writes; after a \
+     trial, its host goes back by itself. If that release fails too, use `paxosctl member replace`"
 )]
 pub struct ReplayDiffers {
     pub slot: Slot,
