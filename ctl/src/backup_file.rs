@@ -100,7 +100,9 @@ pub async fn finish(
     file.sync_all().await.map_err(common::file_error("write", path))?;
     drop(file);
     let found = check(releases, partial.path()).await?;
-    if found.as_ref().is_some_and(|found| found.facts != *expected) {
+    // The host may run another release, which reports other facts about the same file.
+    let content = |it: &BackupFacts| (it.cluster_uuid.clone(), it.below, it.state_hash.clone());
+    if found.as_ref().is_some_and(|found| content(&found.facts) != content(expected)) {
         let doing = format!("the backup {} is damaged", path.display());
         return Err(Error::new(Kind::Internal, doing)
             .because("its state hash differs from that of the snapshot on the host")

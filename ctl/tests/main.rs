@@ -6,6 +6,7 @@ mod bad_input;
 mod cannot_serve;
 mod chaos;
 mod clients;
+mod compatibility;
 mod dev_tools;
 mod disk_trouble;
 mod failover;

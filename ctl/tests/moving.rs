@@ -69,7 +69,8 @@ fn all_types_move_in_and_out_without_a_difference() {
         let said = cluster.ctl(&["import", &old.url]).expect(0);
         said.says("imported and compared 15 keys").says("with an expiry time: 2");
         assert_eq!(cluster.call(DETAILS), old.call(DETAILS), "{name}");
-        cluster.ctl(&["export", &new.url]).expect(0);
+        let said = cluster.ctl(&["export", &new.url, "-o", "json"]).expect(0);
+        crate::compatibility::check_json("export", &said.json().to_string());
         for lines in ["DEBUG DIGEST", "XINFO GROUPS jobs", DETAILS] {
             assert_eq!(new.call(lines), old.call(lines), "{name}: {lines}");
         }

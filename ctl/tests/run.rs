@@ -127,6 +127,7 @@ fn runs_end_with_a_summary_and_a_verdict_and_can_go_on() {
     let (out, talk) = run(&[&more[..], &["--clients", "4"]].concat());
     assert!(talk.contains("warning: a cluster of 2 servers survives no more failures"), "{talk}");
     let last: serde_json::Value = serde_json::from_str(out.lines().last().unwrap()).unwrap();
+    crate::compatibility::check_json("run", &last.to_string());
     assert_eq!(last["event"], "result", "{out}");
     assert_eq!(last["verdict"], "holds", "{out}");
 }
