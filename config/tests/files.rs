@@ -350,12 +350,12 @@ fn members_are_checked_against_each_other() {
        |
        = hint: write a host and a port, such as "10.0.0.11:7380"
     "#);
-    let none = "cluster_uuid = \"0123456789abcdef0123456789abcdef\"\nmember = []\n";
+    let none = "schema = 1\ncluster_uuid = \"0123456789abcdef0123456789abcdef\"\nmember = []\n";
     insta::assert_snapshot!(Members::parse(none, "members.toml").unwrap_err(), @r"
     error: the cluster has 0 voters
      --> members.toml:3:10
       |
-    2 | member = []
+    3 | member = []
       |          ^^
       |
       = hint: a cluster needs 1 to 9 voters
