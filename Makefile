@@ -224,6 +224,10 @@ FRESH_PARTS = $(or $(ONLY),package source test debian)
 test-fresh: $(if $(filter package,$(FRESH_PARTS)),test-setup compile-dev dist) ## run the lines of README on a clean Debian (needs root); ONLY='package source test debian' selects
 	@$(SCRIPTS)/fresh '$(DEV)' '$(DIST)' $(FRESH_PARTS)
 
+.PHONY: test-arm
+test-arm: compile ## check under emulation that ARM computes the same bytes: golden log, scripts, a mixed cluster; ARM_NODE=another paxos-node
+	@$(SCRIPTS)/test-arm $(if $(ARM_NODE),'$(ARM_NODE)')
+
 test-setup:
 	@.ci/setup test
 
@@ -234,6 +238,7 @@ test-long: ## run all tests, also those that take hours: the optimised build, 10
 	$(MAKE) test-dist
 	$(MAKE) test-fresh
 	$(MAKE) sim SEEDS=100000 PROFILE=sim FROM=$$(date +%s)00000
+	$(MAKE) test-arm
 	$(MAKE) model
 	$(MAKE) mutants
 	$(MAKE) nemesis SECONDS=600

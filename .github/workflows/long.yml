@@ -23,6 +23,7 @@ jobs:
           - test-dist
           - test-fresh
           - sim SEEDS=100000 PROFILE=sim FROM=$(date +%s)00000
+          - test-arm
           - model
           - mutants
           - nemesis SECONDS=600

@@ -29,6 +29,7 @@ mod measures;
 mod membership;
 mod memory;
 mod mixed_presets;
+mod mixed_processors;
 mod moving;
 mod no_doubt;
 mod node_program;

@@ -24,7 +24,7 @@ pub struct LocalNode {
     pub name: String,
     pub listen: Listen,
     pub dir: PathBuf,
-    pub(super) binary: PathBuf,
+    pub binary: PathBuf,
     /// See [`Spec::broken_rule`].
     broken_rule: Option<String>,
     child: Option<ChildProcess>,
