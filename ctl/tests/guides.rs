@@ -13,9 +13,10 @@ const FOLDERS: [&str; 5] = ["", "deploy", "monitoring", "node", "node/paxos"];
 
 /// Targets of `make` that no test runs, because they compile or take long. The tests
 /// only check that `make` knows them.
-const NOT_RUN: [&str; 15] = [
+const NOT_RUN: &[&str] = &[
     "compile",
     "sim",
+    "test-arm",
     "test-dist",
     "test",
     "test-fresh",
@@ -29,6 +30,7 @@ const NOT_RUN: [&str; 15] = [
     "compat",
     "failover",
     "move",
+    "upgrade",
 ];
 
 struct Guide {
