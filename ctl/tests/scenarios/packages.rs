@@ -153,8 +153,7 @@ fn release_has_one_name_on_all_hosts_through_join_update_and_rollback() {
         version.split_once(", node ").expect("a release").1[..12].to_owned()
     };
     let hosts_run = |releases: [&str; 3]| {
-        ctl(&HEALTHY);
-        let status = ctl(&["status", "-o", "wide-json"]).json();
+        let status = ctl(&[&HEALTHY[..], &["-o", "wide-json"]].concat()).json();
         assert_eq!(status["hosts"][2]["facts"]["arch"], other.as_deref().unwrap_or(ARCH));
         for (index, release) in releases.into_iter().enumerate() {
             let (host, row) = (&status["hosts"][index], &status["rows"][index]);
@@ -175,7 +174,7 @@ fn release_has_one_name_on_all_hosts_through_join_update_and_rollback() {
         let said = site.ctl(&inventory, &["member", "add", "n3", "--yes"]);
         said.says("built without the programs for it").says("make dist");
     }
-    ctl(&["member", "add", "n3", "--yes"]).says("3 of 3 voters caught up");
+    ctl(&["member", "add", "n3", "--yes"]).says("is a voter now");
     hosts_run([&first, &first, &first]);
     ctl(&["up"]).says("No changes");
 
