@@ -27,7 +27,7 @@ export CARGO_INCREMENTAL := 0
 
 .PHONY: help compile compile-dev compile-dist dist-setup dist clean run soak up gen down kill show ssh_up ssh_down ssh_show test bench greedy sim \
         lab_up lab_down monitor_up monitor_down check style docs test-setup mutants model measures fuzz nemesis \
-        compat failover move test-hosts test-dist test-fresh test-long
+        compat failover move upgrade test-hosts test-dist test-fresh test-long
 
 help: ## list all targets
 	@sed -n 's/^\([a-z_-]*\):.*## \(.*\)/  \1|\2/p' $(MAKEFILE_LIST) | column -t -s '|' 2>/dev/null \
@@ -186,6 +186,9 @@ mutants: ## break each rule of the protocol, journal, node, disks and clients, a
 
 nemesis: compile-dev ## inject all faults into real nodes for SECONDS (needs root); SEED=n repeats a schedule, BROKEN=ReportedValuesAreAdopted tests nodes that break this rule
 	@$(if $(SEED),NEMESIS_SEED='$(SEED)') $(SCRIPTS)/nemesis '$(or $(SECONDS),75)' '$(BROKEN)'
+
+upgrade: ## update a cluster of the git revision FROM=v0.1.0 to this work tree, roll back and finish, under checked load (needs root)
+	@$(SCRIPTS)/upgrade '$(FROM)' '$(TARGET)'
 
 fuzz: ## fuzz TARGET=resp, wire, journal, restore, inventory, … for SECONDS (needs cargo-fuzz)
 	@$(SCRIPTS)/fuzz '$(if $(filter command line,$(origin TARGET)),$(TARGET))' '$(or $(SECONDS),60)'

@@ -22,6 +22,7 @@ mod problem;
 mod read;
 pub mod reader;
 pub mod spanned;
+mod store_versions;
 mod tls;
 pub mod validate;
 
@@ -30,4 +31,5 @@ pub use check::VOTERS_MAX;
 pub use node::*;
 pub use presets::{PRESETS, is_path, preset, preset_names, unknown_preset};
 pub use problem::{NOWHERE, Problem, Problems, Severity, Span};
+pub use store_versions::{Marker, StoreVersions};
 pub use tls::{ClientTls, hide_private_keys};

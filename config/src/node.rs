@@ -126,8 +126,8 @@ pub struct Members {
     /// uses the value in its own `node.toml`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drift_percent: Option<u32>,
-    /// The store version, which says how nodes execute commands. `None` means 1, also in later
-    /// releases, because the first configuration of a cluster must never change.
+    /// The store version at the first slot of the log. If it is missing, the node uses the newest one
+    /// of its release, and saves it in its copy of `members.toml`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_version: Option<u32>,
     #[serde(rename = "member")]

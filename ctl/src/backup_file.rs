@@ -224,7 +224,7 @@ mod tests {
         std::fs::write(&path, "#!/bin/sh\nulimit -d >&2; exit 1\n").unwrap();
         std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755))
             .unwrap();
-        let release = Release { path, digest: String::new(), bytes: 0 };
+        let release = Release { path, digest: String::new(), bytes: 0, store_versions: None };
         let releases = BTreeMap::from([(std::env::consts::ARCH.to_owned(), release)]);
         let error = check(&releases, Path::new("forged.paxos")).await.unwrap_err();
         assert_eq!(error.causes[1], (CHECK_BYTES_MAX >> 10).to_string());

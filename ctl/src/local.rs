@@ -220,6 +220,23 @@ impl LocalCluster {
         .await
     }
 
+    /// Does the work of `up --finish`. Returns the new store version, or `None` if nothing was to do.
+    pub async fn finish_update(&mut self, within: Duration) -> Result<Option<u32>> {
+        let is_finished = |it: &NodeStatus| it.store_version_on_disk >= it.store_version_newest;
+        let unfinished = self.statuses().await.into_iter().flatten().find(|it| !is_finished(it));
+        let Some(version) = unfinished.map(|it| it.store_version_newest) else { return Ok(None) };
+        let raise = format!("admin member settings --store-version {version}");
+        self.wait(within, "the update was not finished", |nodes, leader, statuses, _| {
+            if statuses.iter().flatten().all(|it| it.configuration.store_version < version) {
+                // The leader refuses this request until all members have connected.
+                let _ = nodes[leader as usize - 1].command(&raise);
+            }
+            statuses.iter().all(|status| status.as_ref().is_some_and(is_finished))
+        })
+        .await?;
+        Ok(Some(version))
+    }
+
     /// Waits until there is a leader and `is_reached` returns true. The last argument of
     /// `is_reached` is the time from the beginning of this call until the nodes were read.
     async fn wait(

@@ -79,7 +79,11 @@ impl Site {
     }
 
     pub(crate) fn command(&self, inventory: &Path, args: &[&str]) -> Command {
-        let mut command = Command::new(paxosctl_binary());
+        self.command_of(paxosctl_binary(), inventory, args)
+    }
+
+    pub(crate) fn command_of(&self, paxosctl: &str, inventory: &Path, args: &[&str]) -> Command {
+        let mut command = Command::new(paxosctl);
         command
             .current_dir(self.folder.path())
             .env_remove("PAXOS_INVENTORY")

@@ -4,6 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use config::{Marker, StoreVersions};
+
 /// Returns the folder with the programs under test. `make test` names the programs that users get,
 /// in `PAXOS_PROGRAMS`. A plain `cargo test` uses those of the last `cargo build`.
 pub(crate) fn programs() -> PathBuf {
@@ -41,4 +43,22 @@ pub(crate) fn paxosctl_binary() -> &'static str {
 /// Cargo builds it together with the tests (`.ci/tests`).
 pub(crate) fn node_that_can_break_rules() -> PathBuf {
     existing(debug_programs().join("paxos-node"))
+}
+
+/// Returns the store versions that the node program in this file applies.
+pub(crate) fn store_versions_of(program: &Path) -> StoreVersions {
+    StoreVersions::of_program(&std::fs::read(program).unwrap()).expect("each node has a marker")
+}
+
+/// Writes a node program that poses as the release `count` store versions after this one. Only its marker
+/// differs. Returns its newest store version.
+pub(crate) fn write_later_release(path: &Path, count: u32) -> u32 {
+    let newest = store_versions_of(node_binary()).newest + count;
+    let mut program = std::fs::read(node_binary()).unwrap();
+    let offset = Marker::find(&program).unwrap();
+    program[offset..][..8]
+        .copy_from_slice([newest - 1, newest].map(u32::to_le_bytes).as_flattened());
+    std::fs::write(path, program).unwrap();
+    std::fs::set_permissions(path, node_binary().metadata().unwrap().permissions()).unwrap();
+    newest
 }

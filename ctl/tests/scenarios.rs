@@ -30,5 +30,6 @@ mod ssh_logins;
 mod status;
 mod thin_link;
 mod two_clusters;
+mod update;
 mod users;
 mod verbs;

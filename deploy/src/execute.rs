@@ -12,8 +12,8 @@ use crate::preflight;
 use crate::progress::Progress;
 use crate::run::Run;
 use crate::steps::{
-    await_removal, backups, catch_up, change, data, install, members_toml, reboot, restart, skip,
-    start_stop,
+    await_removal, await_snapshots, backups, catch_up, change, data, install, members_toml, reboot,
+    restart, skip, start_stop,
 };
 
 /// Runs `work` while this command holds the operator lock. Writes an entry to the audit log of every
@@ -139,6 +139,16 @@ impl Run<'_> {
             Step::ChangeSettings(settings) => {
                 Box::pin(self.one_by_one(hosts, async |run, plan| {
                     change::change_settings(run, plan, settings).await
+                }))
+            }
+            Step::RaiseStoreVersion { to, .. } => {
+                Box::pin(self.one_by_one(&hosts[..1], async |run, _| {
+                    change::raise_store_version(run, *to).await
+                }))
+            }
+            Step::AwaitSnapshots { store_version } => {
+                Box::pin(self.on_each(hosts, async |run, member, _| {
+                    await_snapshots::run(run, member, *store_version).await
                 }))
             }
             Step::CopyInventory => Box::pin(self.on_each(hosts, install::copy_inventory)),

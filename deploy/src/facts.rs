@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use config::StoreVersions;
 use monitoring::crash::CrashReport;
 use monitoring::format::{harmless, harmless_text, parse_harmless};
 use monitoring::health::Finding;
@@ -59,6 +60,12 @@ pub struct Facts {
     pub history: History,
     /// The release and settings before the last change. `None` after a rollback.
     pub former: Option<Former>,
+    /// The store versions that the release of `former` applies.
+    #[serde(skip)]
+    pub former_store_versions: Option<StoreVersions>,
+    /// The store versions that the snapshots need. Left out if the node reports its status.
+    #[serde(skip)]
+    pub stored_versions: Option<StoreVersions>,
     /// The former data folder, if the inventory names a new one and the data was not moved yet.
     pub data_left_in: Option<String>,
     pub process: Option<Process>,
@@ -244,6 +251,8 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         backup_job: survey.backup_job,
         history: survey.history.map_or(Ok(History::default()), |json| History::parse(&json))?,
         former: survey.former.map(|(deployment, text)| Former { deployment, text }),
+        former_store_versions: survey.former_store_versions,
+        stored_versions: survey.stored_versions,
         data_left_in: survey.data.left_in.map(word),
         process: survey.process,
         service: survey.service,

@@ -25,6 +25,7 @@ mod schedule;
 mod show;
 mod skip;
 mod step;
+mod store_version;
 mod up;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,7 @@ pub use risks::{Risk, RiskKind};
 pub use schedule::Scheduled;
 pub use skip::skip;
 pub use step::{Activation, Step};
+pub use store_version::finish;
 pub use up::up;
 
 #[derive(Clone, Debug, Serialize)]
@@ -71,6 +73,9 @@ pub struct Plan {
     #[serde(skip)]
     pub has_unread_hosts: bool,
     pub notes: Vec<String>,
+    /// The store version that stays off after this plan, until `up --finish`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unfinished_store_version: Option<u32>,
     /// The changes of other operators that this plan undoes, oldest first. See [`Plan::review`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub undone: Vec<Undone>,
@@ -88,6 +93,8 @@ pub enum Goal {
     Inventory,
     /// The hosts match the inventory in the settings that need no restart.
     Reloaded,
+    /// The cluster uses only the newest store version of its release.
+    Finished,
     Stopped,
     /// Like `Stopped`, for selected nodes. Other commands ask before they start these nodes.
     Held,
@@ -233,6 +240,7 @@ impl Plan {
             goal,
             has_unread_hosts: inventory.hosts.iter().any(|host| !facts.contains_key(&host.id)),
             notes: drift::warnings(inventory, facts),
+            unfinished_store_version: None,
             undone: Vec::new(),
             risks: BTreeSet::new(),
             pins: BTreeMap::new(),
@@ -317,7 +325,7 @@ impl Plan {
     /// Returns whether the hosts differ from the inventory. Then the plan has steps, or notes about
     /// differences that `up` does not change, such as another membership.
     pub fn differs(&self) -> bool {
-        !self.is_empty() || !self.notes.is_empty()
+        !self.is_empty() || !self.notes.is_empty() || self.unfinished_store_version.is_some()
     }
 
     pub fn restarts(&self) -> usize {

@@ -6,6 +6,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use config::StoreVersions;
 use monitoring::format::harmless;
 use paxos_host::layout;
 
@@ -23,6 +24,8 @@ pub struct Release {
     /// The result of [`digest::of_program_for`].
     pub digest: String,
     pub bytes: u64,
+    /// `None` if the program has no [`config::Marker`].
+    pub store_versions: Option<StoreVersions>,
 }
 
 impl Release {
@@ -106,7 +109,8 @@ fn read(path: &Path, hint: &str) -> Result<(String, Release)> {
     file.read_exact(&mut head).map_err(unreadable)?;
     let arch = elf_machine(&head).map_err(error)?.to_owned();
     let digest = digest::of_program_for(&arch, &file).map_err(unreadable)?;
-    Ok((arch, Release { path: path.to_owned(), digest, bytes }))
+    let store_versions = StoreVersions::of_program(&std::fs::read(path).map_err(unreadable)?);
+    Ok((arch, Release { path: path.to_owned(), digest, bytes, store_versions }))
 }
 
 /// Returns the architecture in an ELF header, as `uname -m` names it.

@@ -83,7 +83,9 @@ pub fn members_toml(
             http: host.http_endpoint(),
         });
     }
-    Ok(Members { cluster_uuid: cluster_uuid.to_owned(), members, ..Members::default() }.to_toml())
+    let store_version = identities.values().filter_map(|it| it.store_version_newest).min();
+    let cluster_uuid = cluster_uuid.to_owned();
+    Ok(Members { cluster_uuid, members, store_version, ..Members::default() }.to_toml())
 }
 
 /// Returns the text of the settings file that the inventory names. `None` for a preset.

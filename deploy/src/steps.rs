@@ -2,6 +2,7 @@
 //! them.
 
 pub(crate) mod await_removal;
+pub(crate) mod await_snapshots;
 pub(crate) mod backups;
 pub(crate) mod catch_up;
 pub(crate) mod change;

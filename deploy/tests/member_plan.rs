@@ -15,7 +15,7 @@ const LEADER: u32 = 2;
 
 /// Returns a cluster with the running members n1 to n3. n4 is in the inventory, but has no files
 /// yet.
-fn serving() -> World {
+pub(crate) fn serving() -> World {
     let mut world = World::running();
     let n4 = "[[host]]\nname = \"n4\"\nid = 4\naddress = \"10.0.0.14\"\n";
     rewrite(&mut world, |text| text.to_owned() + n4);
@@ -67,7 +67,7 @@ fn members(world: &mut World, roles: &[(u32, MemberRole)]) {
     }
 }
 
-fn stop(world: &mut World, id: u32) {
+pub(crate) fn stop(world: &mut World, id: u32) {
     world.of(id).process = None;
     world.of(id).status = None;
 }
@@ -88,7 +88,10 @@ fn start_n4_as(world: &mut World, name: &str) {
     world.facts.insert(4, facts);
 }
 
-fn with<T>(world: &World, ask: impl Fn(&DesiredState<'_>, &BTreeMap<u32, Facts>) -> T) -> T {
+pub(crate) fn with<T>(
+    world: &World,
+    ask: impl Fn(&DesiredState<'_>, &BTreeMap<u32, Facts>) -> T,
+) -> T {
     let desired =
         DesiredState { inventory: &world.inventory, releases: &world.releases, fresh_uuid: "" };
     ask(&desired, &world.facts)
@@ -368,58 +371,29 @@ fn settings(world: &World, asked: ClusterSettings) -> Result<Plan> {
 }
 
 /// A change of the settings takes one request to the leader, or none if the settings are already in
-/// effect. The store version cannot be lowered, or raised above what a member supports. This is
-/// checked before the request.
+/// effect.
 #[test]
 fn change_of_settings_takes_one_request_to_the_leader() {
     let mut world = serving();
     for facts in world.facts.values_mut().filter_map(|facts| facts.status.as_mut()) {
         let configuration = &mut facts.configuration;
         (configuration.lease_ms, configuration.drift_percent) = (Some(100), Some(20));
-        configuration.store_version = 2;
-        facts.store_version_newest = if facts.id == 3 { 3 } else { 4 };
     }
-    let asked =
-        ClusterSettings { lease_ms: Some(80), drift_percent: Some(10), store_version: Some(3) };
+    let asked = ClusterSettings { lease_ms: Some(80), drift_percent: Some(10) };
     let plan = settings(&world, asked).unwrap();
     assert_eq!(
         plan.lines(),
         [
-            "~ n2  change cluster settings: leases of 80 ms, clock drift of 10 %, store version 3",
+            "~ n2  change cluster settings: leases of 80 ms, clock drift of 10 %",
             "! a clock drift below 20 % is safe only if NTP never adjusts the speed of the clocks. \
              Otherwise a deposed leader may serve stale reads",
-            "! the store version can never be lowered. After this change, no member can return to a release \
-             that does not support the new version",
         ]
     );
-    let words = ["--lease-ms", "80", "--drift-percent", "10", "--store-version", "3"];
+    let words = ["--lease-ms", "80", "--drift-percent", "10"];
     assert_eq!(asked.flags(), words);
-    let same = ClusterSettings {
-        lease_ms: Some(100),
-        store_version: Some(2),
-        ..ClusterSettings::default()
-    };
+    let same = ClusterSettings { lease_ms: Some(100), ..ClusterSettings::default() };
     assert!(settings(&world, same).unwrap().is_empty());
 
-    let store =
-        |version| ClusterSettings { store_version: Some(version), ..ClusterSettings::default() };
-    let error = settings(&world, store(1)).unwrap_err();
-    assert!(
-        error.to_string().contains("store version 2 is in effect, and it is never lowered"),
-        "{error}"
-    );
-    let error = settings(&world, store(4)).unwrap_err();
-    assert_eq!((error.kind, error.host.as_deref()), (Kind::Guard, Some("n3")));
-    assert!(
-        error.to_string().contains(
-            "supports store versions up to 3 only, but every member must support store version 4"
-        ),
-        "{error}"
-    );
-    stop(&mut world, 1);
-    let error = settings(&world, store(3)).unwrap_err();
-    assert_eq!(error.host.as_deref(), Some("n1"));
-    assert!(error.to_string().contains("does not answer"), "{error}");
     stop(&mut world, LEADER);
     assert_eq!(settings(&world, same).unwrap_err().kind, Kind::Unavailable);
 }

@@ -111,6 +111,7 @@ impl World {
             path: PathBuf::from("target/release/paxos-node"),
             digest: "a".repeat(64),
             bytes: 1 << 20,
+            store_versions: None,
         };
         let facts = (1..=3)
             .map(|id| (id, Facts { arch: "x86_64".to_owned(), ..Facts::default() }))

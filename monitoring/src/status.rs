@@ -160,6 +160,8 @@ pub struct NodeStatus {
     pub backup: Option<crate::backup_job::Report>,
     /// The newest store version (how commands are executed) that this program supports.
     pub store_version_newest: u32,
+    /// The oldest store version that this node may need to replay its log.
+    pub store_version_on_disk: u32,
     /// Cluster settings in this node's `node.toml` that the configuration in effect overrides.
     pub file_differs: Vec<String>,
     /// Addresses in this node's `node.toml` whose port differs from the port in the cluster

@@ -418,11 +418,29 @@ fn isolated_member_gets_a_next_step() {
 }
 
 #[test]
+fn update_is_unfinished_until_no_node_needs_the_former_version() {
+    let hints = |in_effect, on_disk_of_n3| {
+        let mut samples = cluster(3);
+        for id in 1..=3 {
+            let status = status(&mut samples, id);
+            status.store_version_newest = 2;
+            status.configuration.store_version = in_effect;
+            status.store_version_on_disk = if id == 3 { on_disk_of_n3 } else { in_effect };
+        }
+        hints_of(&judged(&samples)).concat()
+    };
+    assert!(hints(1, 1).contains("store version 2 is still off: `paxosctl up --finish`"));
+    assert!(hints(2, 1).contains("n3 has old snapshots"));
+    assert_eq!(hints(2, 2), "");
+}
+
+#[test]
 fn member_without_support_for_a_store_version_is_named() {
     let mut samples = cluster(3);
     for id in 1..=3 {
         status(&mut samples, id).configuration.store_version = 1;
         status(&mut samples, id).store_version_newest = 1;
+        status(&mut samples, id).store_version_on_disk = 1;
     }
     assert_eq!(hints_of(&judged(&samples)), Vec::<String>::new());
     for id in 1..=2 {

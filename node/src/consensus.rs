@@ -204,13 +204,18 @@ impl Consensus {
         }
         self.rounds.wanted = message.round.take().or(self.rounds.wanted);
         if std::mem::take(&mut message.wants_mark) {
-            match self.serves_as_leader() {
-                true => self.want_mark(),
-                false => self.own.want_entry(),
-            }
+            self.want_entry();
         }
         if let Some(store) = message.store_copy.take() {
             self.take_store_copy(store);
+        }
+    }
+
+    /// Makes sure that the log gets another entry, even if no client writes.
+    pub(crate) fn want_entry(&mut self) {
+        match self.serves_as_leader() {
+            true => self.want_mark(),
+            false => self.own.want_entry(),
         }
     }
 

@@ -112,12 +112,15 @@ pub(crate) fn start_engine(
     let mut output = Output::default();
     // A program that does not support this store version must not apply the journal.
     let newest = settings.store_version_newest;
-    refuse_unsupported(UnsupportedStoreVersion::of(&loaded.configuration, newest))?;
+    refuse_unsupported(UnsupportedStoreVersion::above(&loaded.configuration, newest))?;
+    if loaded.below > Slot::FIRST {
+        refuse_unsupported(UnsupportedStoreVersion::dropped(&loaded.configuration))?;
+    }
     let configuration = loaded.configuration.clone();
     let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
     let engine = Engine::checked_by(replay, replica, loaded, behaviour, process, output, now);
     check_applied(&engine)?;
-    refuse_unsupported(UnsupportedStoreVersion::of(engine.configuration(), newest))?;
+    refuse_unsupported(UnsupportedStoreVersion::above(engine.configuration(), newest))?;
     Ok(engine)
 }
 

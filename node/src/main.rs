@@ -70,6 +70,8 @@ enum Verb {
     Backup(BackupVerb),
     /// Print as JSON which request crashes the node at each start, and which slots it has applied.
     Crashes,
+    /// Print as JSON which store versions the snapshots of a stopped node need.
+    StoredVersions,
     /// Let a stopped node leave out a request. All nodes must do this before any of them starts, and
     /// only if none has applied the slot. `paxosctl skip` makes sure of both.
     Skip {
@@ -190,6 +192,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
             }
         }
         Some(Verb::Crashes) => say(&serde_json::to_string(&skipping::report(&config)?)?),
+        Some(Verb::StoredVersions) => {
+            say(&serde_json::to_string(&startup::stored_versions(&config)?)?)
+        }
         Some(Verb::Skip { position }) => skipping::skip(&config, position)?,
         Some(Verb::Backup(verb)) => run_backup(verb, &config, &path)?,
     }

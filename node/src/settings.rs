@@ -1,11 +1,16 @@
 //! Converts `node.toml` and `members.toml` into the settings of the parts of a node.
 
-use config::{Behaviour, ClientSecurity, Election, Members, NodeConfig, Reads};
+use config::{
+    Behaviour, ClientSecurity, Election, Marker, Members, NodeConfig, Reads, StoreVersions,
+};
 use paxos::{
     Configuration, ElectionStrategy, LeaseTerms, Limits, Member, NodeId, Role, Settings, Timing,
 };
 
-use store::STORE_VERSION_NEWEST;
+use store::{STORE_VERSION_NEWEST, STORE_VERSION_OLDEST};
+
+static MARKER: Marker =
+    Marker::new(StoreVersions { oldest: STORE_VERSION_OLDEST, newest: STORE_VERSION_NEWEST });
 
 /// Decodes the hex digits of a key or a number in a settings file.
 fn bytes(text: &str) -> Vec<u8> {
@@ -79,7 +84,7 @@ pub fn settings(behaviour: &Behaviour, id: NodeId, nonce: u64) -> Settings {
         lease_terms: lease_terms(behaviour.lease_ms, behaviour.drift_percent),
         takes_part_in_leases: behaviour.reads == Reads::Lease
             && behaviour.election == Election::Ballot,
-        store_version_newest: store_version_newest(),
+        store_version_newest: store_versions().newest,
         priority: behaviour.priority,
         limits: Limits {
             window_slots: behaviour.window_slots,
@@ -89,11 +94,14 @@ pub fn settings(behaviour: &Behaviour, id: NodeId, nonce: u64) -> Settings {
     }
 }
 
-/// The newest store version that this program supports. Tests can raise it (feature `mutants`).
-pub(crate) fn store_version_newest() -> u32 {
+/// The store versions that this program applies. Tests can set the newest one (feature `mutants`).
+pub(crate) fn store_versions() -> StoreVersions {
+    // Without `black_box`, the compiler would use the numbers directly, and drop the marker.
+    let versions = std::hint::black_box(&MARKER).versions();
     #[cfg(feature = "mutants")]
     if let Ok(version) = std::env::var("PAXOS_STORE_VERSION") {
-        return version.parse().expect("PAXOS_STORE_VERSION must be a number");
+        let newest: u32 = version.parse().expect("PAXOS_STORE_VERSION must be a number");
+        return StoreVersions { oldest: versions.oldest.max(newest.saturating_sub(1)), newest };
     }
-    STORE_VERSION_NEWEST
+    versions
 }

@@ -6,6 +6,9 @@
 //!
 //! The node trims only log entries that the *second* newest snapshot covers. If the newest snapshot
 //! is damaged, the second newest one and the log together still contain all data (PITFALLS 7).
+//!
+//! After the store version was raised, the node writes two snapshots without delay. Then it never replays
+//! an entry of the former version again, so the next release can drop that version.
 
 pub mod backup;
 mod durable;
@@ -38,7 +41,9 @@ use crate::status::metrics::{Metrics, SnapshotKind};
 use crate::wire::{FileId, TransferMessage};
 use store::StoreFigures;
 
-pub use self::file::{Found, SnapshotError, load_newest, newest_on, set_aside_after};
+pub use self::file::{
+    Found, SnapshotError, load_newest, newest_on, set_aside_after, store_versions_on,
+};
 pub use self::worker::{Done, Files, Job, Jobs, NewSnapshot};
 
 /// If the disk is full, the node writes a snapshot only if the log has at least this many bytes.
@@ -76,6 +81,8 @@ pub struct Snapshots {
     kept: BTreeMap<Slot, CompleteFile>,
     /// Unreadable snapshot files. They stay on the disk until a new snapshot is complete.
     unreadable: Vec<Slot>,
+    /// The store version at the first slot of the log.
+    first_store_version: Option<u32>,
     schedule: Schedule,
     writing: Option<Writing>,
     /// A received file that is loaded when the data thread has dropped the old store.
@@ -97,6 +104,8 @@ pub struct Snapshots {
 struct CompleteFile {
     bytes: u64,
     check: Check,
+    /// `None` if the head of the file cannot be read.
+    store_version: Option<u32>,
 }
 
 /// A file is checked before it is offered to a peer.
@@ -110,6 +119,7 @@ enum Check {
 
 struct Writing {
     below: Slot,
+    store_version: u32,
     /// The figures of the copy of the store that the snapshot thread writes.
     copy: StoreFigures,
     /// See [`NewSnapshot::written_bytes`].
@@ -134,7 +144,10 @@ impl Snapshots {
         metrics: Arc<Metrics>,
     ) -> (Snapshots, Jobs) {
         let ((jobs, received), (results, done)) = (channel(), channel());
-        let file = |(below, bytes)| (below, CompleteFile { bytes, check: Check::Missing });
+        let file = |(below, bytes)| {
+            let store_version = file::store_version_of(&*disk, below);
+            (below, CompleteFile { bytes, check: Check::Missing, store_version })
+        };
         let kept: BTreeMap<_, _> = found.into_iter().map(file).collect();
         let newest = kept.last_key_value().map_or(Slot::ZERO, |(below, _)| *below);
         let unreadable = file::skipped(&*disk, newest);
@@ -145,6 +158,7 @@ impl Snapshots {
             metrics,
             kept,
             unreadable,
+            first_store_version: None,
             schedule: Schedule::new(every_bytes),
             writing: None,
             to_load: None,
@@ -176,6 +190,21 @@ impl Snapshots {
     pub fn within(mut self, log_bytes_max: u64) -> Snapshots {
         self.log_share = LogShare::new(log_bytes_max, self.schedule.every_bytes);
         self
+    }
+
+    /// Sets the store version at the first slot of the log.
+    pub fn founded_with(mut self, store_version: u32) -> Snapshots {
+        self.first_store_version = Some(store_version);
+        self
+    }
+
+    /// Returns the oldest store version that a replay of this node's log may need.
+    pub fn store_version_on_disk(&self, consensus: &Consensus) -> u32 {
+        let has_whole_log =
+            self.kept.len() < 2 && consensus.replica.first_available() <= Slot::FIRST;
+        let of_log = self.first_store_version.filter(|_| has_whole_log);
+        let of_files = self.kept.values().rev().take(2).filter_map(|file| file.store_version);
+        of_files.chain(of_log).fold(consensus.configuration_in_effect().store_version, u32::min)
     }
 
     /// Returns the first slot that the newest snapshot does not cover.
@@ -328,12 +357,13 @@ impl Snapshots {
                     tracing::info!(below = %file.below, "replacing the data with a snapshot from a peer");
                     self.to_load = Some(file);
                 } else {
-                    self.has_arrived(now, file);
+                    self.has_arrived(now, file, configuration.store_version);
                 }
             }
             Done::RestoredState { file, loaded } => {
+                let store_version = loaded.configuration.store_version;
                 self.order(Job::Free(consensus.install(now, *loaded)));
-                self.has_arrived(now, file);
+                self.has_arrived(now, file, store_version);
             }
         }
     }
@@ -357,20 +387,24 @@ impl Snapshots {
     }
 
     /// Ends a transfer from a peer: the store now holds everything that this snapshot covers.
-    fn has_arrived(&mut self, now: Now, file: FileId) {
+    fn has_arrived(&mut self, now: Now, file: FileId, store_version: u32) {
         let FileId { below, bytes, .. } = file;
         if let Some(peer) = self.end_incoming(now, file, true) {
             tracing::info!(%peer, %below, bytes, "snapshot installed");
         }
-        self.kept.insert(below, CompleteFile { bytes, check: Check::Passed(file) });
+        let store_version = Some(store_version);
+        self.kept.insert(below, CompleteFile { bytes, check: Check::Passed(file), store_version });
         self.forget_old();
     }
 
     /// Registers a complete snapshot. Then trims the log entries that the second newest snapshot
     /// covers, except entries that a lagging peer still needs.
     fn keep(&mut self, below: Slot, bytes: u64, consensus: &mut Consensus) {
-        self.writing.take_if(|writing| writing.below == below);
-        self.kept.insert(below, CompleteFile { bytes, check: Check::Missing });
+        let store_version = match self.writing.take_if(|writing| writing.below == below) {
+            Some(writing) => Some(writing.store_version),
+            None => file::store_version_of(&*self.disk, below),
+        };
+        self.kept.insert(below, CompleteFile { bytes, check: Check::Missing, store_version });
         // If an unreadable file had the same name, the new file has replaced it.
         self.unreadable.retain(|bad| !self.kept.contains_key(bad));
         for below in std::mem::take(&mut self.unreadable) {
@@ -425,9 +459,15 @@ impl Snapshots {
         let is_full = consensus.is_full()
             && consensus.replica.log_bytes(first_available) >= FREED_BYTES_MIN
             && now.mono_us >= self.schedule.full_again_us;
+        let store_version = consensus.configuration_in_effect().store_version;
+        let is_outdated = self.store_version_on_disk(consensus) < store_version;
         let is_due = match self.schedule.retry_us {
             Some(retry_us) => now.mono_us >= retry_us,
-            None => is_full || self.schedule.has_grown_enough(self.sizes(consensus), &*self.disk),
+            None => {
+                is_full
+                    || is_outdated
+                    || self.schedule.has_grown_enough(self.sizes(consensus), &*self.disk)
+            }
         };
         if !is_due {
             return;
@@ -438,13 +478,16 @@ impl Snapshots {
             if is_full && first_available < self.newest_below() {
                 consensus.want_mark();
             }
+            if is_outdated {
+                consensus.want_entry();
+            }
             return;
         }
         self.schedule.snapshot_begins(now.mono_us + RETRY_US);
         consensus.begin_snapshot();
         self.log_share.snapshot_begins();
         let (below, copy) = (consensus.first_unpassed(), consensus.report.store);
-        self.writing = Some(Writing { below, copy, written_bytes: Arc::default() });
+        self.writing = Some(Writing { below, store_version, copy, written_bytes: Arc::default() });
     }
 }
 

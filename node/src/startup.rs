@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
-use config::{Members, NodeConfig};
+use config::{Members, NodeConfig, StoreVersions};
 use journal::{Disk, Journal, Options, RealDisk};
 use paxos::{Configuration, NodeId};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -29,7 +29,7 @@ use crate::mailboxes::Mailboxes;
 use crate::os::memory::{self, MemoryGuard};
 use crate::os::{clock, crash, descriptors, sockets, threads};
 use crate::peers::{self, LinkSettings, Links};
-use crate::settings::{configuration, is_open, settings};
+use crate::settings::{configuration, is_open, settings, store_versions};
 use crate::snapshot::{self, Snapshots, backup};
 use crate::status::http::{self, latest_status::LatestStatus};
 use crate::status::metrics::Metrics;
@@ -169,7 +169,8 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let (snapshots, jobs) =
         Snapshots::new(Arc::clone(&snapshot_disk), every_bytes, snapshots, metrics);
     jobs.start_thread(snapshot_disk, Arc::clone(&wake))?;
-    let snapshots = snapshots.behind(uncovered_bytes).within(log_bytes_max);
+    let snapshots =
+        snapshots.behind(uncovered_bytes).within(log_bytes_max).founded_with(members.store_version);
     let link_settings = LinkSettings {
         listen: config.listen.peer,
         security: config.security.peers,
@@ -247,10 +248,28 @@ pub(crate) fn members(config: &NodeConfig, config_path: &Path) -> Result<Configu
     let file = &config.behaviour;
     members.lease_ms.get_or_insert(file.lease_ms);
     members.drift_percent.get_or_insert(file.drift_percent);
+    members.store_version.get_or_insert(store_versions().newest);
     let configuration = configuration(&members);
     write_durably(&copy, &members.to_toml())
         .with_context(|| format!("cannot write {}", copy.display()))?;
     Ok(configuration)
+}
+
+/// Returns the store versions at which a start may begin its replay. The journal may raise the newest one.
+/// `None` before the first start. Changes nothing.
+pub fn stored_versions(config: &NodeConfig) -> Result<Option<StoreVersions>> {
+    let folder = config.data_dir.join(SNAPSHOT_DIR);
+    if !folder.exists() {
+        return Ok(None);
+    }
+    let mut versions = snapshot::store_versions_on(&RealDisk::open_to_read(&folder)?)?;
+    if versions.is_empty() {
+        let first = configuration(&Members::load(config.data_dir.join(MEMBERS_COPY))?);
+        // A new member of an old cluster waits for a snapshot, and never needs the first version.
+        versions.push(first.store_version.max(store_versions().oldest));
+    }
+    versions.sort_unstable();
+    Ok(Some(StoreVersions { oldest: versions[0], newest: versions[versions.len() - 1] }))
 }
 
 fn load(

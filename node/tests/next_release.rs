@@ -41,8 +41,8 @@ fn store_version_is_raised_when_all_members_support_it() {
     let old: Process = site.start(3, &[]);
     raise(&site, "n3 supports store versions up to 1, not 2");
     until("version 1 on all nodes", || (1..=3).all(|id| in_effect(&site, id) == Some(1)));
-    let refusal = "-ERR 'setnext' needs store version 2, but the cluster has version 1: upgrade \
-                   all nodes, then run `paxosctl member settings --store-version 2`";
+    let refusal = "-ERR 'setnext' needs store version 2, but the cluster has version 1: update \
+                   all nodes, then run `paxosctl up --finish`";
     assert!(site.ask_all("SETNEXT k\r\n", refusal));
 
     drop(old);

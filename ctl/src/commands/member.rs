@@ -72,11 +72,11 @@ enum Change {
         #[command(flatten)]
         new: NewMember,
     },
-    /// Change the leases or the store version of all members.
+    /// Change the leases of all members.
     ///
     /// These settings are in the replicated log. The settings in the files of the nodes are used
     /// only when a new cluster starts. The leader refuses a lease that does not fit the election
-    /// timeouts, and a store version that some member does not support.
+    /// timeouts.
     #[command(group = clap::ArgGroup::new("setting").required(true).multiple(true))]
     Settings {
         /// Length of the leases in milliseconds. While it has a lease, the leader answers reads
@@ -87,10 +87,6 @@ enum Change {
         /// adjusts the clocks.
         #[arg(long, value_name = "N", group = "setting", value_parser = clap::value_parser!(u32).range(1..=50))]
         drift_percent: Option<u32>,
-        /// The store version says how nodes execute commands. It can only be raised, and all
-        /// members must support it.
-        #[arg(long, value_name = "N", group = "setting", value_parser = clap::value_parser!(u32).range(1..))]
-        store_version: Option<u32>,
         #[command(flatten)]
         lock: LockWait,
     },
@@ -134,8 +130,8 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
             (new.name.as_str(), new.catch_up, &new.lock, none)
         }
         Change::Remove { name, lock } => (name.as_str(), Duration::ZERO, lock, none),
-        &Change::Settings { lease_ms, drift_percent, store_version, ref lock } => {
-            let settings = ClusterSettings { lease_ms, drift_percent, store_version };
+        &Change::Settings { lease_ms, drift_percent, ref lock } => {
+            let settings = ClusterSettings { lease_ms, drift_percent };
             ("", Duration::ZERO, lock, settings)
         }
     };

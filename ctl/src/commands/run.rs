@@ -52,7 +52,8 @@ pub struct Args {
     /// higher. The gateway listens at PORT + 3.
     #[arg(long, value_name = "PORT", default_value_t = 7379)]
     base_port: u16,
-    /// Continue with the data of the previous run, instead of removing it.
+    /// Continue with the data of the previous run, instead of removing it. A newer release finishes
+    /// its update at once, so the former release may not run with this data again.
     #[arg(long)]
     keep: bool,
     /// Begin with the data of this backup, to test it or to read old keys. Then no test clients run,
@@ -134,6 +135,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         }
     }
     cluster.wait_for_leader(ELECTION_WITHIN + loads_within, |_| true).await?;
+    if args.keep
+        && let Some(version) = cluster.finish_update(ELECTION_WITHIN).await?
+    {
+        context.ui.say(format!("updated the data of the previous run to store version {version}"));
+    }
 
     if args.chaos.chaos {
         let ui = context.ui.clone();

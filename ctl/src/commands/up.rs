@@ -1,4 +1,5 @@
 pub(super) mod authority;
+mod finish;
 mod saved;
 
 use std::path::PathBuf;
@@ -25,6 +26,9 @@ use saved::Saved;
 /// cluster keeps its quorum.
 ///
 /// To try a change on one node first, select it with -n. Then run `up` again for the others.
+///
+/// After an update, commands behave as before, and `rollback` still works. `up --finish` switches the
+/// new behaviour on.
 ///
 /// The plan names each change of settings. The command asks, even with --yes, before it locks
 /// clients out, lowers security, switches backups off, or undoes a `rollback`, a `stop -n` or the
@@ -55,6 +59,10 @@ pub struct Args {
     /// inventory. No host changes. Use this if the key of the CA was lost or stolen.
     #[arg(long, conflicts_with_all = ["plan", "out"])]
     new_ca: bool,
+    /// Only finish an update: switch on the new behaviour of the release that all nodes run. There is no
+    /// way back to the former release.
+    #[arg(long, conflicts_with_all = ["plan", "out", "new_ca", "no_restart", "skip_unreachable", "settle"])]
+    finish: bool,
 }
 
 const HAS_CHANGES: u8 = 10;
@@ -78,6 +86,13 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let inventory = common::load_inventory(context)?;
     if args.new_ca {
         return authority::create(context, &inventory).map(|()| ExitCode::SUCCESS);
+    }
+    let exit_code = |plan: &Plan| match args.detailed_exitcode && plan.differs() {
+        true => ExitCode::from(HAS_CHANGES),
+        false => ExitCode::SUCCESS,
+    };
+    if args.finish {
+        return Ok(exit_code(&finish::run(context, &inventory, &args.options.lock).await?));
     }
     common::show_insecure(context, &inventory);
     if args.plan.is_some() || args.out.is_some() {
@@ -113,9 +128,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let skipped = up.skipped(&applied.errors);
     if applied.report(context, "up", common::skipped_json(&skipped)) {
         context.say_next(&undo(&applied.plan, &context.selection_flags()));
+        let paxosctl = &context.ui.paxosctl;
         if up.selected.len() < inventory.hosts.len() {
-            let paxosctl = &context.ui.paxosctl;
             context.ui.say(format!("then: {paxosctl} {verb}   (updates the other nodes)"));
+        } else if applied.plan.unfinished_store_version.is_some() {
+            context.ui.say(format!("then: {paxosctl} up --finish   (when you trust this release)"));
         }
     }
     let is_new = applied.plan.hosts.iter().any(|host| host.steps.contains(&Step::Format));
@@ -129,8 +146,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     }
     user::suggest_first(context, &inventory, &fleet).await;
     common::except_on(skipped)?;
-    let has_changes = args.detailed_exitcode && applied.plan.differs();
-    Ok(if has_changes { ExitCode::from(HAS_CHANGES) } else { ExitCode::SUCCESS })
+    Ok(exit_code(&applied.plan))
 }
 
 impl Up<'_> {
@@ -149,6 +165,7 @@ impl Up<'_> {
         if self.no_restart {
             plan.limit_to_reloads(facts)?;
         }
+        plan.refuse_unfit_releases(facts)?;
         plan.review(&audit::operator(), facts);
         Ok(plan)
     }

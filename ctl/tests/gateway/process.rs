@@ -25,9 +25,13 @@ impl Gateway {
 
     /// `limits` are options of `prlimit`. The process has no inventory, no `HOME`, and cannot write to its folder.
     pub(crate) fn start_with(limits: &[&str], arguments: &str) -> Gateway {
+        Gateway::start_program(paxosctl_binary(), limits, arguments)
+    }
+
+    pub(crate) fn start_program(paxosctl: &str, limits: &[&str], arguments: &str) -> Gateway {
         let trace = NamedTempFile::new().unwrap();
         let mut command = Command::new("prlimit");
-        command.args(limits).args([paxosctl_binary(), "gateway", "--http=127.0.0.1:0"]);
+        command.args(limits).args([paxosctl, "gateway", "--http=127.0.0.1:0"]);
         command.args(arguments.split_whitespace());
         command.env_clear().current_dir("/proc").stderr(trace.reopen().unwrap());
         Gateway { process: spawn_child(command).unwrap(), trace }

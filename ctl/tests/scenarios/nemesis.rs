@@ -29,6 +29,7 @@ mod guardian;
 mod judge;
 mod members;
 mod network;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -139,14 +140,7 @@ fn history_is_linearizable_under_all_faults() {
     assert_eq!(routes.verdict(), Verdict::Holds, "{repeat}");
     behind_gateway::had_an_effect(&gateway, &routes);
     actors_had_an_effect(&record, &leader_changes_ns);
-    for kind in KINDS {
-        let count = succeeded.get(kind).copied().unwrap_or(0);
-        assert!(count >= OK_MIN, "unknown: only {count} {kind} succeeded, {OK_MIN} are needed");
-    }
-    assert!(missing.is_empty(), "unknown: these had no effect during the faults: {missing:?}");
-    for (suffix, count) in encoded {
-        assert!(count >= OK_MIN as u64, "unknown: only {count} writes to keys {suffix} succeeded");
-    }
+    clients_had_an_effect(&shared, &history, &missing);
     let idle: Vec<&Fault> = Fault::ALL.iter().filter(|fault| !acted.contains(fault)).collect();
     assert!(idle.is_empty(), "unknown: these faults had no visible effect: {idle:?}");
     let followed = shared.followed();
@@ -229,6 +223,19 @@ fn torment(
         routes.excuse(since_ns..routes.now_ns());
     }
     (acted, leader_changes_ns)
+}
+
+/// `missing` is the result of [`Shared::missing`] after the last fault.
+fn clients_had_an_effect(shared: &Shared, history: &History, missing: &[String]) {
+    let succeeded = judge::succeeded(history);
+    for kind in KINDS {
+        let count = succeeded.get(kind).copied().unwrap_or(0);
+        assert!(count >= OK_MIN, "unknown: only {count} {kind} succeeded, {OK_MIN} are needed");
+    }
+    assert!(missing.is_empty(), "unknown: these had no effect during the faults: {missing:?}");
+    for (suffix, count) in shared.encoded() {
+        assert!(count >= OK_MIN as u64, "unknown: only {count} writes to keys {suffix} succeeded");
+    }
 }
 
 fn actors_had_an_effect(record: &Record, leader_changes_ns: &[Range<u64>]) {

@@ -151,6 +151,10 @@ pub(crate) fn crashes(site: &Site) -> Result<Output> {
     node::ask(site, &["crashes"], IDENTITY_WITHIN)
 }
 
+pub(crate) fn stored_versions(site: &Site) -> Option<config::StoreVersions> {
+    serde_json::from_str(&node::demand(site, &["stored-versions"], IDENTITY_WITHIN).ok()?).ok()
+}
+
 pub(crate) fn skip_request(site: &Site, position: &str) -> Result<()> {
     service::keep_stopped(site)?;
     node::demand(site, &["skip", position], CHANGE_WITHIN).map(drop)

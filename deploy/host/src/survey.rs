@@ -4,6 +4,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use config::StoreVersions;
+
 use crate::data::{self, Readable};
 use crate::failure::Result;
 use crate::files::{is_missing, is_same_file, system_text};
@@ -60,6 +62,10 @@ pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
     }
     if let Some(former) = former {
         survey.former = read_settings(&former.settings)?.map(|text| (former.clone(), text));
+        if survey.releases.contains(&former.release) {
+            let program = fs::read(deploy.join(&layout::release(&former.release)));
+            survey.former_store_versions = StoreVersions::of_program(&program.unwrap_or_default());
+        }
     }
     for name in [layout::INVENTORY, layout::PRESET, layout::WIPING] {
         survey.digests.extend(deploy.digest(name).map(|digest| (name.to_owned(), digest)));
@@ -84,6 +90,9 @@ pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
             Ok(Output { status: 0, stdout, .. }) => survey.crashes = Some(stdout),
             Ok(Output { status: BAD_SETTINGS, .. }) => survey.refuses_settings = true,
             _ => {}
+        }
+        if survey.status.is_none() {
+            survey.stored_versions = data::stored_versions(site);
         }
     }
     Ok(survey)

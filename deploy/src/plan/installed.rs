@@ -97,6 +97,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
         host.deployment = facts[&host.id].former.as_ref().map(|former| former.deployment.clone());
         operators::record_rollback(host, facts);
     }
+    plan.refuse_unfit_releases(facts)?;
     let others = hosts.iter().filter(|host| former(host).is_some() && target(host).is_none());
     let others = others.map(|host| host.name.as_str()).collect::<Vec<_>>().join(",");
     if !others.is_empty() {

@@ -287,6 +287,7 @@ impl<'a> MembershipPlanner<'a> {
             };
             plan.steps.retain(|step| *step == Step::CopyInventory || is_first_set_up(step));
         } else {
+            super::store_version::refuse_unfit_release(&plan, self.facts)?;
             operators::record_update(&mut plan, self.facts);
             if !is_member && !plan.steps.contains(&Step::WriteCurrentMembers) {
                 plan.steps.push(Step::WriteCurrentMembers);

@@ -10,16 +10,12 @@ use serde::Serialize;
 pub struct ClusterSettings {
     pub lease_ms: Option<u64>,
     pub drift_percent: Option<u32>,
-    pub store_version: Option<u32>,
 }
 
 impl ClusterSettings {
     pub fn flags(&self) -> Vec<String> {
-        let named = [
-            ("--lease-ms", self.lease_ms),
-            ("--drift-percent", self.drift_percent.map(u64::from)),
-            ("--store-version", self.store_version.map(u64::from)),
-        ];
+        let named =
+            [("--lease-ms", self.lease_ms), ("--drift-percent", self.drift_percent.map(u64::from))];
         let given = named.into_iter().filter_map(|(name, number)| Some((name, number?)));
         given.flat_map(|(name, number)| [name.to_owned(), number.to_string()]).collect()
     }
@@ -27,7 +23,6 @@ impl ClusterSettings {
     pub fn are_in_effect(&self, configuration: &Configuration) -> bool {
         self.lease_ms.is_none_or(|lease_ms| configuration.lease_ms == Some(lease_ms))
             && self.drift_percent.is_none_or(|drift| configuration.drift_percent == Some(drift))
-            && self.store_version.is_none_or(|version| configuration.store_version == version)
     }
 }
 
@@ -35,8 +30,7 @@ impl fmt::Display for ClusterSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let lease = self.lease_ms.map(|lease_ms| format!("leases of {lease_ms} ms"));
         let drift = self.drift_percent.map(|percent| format!("clock drift of {percent} %"));
-        let version = self.store_version.map(|version| format!("store version {version}"));
-        let said: Vec<String> = [lease, drift, version].into_iter().flatten().collect();
+        let said: Vec<String> = [lease, drift].into_iter().flatten().collect();
         f.write_str(&said.join(", "))
     }
 }

@@ -8,6 +8,7 @@ impl Plan {
     /// Removes all steps of a plan for `up` that start a node, or take effect only with a start.
     pub fn limit_to_reloads(&mut self, facts: &AllFacts) -> Result<()> {
         self.goal = Goal::Reloaded;
+        self.unfinished_store_version = None;
         for host in self.hosts.iter_mut().filter(|host| !host.steps.is_empty()) {
             let found = &facts[&host.id];
             // The new certificate would be valid only for the new address.

@@ -25,6 +25,12 @@ impl Plan {
         for note in &self.notes {
             lines.push(format!("! {note}"));
         }
+        if let Some(version) = self.unfinished_store_version {
+            lines.push(format!(
+                "! the update is not finished until `paxosctl up --finish` switches store version \
+                 {version} on"
+            ));
+        }
         for Risk { kind, effect, .. } in &self.risks {
             lines.push(format!("! this plan {effect} (--allow {kind})"));
         }
@@ -39,6 +45,7 @@ impl Plan {
             let why = match self.goal {
                 Goal::Stopped | Goal::Held => "None of these nodes runs",
                 Goal::Started | Goal::Launched => "All these nodes run already",
+                Goal::Finished => "The last update is finished",
                 Goal::Restarted => "None of these hosts has a node of the cluster",
                 Goal::Inventory | Goal::Reloaded if self.has_unread_hosts => {
                     "Some hosts could not be read"
@@ -61,6 +68,9 @@ impl Plan {
         if self.hosts.iter().any(skips) {
             let nodes = count("node", &skips);
             return format!("Plan: leave out one request on {nodes}. All other writes stay.");
+        }
+        if self.goal == Goal::Finished {
+            return "Plan: finish the update. No node restarts.".to_owned();
         }
         if self.goal == Goal::Started {
             let started = count("node", &|host| host.steps.contains(&Step::Start));

@@ -73,6 +73,10 @@ pub enum Step {
     AwaitRemoval,
     /// Ask the leader to change the cluster settings.
     ChangeSettings(ClusterSettings),
+    /// Ask the leader to raise the store version of all members. It is never lowered again.
+    RaiseStoreVersion { from: u32, to: u32 },
+    /// Wait until both snapshots of the node have this store version.
+    AwaitSnapshots { store_version: u32 },
     /// Copy the newest inventory to the host.
     CopyInventory,
     /// Send a backup with the new settings, from the first of the hosts that have this step. If it
@@ -240,6 +244,16 @@ impl Step {
                 '~',
                 "change cluster settings",
                 &format!("change cluster settings: {settings}"),
+            ),
+            Step::RaiseStoreVersion { from, to } => words(
+                '~',
+                "raise the store version",
+                &format!("raise the store version from {from} to {to}, with no way back"),
+            ),
+            Step::AwaitSnapshots { store_version } => words(
+                '~',
+                "wait for new snapshots",
+                &format!("wait until both snapshots have store version {store_version}"),
             ),
             Step::CopyInventory => {
                 words('~', "copy the inventory to the hosts", "save the inventory on the host")

@@ -8,7 +8,7 @@ use paxos_host::protocol::Deployment;
 
 use super::{
     Activation, DesiredState, Goal, HostPlan, Membership, Plan, Step, addresses, backups, drift,
-    membership_of, newest_configuration, operators, preconditions,
+    membership_of, newest_configuration, operators, preconditions, store_version,
 };
 use crate::differences::Values;
 use crate::error::{Error, Result};
@@ -39,6 +39,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         cluster_uuid,
         notes: [drift::notes(inventory, facts), certificate_findings::notes(inventory, facts)]
             .concat(),
+        unfinished_store_version: store_version::unfinished(desired, facts),
         pins: pins(desired, facts),
         ..Plan::new(inventory, facts, Goal::Inventory)
     };

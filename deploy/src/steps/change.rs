@@ -86,6 +86,14 @@ pub(crate) async fn change_settings(
     Ok(())
 }
 
+pub(crate) async fn raise_store_version(run: &Run<'_>, to: u32) -> Result<()> {
+    let options = ["--store-version".to_owned(), to.to_string()];
+    let is_done = |c: &Configuration| c.store_version >= to;
+    ask_leader(run, "raise the store version", is_done, &["member", "settings"], &options).await?;
+    run.progress.step("cluster", format!("store version {to} is in effect"));
+    Ok(())
+}
+
 /// Changes the addresses of a member in the log to those that it has now. If there is no leader, first
 /// tells each member the new addresses of all others, so that they can elect a leader.
 pub(crate) async fn change_addresses(

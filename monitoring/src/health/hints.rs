@@ -55,6 +55,7 @@ impl View<'_> {
         hints.extend(advice.iter().map(Finding::hint));
         hints.extend(self.version_hint(rows));
         hints.extend(self.store_version_hints());
+        hints.extend(self.unfinished_update_hint());
         hints.extend(self.membership_hints(rows).into_iter().map(Hint::from));
         hints.extend(self.two_leaders_hint().map(Hint::from));
         if rows.iter().any(Row::is_marked) {
@@ -165,6 +166,22 @@ impl View<'_> {
             }
         });
         hints.collect()
+    }
+
+    fn unfinished_update_hint(&self) -> Option<Hint> {
+        let members = || self.statuses.iter().filter(|status| self.is_member(status.id));
+        let in_effect = self.configuration.store_version;
+        let supported = members().map(|status| status.store_version_newest).min()?;
+        if supported > in_effect {
+            return Some(Hint::with_up_or_start(
+                format!("the update is not finished, so store version {supported} is still off"),
+                "`paxosctl up --finish` switches it on. After that, there is no rollback",
+            ));
+        }
+        let late = members().find(|status| status.store_version_on_disk < in_effect)?;
+        let what = format!("the update is not finished, because {} has old snapshots", late.name);
+        (supported == in_effect)
+            .then(|| Hint::with_up_or_start(what, "`paxosctl up --finish` waits for new ones"))
     }
 
     fn membership_hints(&self, rows: &[Row]) -> Vec<String> {

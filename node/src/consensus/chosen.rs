@@ -12,6 +12,7 @@ use crate::exchange::{Event, ValidEntry};
 use crate::log::entry::Entry;
 use crate::log::order::Order;
 use crate::log::time::LogTime;
+use crate::settings::store_versions;
 
 /// Approximate memory that an unapplied slot takes in addition to its value.
 const SLOT_BYTES: u64 = 512;
@@ -31,23 +32,34 @@ pub enum ProposalOutcome {
 
 /// A configuration with a store version that this program does not support. The node has to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "configuration {number} needs store version {store_version}, but this release supports only up \
-     to {newest}: this node stops, because it cannot apply newer log entries. Install the release \
-     that the other members run (paxosctl up), and start this node again"
-)]
-pub struct UnsupportedStoreVersion {
-    pub number: u32,
-    pub store_version: u32,
-    pub newest: u32,
+pub enum UnsupportedStoreVersion {
+    #[error(
+        "configuration {number} needs store version {store_version}, but this release supports only \
+         up to {newest}: this node stops, because it cannot apply newer log entries. Install the \
+         release that the other members run (paxosctl up), and start this node again"
+    )]
+    TooNew { number: u32, store_version: u32, newest: u32 },
+    #[error(
+        "the log needs store version {store_version}, but this release applies no version below \
+         {oldest}: this node stops, and its data is unchanged. First run a release whose newest \
+         store version is {}, and finish that update (paxosctl up --finish)",
+        .store_version + 1
+    )]
+    TooOld { store_version: u32, oldest: u32 },
 }
 
 impl UnsupportedStoreVersion {
     /// Returns `Some` if the configuration needs a newer store version than `newest`.
-    pub fn of(configuration: &Configuration, newest: u32) -> Option<UnsupportedStoreVersion> {
+    pub fn above(configuration: &Configuration, newest: u32) -> Option<UnsupportedStoreVersion> {
         let Configuration { number, store_version, .. } = *configuration;
-        let unsupported = UnsupportedStoreVersion { number, store_version, newest };
-        (store_version > newest).then_some(unsupported)
+        (store_version > newest).then_some(Self::TooNew { number, store_version, newest })
+    }
+
+    /// Returns `Some` if this program no longer has the store version of the configuration.
+    pub fn dropped(configuration: &Configuration) -> Option<UnsupportedStoreVersion> {
+        let store_version = configuration.store_version.max(1);
+        let oldest = store_versions().oldest;
+        (store_version < oldest).then_some(Self::TooOld { store_version, oldest })
     }
 }
 
@@ -66,7 +78,7 @@ pub(super) struct ChosenLog {
     unapplied_bytes: u64,
     /// Whether a tick has run since the data thread was last woken for unapplied slots.
     pub(super) has_ticked: bool,
-    /// The configuration that needs a newer program, if there is one. The node then passes on no
+    /// The configuration that needs another program, if there is one. The node then passes on no
     /// more slots.
     unsupported: Option<UnsupportedStoreVersion>,
 }
@@ -110,7 +122,7 @@ impl Consensus {
         &self.log.configuration
     }
 
-    /// Returns `Some` if a configuration needs a newer program. The node then has to stop.
+    /// Returns `Some` if a configuration needs another program. The node then has to stop.
     pub fn unsupported_store_version(&self) -> Option<UnsupportedStoreVersion> {
         self.log.unsupported
     }
@@ -118,7 +130,8 @@ impl Consensus {
     /// Whether this program supports the store version of this configuration.
     pub(super) fn can_apply_by(&mut self, configuration: &Configuration) -> bool {
         let newest = self.replica.store_version_newest();
-        let unsupported = UnsupportedStoreVersion::of(configuration, newest);
+        let unsupported = UnsupportedStoreVersion::above(configuration, newest)
+            .or(UnsupportedStoreVersion::dropped(configuration));
         self.log.unsupported = self.log.unsupported.or(unsupported);
         unsupported.is_none()
     }
@@ -148,6 +161,11 @@ impl Consensus {
             self.leading = Leading::default();
         }
         for (slot, value) in std::mem::take(&mut self.output.applicable) {
+            // The start does not check the first version. A new member of an old cluster never needs
+            // that version, because it gets a snapshot.
+            if slot == Slot::FIRST {
+                self.can_apply_by(&self.log.configuration.clone());
+            }
             if self.log.unsupported.is_some() {
                 return;
             }

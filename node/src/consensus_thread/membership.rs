@@ -51,6 +51,8 @@ pub struct Membership {
     pub introduced: BTreeMap<NodeId, Member>,
     /// Number of the last configuration for which the differences to `node.toml` were logged.
     said_of: Option<u32>,
+    /// The store version at the first slot. A new member may replay the log from there.
+    first_store_version: u32,
 }
 
 impl Membership {
@@ -63,7 +65,13 @@ impl Membership {
             is_before_joining(own, configuration)
                 || known.is_some_and(|known| known.peer_address == member.peer_address)
         });
-        Membership { own, followed: configuration.clone(), introduced, ..Membership::default() }
+        Membership {
+            own,
+            followed: configuration.clone(),
+            introduced,
+            first_store_version: initial.store_version,
+            ..Membership::default()
+        }
     }
 
     /// Remembers the configuration in effect. `leader` is the working leader that this node knows.
@@ -312,6 +320,7 @@ impl ConsensusThread {
         let members = Members {
             cluster_uuid: self.setup.identity.cluster.to_string(),
             members: members.collect(),
+            store_version: Some(self.membership.first_store_version),
             ..Members::default()
         };
         Exported {

@@ -101,6 +101,11 @@ impl ConsensusThread {
             certificate_expires_ms: self.setup.tls.as_ref().map(|tls| tls.expires_ms),
             chaos: self.faults.keys().map(ToString::to_string).collect(),
             store_version_newest: replica.store_version_newest(),
+            // Before its first snapshot, a new member knows only the first version of the cluster.
+            store_version_on_disk: self
+                .snapshots
+                .store_version_on_disk(&self.consensus)
+                .max(crate::settings::store_versions().oldest),
             file_differs: self.file_differs(),
             listens_elsewhere: self.listens_elsewhere(),
             time_ms: now.wall_ms,

@@ -31,7 +31,7 @@ use paxos::NodeId;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use crate::settings::store_version_newest;
+use crate::settings::store_versions;
 use crate::tls::NodeKey;
 
 const SCHEMA: u32 = 1;
@@ -226,7 +226,7 @@ impl Identity {
             cluster_uuid: self.cluster.to_string(),
             incarnation: format!("{:016x}", self.incarnation),
             public_key: hex::encode(self.key.public()),
-            store_version_newest: store_version_newest(),
+            store_version_newest: store_versions().newest,
         }
     }
 

@@ -24,7 +24,7 @@ use crate::consensus::RestoredState;
 use crate::disk::BACKUP_PREFIX;
 use crate::engine::Engine;
 use crate::log::order::Order;
-use crate::settings::store_version_newest;
+use crate::settings::store_versions;
 
 const COPY_BYTES: usize = 256 << 10;
 
@@ -55,7 +55,7 @@ pub fn check(path: &Path) -> Result<CheckedBackup> {
     let name = name.ok_or_else(|| anyhow!("cannot check {}: it is not a file", path.display()))?;
     let folder = path.parent().filter(|folder| *folder != Path::new(""));
     let disk = RealDisk::open_to_read(folder.unwrap_or(Path::new(".")))?;
-    let store_version_newest = store_version_newest();
+    let store_version_newest = store_versions().newest;
     let facts = facts(&disk, name)?;
     let (_, _, configuration, _) = file::open(&disk, name)?;
     Ok(CheckedBackup { facts, store_version_newest, members: members(&configuration) })

@@ -90,6 +90,19 @@ pub fn set_aside_after(disk: &dyn Disk, slot: Slot) -> io::Result<()> {
     sync_names(disk)
 }
 
+/// Returns the store versions of the two newest snapshots. Changes nothing.
+pub fn store_versions_on(disk: &dyn Disk) -> io::Result<Vec<u32>> {
+    let mut slots = Vec::from_iter(disk.list()?.iter().filter_map(|name| slot_of(name)));
+    slots.sort_unstable();
+    Ok(slots.iter().rev().take(2).filter_map(|below| store_version_of(disk, *below)).collect())
+}
+
+/// Returns `None` if the head of the file cannot be read.
+pub(super) fn store_version_of(disk: &dyn Disk, below: Slot) -> Option<u32> {
+    let (_, _, configuration, _) = open(disk, &name_of(below)).ok()?;
+    Some(configuration.store_version)
+}
+
 /// Lists complete snapshot files, oldest first: the first slot that the file does not cover, and
 /// its size in bytes. Removes unfinished files.
 fn list(disk: &dyn Disk) -> Result<Vec<(Slot, u64)>, SnapshotError> {

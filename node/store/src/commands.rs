@@ -175,7 +175,7 @@ pub fn check_version(spec: &Spec, version: u32) -> Result<(), Reply> {
     if *since > version {
         return Err(Reply::error(format!(
             "ERR '{name}' needs store version {since}, but the cluster has version {version}: \
-             upgrade all nodes, then run `paxosctl member settings --store-version {since}`"
+             update all nodes, then run `paxosctl up --finish`"
         )));
     }
     Ok(())

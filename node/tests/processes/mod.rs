@@ -40,7 +40,8 @@ pub(crate) fn format(configs: &[NodeConfig]) -> Members {
         }
     });
     let (cluster_uuid, members) = (configs[0].cluster_uuid.clone(), members.collect());
-    Members { cluster_uuid, members, ..Members::default() }
+    let store_version = Some(store::STORE_VERSION_NEWEST);
+    Members { cluster_uuid, members, store_version, ..Members::default() }
 }
 
 /// The folders of a formatted cluster, and the settings of its nodes.

@@ -58,12 +58,11 @@ pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Samp
 
 fn settings(live: &Configuration) -> String {
     let &Configuration { lease_ms, drift_percent, store_version, .. } = live;
-    let settings = ClusterSettings { lease_ms, drift_percent, store_version: Some(store_version) };
     let leases = match lease_ms {
-        Some(_) => "",
-        None => "; each node uses lease_ms and drift_percent of its own node.toml",
+        Some(_) => ClusterSettings { lease_ms, drift_percent }.to_string(),
+        None => "each node uses lease_ms and drift_percent of its own node.toml".to_owned(),
     };
-    format!("{settings}{leases}")
+    format!("{leases}, store version {store_version}")
 }
 
 /// Describes one node of the table, as JSON and as cells. It is in the inventory, in the replicated

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
+use config::StoreVersions;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -95,6 +96,10 @@ pub struct Survey {
     pub access: Option<String>,
     /// The deployment that a rollback would select, with the text of its settings.
     pub former: Option<(Deployment, String)>,
+    /// The store versions that the release of `former` applies.
+    pub former_store_versions: Option<StoreVersions>,
+    /// The store versions that the snapshots need. Left out if the node reports its status.
+    pub stored_versions: Option<StoreVersions>,
     /// The digests of the other files, by name.
     pub digests: BTreeMap<String, String>,
     pub backup_job: BackupDigests,

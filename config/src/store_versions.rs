@@ -1,0 +1,82 @@
+//! The store versions that a node program applies, and the *marker* that names them in its file.
+//!
+//! `paxosctl` reads the marker, because it cannot run a program for another processor. All releases must
+//! keep its format.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+const PREFIX: [u8; 24] = *b"\0paxos store versions:\0\xff";
+
+/// A range of store versions that includes both ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreVersions {
+    pub oldest: u32,
+    pub newest: u32,
+}
+
+/// The alignment also holds in the file of a program, so a search tests only few places.
+#[repr(C, align(256))]
+pub struct Marker {
+    prefix: [u8; 24],
+    oldest: [u8; 4],
+    newest: [u8; 4],
+    /// A program may contain the prefix alone, but only a marker repeats it here.
+    suffix: [u8; 24],
+}
+
+impl Marker {
+    pub const fn new(versions: StoreVersions) -> Marker {
+        let (oldest, newest) = (versions.oldest.to_le_bytes(), versions.newest.to_le_bytes());
+        Marker { prefix: PREFIX, oldest, newest, suffix: PREFIX }
+    }
+
+    pub fn versions(&self) -> StoreVersions {
+        let [oldest, newest] = [self.oldest, self.newest].map(u32::from_le_bytes);
+        StoreVersions { oldest, newest }
+    }
+
+    /// Returns the offset of the marker's two numbers in the file of a program.
+    pub fn find(program: &[u8]) -> Option<usize> {
+        let is_marker = |block: &[u8]| block[..24] == PREFIX && block[32..56] == PREFIX;
+        let index = program.chunks_exact(align_of::<Marker>()).position(is_marker)?;
+        Some(index * align_of::<Marker>() + PREFIX.len())
+    }
+}
+
+impl StoreVersions {
+    /// Reads the marker in the file of a program. `None` if it has none.
+    pub fn of_program(program: &[u8]) -> Option<StoreVersions> {
+        let (numbers, _) = program[Marker::find(program)?..].as_chunks();
+        let [oldest, newest] = [numbers[0], numbers[1]].map(u32::from_le_bytes);
+        Some(StoreVersions { oldest, newest })
+    }
+}
+
+impl fmt::Display for StoreVersions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let StoreVersions { oldest, newest } = self;
+        match oldest == newest {
+            true => write!(f, "store version {newest}"),
+            false => write!(f, "store versions {oldest} to {newest}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marker_of_the_first_release_is_read() {
+        let marker =
+            b"\0paxos store versions:\0\xff\x06\0\0\0\x07\0\0\0\0paxos store versions:\0\xff";
+        let mut program = vec![0; 1024];
+        program[256..][..24].copy_from_slice(&PREFIX);
+        assert_eq!(StoreVersions::of_program(&program), None);
+        program[512..][..marker.len()].copy_from_slice(marker);
+        let expected = StoreVersions { oldest: 6, newest: 7 };
+        assert_eq!(StoreVersions::of_program(&program), Some(expected));
+    }
+}

@@ -1,0 +1,139 @@
+//! Plans `up --finish`, and refuses releases that cannot apply the log of the cluster (DESIGN §3).
+
+use config::StoreVersions;
+use monitoring::status::{Member, NodeStatus};
+
+use super::{DesiredState, Goal, HostPlan, Plan, Step, newest_configuration};
+use crate::error::{Error, Kind, Result};
+use crate::facts::{self, AllFacts};
+
+const FINISH: &str = "finish the update";
+
+/// Returns the plan that raises the store version to the newest one of the running release. It installs
+/// nothing, so the `paxosctl` of a later release can finish an earlier update.
+pub fn finish(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
+    let leader = facts::leader(facts, FINISH)?;
+    let live = &leader.configuration;
+    let mut statuses = Vec::new();
+    for member in &live.members {
+        statuses.push((member, settled_status(member, facts)?));
+    }
+    let from = live.store_version;
+    let to = statuses.iter().map(|(_, status)| status.store_version_newest).fold(from, u32::max);
+    let mut plan = Plan::new(desired.inventory, facts, Goal::Finished);
+    plan.cluster_uuid.clone_from(&leader.cluster_uuid);
+    for (member, status) in statuses {
+        if status.store_version_newest < to {
+            return Err(cannot_finish(member, &format!("its release lacks store version {to}"))
+                .hint("first install the new release on all members with `paxosctl up`"));
+        }
+        let mut steps = Vec::new();
+        if from < to {
+            steps.push(Step::RaiseStoreVersion { from, to });
+        }
+        if status.store_version_on_disk < to {
+            steps.push(Step::AwaitSnapshots { store_version: to });
+        }
+        let host = desired.inventory.host_by_id(member.id).expect("only hosts have facts");
+        plan.hosts.push(HostPlan { steps, ..HostPlan::untouched(host, &facts[&host.id], false) });
+    }
+    if let Some(offered) = offered(desired).filter(|offered| *offered > to) {
+        plan.notes.push(format!(
+            "the nodes do not run your release with store version {offered} yet: `paxosctl up` \
+             installs it"
+        ));
+    }
+    Ok(plan)
+}
+
+/// Returns the status of a member whose host will not return to another release by itself.
+fn settled_status<'a>(member: &Member, facts: &'a AllFacts) -> Result<&'a NodeStatus> {
+    let found = facts.get(&member.id);
+    if found.is_some_and(|found| found.service.trial.is_some()) {
+        return Err(cannot_finish(member, "it runs its release only on trial")
+            .hint("first run the interrupted `paxosctl up` or `paxosctl rollback` again"));
+    }
+    found.and_then(|found| found.status.as_ref()).ok_or_else(|| {
+        cannot_finish(member, "it does not answer, but all members must take part").hint(
+            "`paxosctl status` shows what the member needs. If it is lost, replace or remove it first",
+        )
+    })
+}
+
+fn cannot_finish(member: &Member, cause: &str) -> Error {
+    Error::new(Kind::Guard, format!("cannot {FINISH}")).on(&*member.name).because(cause)
+}
+
+/// Returns the newest store version of the release that `up` installs.
+fn offered(desired: &DesiredState<'_>) -> Option<u32> {
+    desired.releases.values().filter_map(|release| Some(release.store_versions?.newest)).min()
+}
+
+/// Returns the store version that `up --finish` would switch on after `up`, if there is one.
+pub(super) fn unfinished(desired: &DesiredState<'_>, facts: &AllFacts) -> Option<u32> {
+    let of_stopped = || facts.values().filter_map(|it| Some(it.stored_versions?.newest)).max();
+    let in_effect = newest_configuration(facts).map(|it| it.store_version).or_else(of_stopped)?;
+    offered(desired).filter(|offered| *offered > in_effect)
+}
+
+impl Plan {
+    /// Returns an error if the plan selects a release that cannot apply the log of the cluster.
+    pub fn refuse_unfit_releases(&self, facts: &AllFacts) -> Result<()> {
+        self.hosts.iter().try_for_each(|host| refuse_unfit_release(host, facts))
+    }
+}
+
+pub(super) fn refuse_unfit_release(host: &HostPlan, facts: &AllFacts) -> Result<()> {
+    let (Some(_), Some(deployment)) = (host.activation(), &host.deployment) else { return Ok(()) };
+    let applies = match host.goes_back() {
+        true => facts[&host.id].former_store_versions,
+        false => host.release.as_ref().and_then(|release| release.store_versions),
+    };
+    // A program without a marker is not a node. Its trial shows that.
+    let Some((applies, needed)) = applies.zip(needed_by(host.id, facts)) else { return Ok(()) };
+    let StoreVersions { oldest, newest } = needed;
+    let has_version = format!("the cluster has store version {newest}");
+    let (but, remedy) = if applies.newest < newest {
+        let remedy = format!(
+            "a finished update has no way back. Use a release with store version {newest}, or \
+             restore a backup from before the update"
+        );
+        (has_version, remedy)
+    } else if applies.oldest > newest {
+        let next = newest + 1;
+        let is_installed =
+            facts::statuses(facts).map(|it| it.store_version_newest).min() >= Some(next);
+        let remedy = match is_installed {
+            true => "first finish the last update with `paxosctl up --finish`".to_owned(),
+            false => format!(
+                "an update cannot skip a store version. First run `paxosctl up` and `paxosctl up \
+                 --finish` with a release whose newest store version is {next}"
+            ),
+        };
+        (has_version, remedy)
+    } else if applies.oldest > oldest {
+        let remedy = "start stopped nodes with `paxosctl start`, then finish the last update with \
+                      `paxosctl up --finish`";
+        (format!("a node still needs store version {oldest} to replay its log"), remedy.to_owned())
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(Kind::Guard, format!("cannot use release {}", deployment.release))
+        .on(&*host.name)
+        .because(format!("it applies only {applies}, but {but}"))
+        .hint(format!("nothing was changed; {remedy}")))
+}
+
+/// Returns the versions of the log entries that node `id` may have to apply: from its own disk, or from a
+/// running member. `None` for a new cluster.
+fn needed_by(id: u32, facts: &AllFacts) -> Option<StoreVersions> {
+    let own = facts[&id].stored_versions;
+    let Some(live) = newest_configuration(facts) else {
+        let newest = facts.values().filter_map(|it| Some(it.stored_versions?.newest)).max()?;
+        return Some(StoreVersions { oldest: own.map_or(newest, |own| own.oldest), newest });
+    };
+    let members = facts::statuses(facts).filter(|status| live.member(status.id).is_some());
+    let on_disks = members.map(|it| it.store_version_on_disk).chain(own.map(|own| own.oldest));
+    let newest = live.store_version.max(own.map_or(0, |own| own.newest));
+    Some(StoreVersions { oldest: on_disks.fold(newest, u32::min), newest })
+}

@@ -1,0 +1,96 @@
+//! Tests the plan of `up --finish`, and which releases the plans refuse.
+
+use config::StoreVersions;
+use deploy::plan::{self, Plan, Step, member};
+use deploy::{Kind, Result};
+use monitoring::status::NodeStatus;
+
+use crate::member_plan::{serving, stop, with};
+use crate::world::{World, leave_on_trial, steps_of, text};
+
+/// Returns a cluster whose nodes support store version 3.
+fn cluster(in_effect: u32) -> World {
+    let mut world = serving();
+    for id in 1..=3 {
+        let status = status(&mut world, id);
+        status.store_version_newest = 3;
+        status.store_version_on_disk = in_effect;
+        status.configuration.store_version = in_effect;
+    }
+    world
+}
+
+fn status(world: &mut World, id: u32) -> &mut NodeStatus {
+    world.of(id).status.as_mut().unwrap()
+}
+
+/// Gives the operator another release, which applies `newest` and the version before it.
+fn offer(world: &mut World, newest: u32) {
+    let release = world.releases.get_mut("x86_64").unwrap();
+    release.digest = "b".repeat(64);
+    release.store_versions = Some(StoreVersions { oldest: newest - 1, newest });
+}
+
+fn up(world: &World) -> Result<Plan> {
+    let plan = world.plan()?;
+    plan.refuse_unfit_releases(&world.facts).map(|()| plan)
+}
+
+#[track_caller]
+fn refused(plan: Result<Plan>, words: &str) {
+    let error = plan.unwrap_err();
+    assert!(error.kind == Kind::Guard && format!("{error:?}").contains(words), "{error:?}");
+}
+
+#[test]
+fn finish_plans_only_the_missing_steps() {
+    let wait = Step::AwaitSnapshots { store_version: 3 };
+    let plan = with(&cluster(2), plan::finish).unwrap();
+    assert_eq!(steps_of(&plan, 1), [Step::RaiseStoreVersion { from: 2, to: 3 }, wait.clone()]);
+    let mut world = cluster(3);
+    offer(&mut world, 4);
+    let plan = with(&world, plan::finish).unwrap();
+    assert!(plan.is_empty() && text(&plan).contains("do not run your release"), "{plan:?}");
+    status(&mut world, 3).store_version_on_disk = 2;
+    let plan = with(&world, plan::finish).unwrap();
+    assert_eq!((steps_of(&plan, 1), steps_of(&plan, 3)), (vec![], vec![wait]));
+}
+
+#[test]
+fn finish_needs_the_confirmed_release_on_all_members() {
+    let mut world = cluster(2);
+    status(&mut world, 3).store_version_newest = 2;
+    refused(with(&world, plan::finish), "lacks store version 3");
+    leave_on_trial(world.of(3), false);
+    refused(with(&world, plan::finish), "only on trial");
+    stop(&mut world, 1);
+    refused(with(&world, plan::finish), "does not answer");
+}
+
+#[test]
+fn release_must_apply_each_version_that_a_node_needs() {
+    for (in_effect, on_disk, newest, words) in [
+        (3, 3, 2, "no way back"),
+        (3, 3, 5, "newest store version is 4"),
+        (2, 2, 4, "first finish the last update"),
+        (3, 2, 4, "still needs store version 2"),
+    ] {
+        let mut world = cluster(in_effect);
+        status(&mut world, 3).store_version_on_disk = on_disk;
+        offer(&mut world, newest);
+        refused(up(&world), words);
+        refused(with(&world, |desired, facts| member::add(desired, facts, "n4")), words);
+        refused(with(&world, |desired, facts| member::replace(desired, facts, "n1", "n4")), words);
+    }
+}
+
+#[test]
+fn stopped_node_with_old_snapshots_cannot_be_updated_but_replaced() {
+    let mut world = cluster(3);
+    offer(&mut world, 4);
+    assert_eq!(up(&world).unwrap().unfinished_store_version, Some(4));
+    stop(&mut world, 1);
+    world.of(1).stored_versions = Some(StoreVersions { oldest: 2, newest: 3 });
+    refused(up(&world), "still needs store version 2");
+    with(&world, |desired, facts| member::replace(desired, facts, "n1", "n4")).unwrap();
+}
