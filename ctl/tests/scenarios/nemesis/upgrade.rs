@@ -95,28 +95,28 @@ impl Update<'_> {
     fn run(&mut self) -> u64 {
         let cluster = self.cluster;
         self.check("the older release serves", &[]);
-        cluster.new_ctl("up -n n1").expect(0);
+        cluster.start_nodes("up -n n1");
         self.lead("n1");
         self.check("a newer node leads two older ones", &["n1"]);
         self.lead("n2");
         cluster.send_snapshot_to("n1");
         self.check("an older node has sent a snapshot to a newer one", &["n1"]);
-        cluster.new_ctl("up -n n2").expect(0);
+        cluster.start_nodes("up -n n2");
         cluster.send_snapshot_to("n3");
         self.check("a newer node has sent a snapshot to an older one", &["n1", "n2"]);
         self.lead("n3");
         self.check("an older node leads two newer ones", &["n1", "n2"]);
-        cluster.new_ctl("up").expect(0);
+        cluster.start_nodes("up");
         self.check("updated", &NODES);
-        cluster.new_ctl("rollback").expect(0);
+        cluster.start_nodes("rollback");
         self.check("rolled back", &[]);
         let backup_ns = self.load.now_ns();
         cluster.old_ctl("backup old.paxos").expect(0);
-        cluster.new_ctl("up --allow undo-rollback").expect(0);
+        cluster.start_nodes("up --allow undo-rollback");
         self.check("updated again", &NODES);
         cluster.finish();
         self.check("finished", &NODES);
-        cluster.new_ctl("restart").expect(0);
+        cluster.start_nodes("restart");
         self.check("restarted", &NODES);
         backup_ns
     }
@@ -214,6 +214,12 @@ impl Cluster {
         self.site.ctl(&self.new_inventory, &Vec::from_iter(words.split(' ').chain(["--yes"])))
     }
 
+    /// Runs a command that starts nodes. On a busy machine, their replay takes longer than the default limit.
+    #[track_caller]
+    fn start_nodes(&self, words: &str) {
+        self.new_ctl(&format!("{words} --settle 10m")).expect(0);
+    }
+
     fn gateway(&self, paxosctl: &str) -> Gateway {
         let (seed, hold) = (self.site.address("n1"), SOON.as_secs());
         Gateway::start_program(
@@ -247,7 +253,7 @@ impl Cluster {
                 self.status(other).first_kept_slot > lacked
             });
         }
-        self.new_ctl(&format!("start -n {node}")).expect(0);
+        self.start_nodes(&format!("start -n {node}"));
         let installed = "paxos_snapshots_total{kind=\"install\",result=\"ok\"}";
         until("the node has installed a snapshot", || {
             self.runtime.block_on(local::metric(self.http(node), installed)) >= Some(1.0)
