@@ -3,7 +3,8 @@
 //! `UPGRADE_FROM` names the folder with the older programs. Without it, this release is the older one, and
 //! a copy with the marker of the next store version is the newer one.
 //!
-//! All clients are behind gateways, one of each release, and none may get an error.
+//! The clients are behind gateways, one of each release, and none may get an error. Only some waiters and
+//! subscribers connect to the nodes, so they notice restarts.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -49,11 +50,14 @@ mod long_runs {
         let cluster = Cluster::of_older_release(site);
         let _guardian = Guardian::of(&cluster.site);
         let gateways = [paxosctl_binary(), &cluster.old_paxosctl].map(|it| cluster.gateway(it));
+        let clock = Stats::new(0);
         // The direct clients of the nemesis use the newer gateway here.
-        let routes = Routes::new(target(&gateways[0]), target(&gateways[1]), Stats::new(0));
+        let routes = Routes::new(target(&gateways[0]), target(&gateways[1]), Arc::clone(&clock));
+        // `PUBLISH` must count each direct subscriber, which a gateway does not promise during a move.
+        let actor_routes = Routes::new(cluster.target(), target(&gateways[1]), clock);
         let seed = std::process::id().into();
         let clients = Clients::start(cluster.runtime.handle(), &routes, seed);
-        let actors = Actors::start(cluster.runtime.handle(), &routes, seed);
+        let actors = Actors::start(cluster.runtime.handle(), &actor_routes, seed);
 
         let load = Arc::clone(&clients.shared);
         let mut update = Update { cluster: &cluster, load, leader_changes_ns: Vec::new() };
@@ -76,6 +80,7 @@ mod long_runs {
             show(&format!("{name} gateway: {answers} answers, {errors} errors"));
             assert_eq!(tally.incidents, []);
         }
+        assert_eq!(actor_routes.verdict(), Verdict::Holds);
         assert_eq!(shared.strange(), Vec::<String>::new(), "impossible replies");
         assert_eq!((verdict, delivery), (Verdict::Holds, Verdict::Holds));
         clients_had_an_effect(&shared, &history, &missing);
