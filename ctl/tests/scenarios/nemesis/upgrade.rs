@@ -80,7 +80,7 @@ mod long_runs {
             show(&format!("{name} gateway: {answers} answers, {errors} errors"));
             assert_eq!(tally.incidents, []);
         }
-        assert_eq!(actor_routes.verdict(), Verdict::Holds);
+        assert_eq!(actor_routes.tally(Route::Gateway).incidents, []);
         assert_eq!(shared.strange(), Vec::<String>::new(), "impossible replies");
         assert_eq!((verdict, delivery), (Verdict::Holds, Verdict::Holds));
         clients_had_an_effect(&shared, &history, &missing);
