@@ -113,6 +113,8 @@ pub(crate) struct State {
     is_monitor: bool,
     /// Whether the last reply was empty, because of `CLIENT REPLY`.
     is_muted: bool,
+    /// Whether `CLIENT REPLY` has hidden the outcome of a command that changes this state.
+    is_uncertain: bool,
 }
 
 pub(crate) fn is_error(reply: &[u8]) -> bool {
@@ -130,7 +132,11 @@ impl State {
     pub(crate) fn note(&mut self, command: CommandBuf, reply: &[u8]) -> Effect {
         let (effect, has_failed) = (Effect::of(command.as_command()), is_error(reply));
         let args = command.as_command().words_after(1);
-        self.is_muted = reply.is_empty();
+        let changes_state = match effect {
+            Effect::None => self.is_in_transaction(),
+            Effect::Client => args.clone().keyword().is_none_or(|word| &word[..] != b"reply"),
+            _ => true,
+        };
         match effect {
             Effect::Reset if !has_failed => self.reset(),
             Effect::Exec if self.is_in_transaction() => self.end_transaction(reply),
@@ -153,6 +159,8 @@ impl State {
         if effect != Effect::Client && !self.is_in_transaction() {
             self.caching = None;
         }
+        self.is_muted = reply.is_empty();
+        self.is_uncertain |= self.is_muted && changes_state;
         effect
     }
 
@@ -282,7 +290,8 @@ impl State {
 
     pub(crate) fn can_move(&self) -> bool {
         let lacks_position = self.is_subscriber() && self.position.is_none();
-        !(self.is_monitor || self.is_muted || self.takes_part_in_redirect() || lacks_position)
+        let is_unknown = self.is_muted || self.is_uncertain || lacks_position;
+        !(self.is_monitor || self.takes_part_in_redirect() || is_unknown)
     }
 
     /// Whether a move would cost the client nothing but its `CLIENT ID`.

@@ -61,6 +61,22 @@ fn new_link_gets_no_touch_and_the_library_from_before_a_reset() {
 }
 
 #[test]
+fn client_is_closed_at_a_move_if_a_command_without_reply_may_have_changed_its_state() {
+    for (muted, is_closed) in
+        [("SELECT 1", true), ("AUTH maybe", true), ("RESET x", true), ("GET k", false)]
+    {
+        let mut stage = Stage::new(&["n1"]);
+        let client = stage.gateway.accept();
+        let commands = format!("CLIENT REPLY SKIP; {muted}; GET k");
+        stage.send(client, &commands);
+        stage.expect(&format!("link; {commands}"), &[Reply(b""), Reply(b""), Reply(OK)]);
+        stage.replies(client);
+        stage.break_link();
+        assert_eq!(stage.is_closed(client), is_closed, "{muted}");
+    }
+}
+
+#[test]
 fn writes_behind_a_refused_multi_get_a_number() {
     let mut stage = Stage::new(&["n1"]);
     let client = stage.gateway.accept();
