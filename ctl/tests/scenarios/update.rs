@@ -75,6 +75,25 @@ fn update_can_be_rolled_back_until_it_is_finished() {
 }
 
 #[test]
+fn restore_does_not_finish_an_update() {
+    let Some(site) = Site::new("unfinished", 1) else { return };
+    let Releases { site, inventory, binary } = Releases::of(site);
+    let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
+    write_later_release(&binary, 1);
+    ctl("up").expect(0);
+    ctl("call SET k kept").expect(0);
+    ctl("backup old.paxos").expect(0);
+    ctl(&format!("destroy --yes-destroy {}", site.lab.name())).expect(0);
+
+    write_later_release(&binary, 2);
+    ctl("restore old.paxos --yes").expect(0);
+    ctl("status").says(UNFINISHED);
+    write_later_release(&binary, 1);
+    ctl("up --yes").expect(0);
+    ctl("call GET k").expect(0).says("kept");
+}
+
+#[test]
 fn kept_run_follows_each_release_but_skips_none() {
     let folder = tempfile::tempdir().unwrap();
     let port = free_base_port();

@@ -259,6 +259,7 @@ fn without_data(found: &Facts) -> Facts {
         values: Values::default(),
         current: None,
         former: None,
+        stored_versions: None,
         data_left_in: None,
         data: Data::Blank,
         is_removed: false,

@@ -96,7 +96,7 @@ pub(super) fn refuse_unfit_release(host: &HostPlan, facts: &AllFacts) -> Result<
     let (but, remedy) = if applies.newest < newest {
         let remedy = format!(
             "a finished update has no way back. Use a release with store version {newest}, or \
-             restore a backup from before the update"
+             let the former release restore a backup from before the update"
         );
         (has_version, remedy)
     } else if applies.oldest > newest {

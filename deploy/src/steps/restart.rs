@@ -232,7 +232,7 @@ fn returned(run: &Run<'_>, plan: &HostPlan, failed: &FailedTrial) -> Error {
         .because(last_lines(&failed.why, 13))
         .because(format!("{name} runs release {former} and its former settings again"))
         .hint(
-            "correct the new release or settings, then run the command again. If the node only needs \
+            "correct this release or its settings, then run the command again. If the node only needs \
              more time to load its data, add `--settle 10m`",
         )
 }

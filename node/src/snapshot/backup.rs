@@ -163,6 +163,22 @@ fn write_state(state: RestoredState, disk: &Arc<dyn Disk>) -> io::Result<u64> {
     writer.finish()
 }
 
+/// Returns the name of the backup in the data directory of a new node.
+fn name_in(data_dir: &Path) -> Result<Option<String>> {
+    let names = RealDisk::open_to_read(data_dir)?.list();
+    let names = names.with_context(|| format!("cannot list {}", data_dir.display()))?;
+    // Ignore files with the ending `.part`, which an interrupted copy has left.
+    Ok(names.into_iter().find(|name| name.starts_with(BACKUP_PREFIX) && !name.ends_with(".part")))
+}
+
+/// Returns the store version of a new cluster. A restored one keeps the version of its backup if this
+/// release applies it, because a restore must not finish an update.
+pub(crate) fn first_store_version(data_dir: &Path) -> Result<u32> {
+    let Some(name) = name_in(data_dir)? else { return Ok(store_versions().newest) };
+    let (_, _, configuration, _) = file::open(&RealDisk::open_to_read(data_dir)?, &name)?;
+    Ok(configuration.store_version.max(store_versions().oldest))
+}
+
 /// If the data directory of a new node holds a backup, turns it into the first snapshot of the
 /// node. The members come from `initial`, because the backup contains the old cluster. The
 /// store version rises to that of `initial`.
@@ -177,10 +193,7 @@ pub fn install(
     initial: &Configuration,
 ) -> Result<()> {
     let source = RealDisk::open_to_read(data_dir)?;
-    let names = source.list().with_context(|| format!("cannot list {}", data_dir.display()))?;
-    // Ignore files with the ending `.part`, which an interrupted copy has left.
-    let is_backup = |name: &&String| name.starts_with(BACKUP_PREFIX) && !name.ends_with(".part");
-    let Some(name) = names.iter().find(is_backup) else { return Ok(()) };
+    let Some(name) = &name_in(data_dir)? else { return Ok(()) };
     let records = match journal::read(journal, &mut |_| Ok(())) {
         Ok(found) => found.records,
         Err(journal::Error::NotCreated { .. }) => 0,
