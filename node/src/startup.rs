@@ -248,7 +248,8 @@ pub(crate) fn members(config: &NodeConfig, config_path: &Path) -> Result<Configu
     let file = &config.behaviour;
     members.lease_ms.get_or_insert(file.lease_ms);
     members.drift_percent.get_or_insert(file.drift_percent);
-    members.store_version.get_or_insert(backup::first_store_version(&config.data_dir)?);
+    let newest = members.store_version.unwrap_or(store_versions().newest);
+    members.store_version = Some(backup::first_store_version(&config.data_dir, newest)?);
     let configuration = configuration(&members);
     write_durably(&copy, &members.to_toml())
         .with_context(|| format!("cannot write {}", copy.display()))?;

@@ -76,9 +76,11 @@ fn update_can_be_rolled_back_until_it_is_finished() {
 
 #[test]
 fn restore_does_not_finish_an_update() {
-    let Some(site) = Site::new("unfinished", 1) else { return };
+    let Some(site) = Site::new("unfinished", 2) else { return };
     let Releases { site, inventory, binary } = Releases::of(site);
     let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
+    let both_hosts = fs::read_to_string(&inventory).unwrap();
+    fs::write(&inventory, both_hosts.rsplit_once("[[host]]").unwrap().0).unwrap();
     write_later_release(&binary, 1);
     ctl("up").expect(0);
     ctl("call SET k kept").expect(0);
@@ -90,6 +92,8 @@ fn restore_does_not_finish_an_update() {
     ctl("status").says(UNFINISHED);
     write_later_release(&binary, 1);
     ctl("up --yes").expect(0);
+    fs::write(&inventory, both_hosts).unwrap();
+    ctl("member add n2 --yes").expect(0);
     ctl("call GET k").expect(0).says("kept");
 }
 

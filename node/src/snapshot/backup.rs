@@ -171,12 +171,12 @@ fn name_in(data_dir: &Path) -> Result<Option<String>> {
     Ok(names.into_iter().find(|name| name.starts_with(BACKUP_PREFIX) && !name.ends_with(".part")))
 }
 
-/// Returns the store version of a new cluster. A restored one keeps the version of its backup if this
-/// release applies it, because a restore must not finish an update.
-pub(crate) fn first_store_version(data_dir: &Path) -> Result<u32> {
-    let Some(name) = name_in(data_dir)? else { return Ok(store_versions().newest) };
+/// Returns the store version of a new cluster whose nodes apply `newest` and the version before. If it
+/// can, a restored cluster keeps the version of its backup, because a restore must not finish an update.
+pub(crate) fn first_store_version(data_dir: &Path, newest: u32) -> Result<u32> {
+    let Some(name) = name_in(data_dir)? else { return Ok(newest) };
     let (_, _, configuration, _) = file::open(&RealDisk::open_to_read(data_dir)?, &name)?;
-    Ok(configuration.store_version.max(store_versions().oldest))
+    Ok(configuration.store_version.max(newest - 1))
 }
 
 /// If the data directory of a new node holds a backup, turns it into the first snapshot of the
