@@ -87,10 +87,10 @@ fn seeds() {
     SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_OF_FULL_COVERAGE);
 }
 
-/// The seeds of a quick run are enough to execute every command of all types, and every script.
+/// A few seeds are enough to execute every command of all types, and every script.
 #[test]
-fn every_command_has_an_effect_in_a_quick_run() {
-    let mut seeds = (0..SEEDS_QUICK).filter(|seed| plan::types_of(*seed).is_some());
+fn every_command_has_an_effect() {
+    let mut seeds = (0..SEEDS_MAX).filter(|seed| plan::types_of(*seed).is_some());
     let mut missing = missing_commands(seeds.next().expect("some runs use all types"));
     while !missing.is_empty() {
         let seed = seeds.next().unwrap_or_else(|| panic!("these had no effect: {missing:?}"));
