@@ -108,11 +108,16 @@ async fn damaged_journal_is_refused_with_its_offset_and_a_solution() {
     let mut cluster = start(3, |_| ()).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let victim = leader % 3 + 1;
+    // Without the third node, the victim syncs each write. A slow victim could otherwise put them all
+    // into its last group, where damage looks like an unfinished write.
+    let third = victim % 3 + 1;
+    cluster.node(third).kill();
     let mut client = Client::new(cluster.target(), 0);
     for number in 0..50_u32 {
         let key = number.to_string();
         call(&mut client, &[b"SET", key.as_bytes(), &[b'v'; 500]]).await;
     }
+    cluster.node(third).start().unwrap();
     cluster.wait_until_caught_up(SOON).await.unwrap();
     cluster.node(victim).kill();
     let (segment, offset) = rot(&cluster.node(victim).data_dir().join("journal"));
