@@ -19,6 +19,9 @@ use crate::common::{self, Context};
 use crate::error::{Error, Result};
 use crate::run_cluster;
 
+/// A node ends with these words if its release does not compute the confirmed state hashes.
+const REPLAY_DIFFERS: &str = "computes other data from the log";
+
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// Maximum time to wait until the nodes have a leader and have caught up.
@@ -130,13 +133,26 @@ impl Change for Installed<'_> {
         let outcome = run.execute().await;
         let was_asked_to_stop = run.progress.stopped_because().is_some();
         outcome.map_err(|error| match self.verb {
-            "rollback" if !was_asked_to_stop => error.and_hint(
-                "if the nodes crash after each start, stop them with `paxosctl stop --all`. Then \
-                 `paxosctl rollback` starts them with their former release",
-            ),
+            "rollback" if !was_asked_to_stop => with_another_way_back(error),
             _ => error,
         })
     }
+}
+
+/// Adds what helps after a rollback has failed.
+fn with_another_way_back(error: Error) -> Error {
+    let differs = |it: &Error| it.causes.iter().any(|cause| cause.contains(REPLAY_DIFFERS));
+    if differs(&error) || error.others.iter().any(differs) {
+        return error.hint(
+            "the former release would change acknowledged writes. To go back with the present data, \
+             stop your programs, and run `paxosctl backup` and `paxosctl stop --all`. Then run \
+             `paxosctl restore --set-aside FILE` of the former release",
+        );
+    }
+    error.and_hint(
+        "if the nodes crash after each start, stop them with `paxosctl stop --all`. Then \
+         `paxosctl rollback` starts them with their former release",
+    )
 }
 
 impl Installed<'_> {
