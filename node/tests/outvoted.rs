@@ -164,7 +164,7 @@ fn write_log(config: &NodeConfig, node: NodeId, value: &[u8]) {
     let (mut journal, _) = Journal::open(disk, options, &mut |_| Ok(())).unwrap();
     let checkpoint = wire::encode_records(&[], &[]);
     let mut batch = BatchBuilder::default();
-    batch.push(&[b"SET", &b"key"[..], value], true);
+    batch.push(&[&b"SET"[..], b"key", value], true);
     let id = BatchId { incarnation: 1, counter: 1 };
     let name = BatchName { node, process: ProcessId { start: 1, nonce: 1 }, number: 0 };
     let head = Head { ballot: Ballot::ZERO, stamp_ms: 1_700_000_000_000, ..Head::default() };

@@ -122,7 +122,7 @@ async fn shares(nodes: &Nodes, key: &str, open_jobs: usize, lasts: Duration) -> 
     }
     let mut pusher = Connection::open(&nodes[SENDER], PATIENCE).await?;
     let mut push = BytesMut::new();
-    resp::encode(&mut push, &[b"RPUSH", key.as_bytes(), PAYLOAD]);
+    resp::encode(&mut push, &["RPUSH".as_bytes(), key.as_bytes(), PAYLOAD]);
     let (mut counts, mut missing) = ([0_u32; 3], open_jobs);
     let began = Instant::now();
     while began.elapsed() < lasts {

@@ -91,7 +91,7 @@ fn spop_removes_exactly_the_members_of_its_reply() {
         assert_eq!(popped.len(), count);
         for member in popped {
             let Reply::Bulk(member) = member else { panic!("{member:?} is no member") };
-            assert_eq!(pair.theirs(&[b"SREM", &b"k"[..], &member]), b":1\r\n");
+            assert_eq!(pair.theirs(&[&b"SREM"[..], b"k", &member]), b":1\r\n");
         }
         pair.check_line("SMEMBERS k");
     }
