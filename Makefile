@@ -212,7 +212,7 @@ check: style docs ## check format, docs and lints, without running tests
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 
 # Skipped tests are listed at the end, with the reasons. With PAXOS_REQUIRE=all, a skipped test is a failure.
-test: test-setup compile-dev style ## check format and lints, and run the tests; SUITE=ci adds the scenarios, TESTS=text selects by name
+test: test-setup compile-dev style ## check the format, show lints, and run the tests; SUITE=ci adds the scenarios, TESTS=text selects by name
 	@.ci/skips .ci/tests $(if $(SUITE),--suite '$(SUITE)') $(TESTS)
 
 test-hosts: test-setup compile-dev ## run the scenarios with ssh hosts and make targets, which `make test` leaves out (needs root)
