@@ -131,12 +131,24 @@ impl Update<'_> {
             let status = self.cluster.status(node);
             status.leader == Some(status.id)
         };
-        if !leads() {
-            let from_ns = self.load.now_ns();
-            self.cluster.new_ctl(&format!("member lead {node}")).expect(0);
-            until("the new leader", leads);
-            self.leader_changes_ns.push(from_ns..self.load.now_ns());
+        let mut from_ns = self.load.now_ns();
+        if leads() {
+            return;
         }
+        // On a busy machine, the command takes longer than any waiter waits. So only the moment of
+        // the change is recorded.
+        let change_ns = std::thread::scope(|scope| {
+            scope.spawn(|| self.cluster.new_ctl(&format!("member lead {node}")).expect(0));
+            until("the new leader", || {
+                let (asked_ns, has_changed) = (self.load.now_ns(), leads());
+                if !has_changed {
+                    from_ns = asked_ns;
+                }
+                has_changed
+            });
+            from_ns..self.load.now_ns()
+        });
+        self.leader_changes_ns.push(change_ns);
     }
 
     /// Checks that only the nodes `updated` run the newer release, and that all nodes have the same state
