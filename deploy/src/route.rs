@@ -161,6 +161,9 @@ mod tests {
 
     #[tokio::test]
     async fn forwarded_port_and_host_behind_a_jump_host_have_no_public_address() {
+        if std::process::Command::new("ssh").arg("-V").output().is_err() {
+            return eprintln!("skipped: no ssh (Debian: openssh-client)");
+        }
         for (lines, expected) in [
             ("address = \"192.0.2.1\"", Some("192.0.2.1:6379")),
             ("address = \"192.0.2.1\"\nssh.jump = [\"bastion\"]", None),

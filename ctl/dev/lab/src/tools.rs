@@ -149,6 +149,9 @@ mod tests {
 
     #[test]
     fn tool_holds_the_lock_of_its_caller() {
+        if !rustix::process::geteuid().is_root() {
+            return eprintln!("skipped: this test needs root");
+        }
         let stdin = || call("readlink", &["/proc/self/fd/0"]).unwrap();
         let lock = lock().unwrap();
         assert_eq!(stdin(), "/run/paxosctl-lab.lock\n");
