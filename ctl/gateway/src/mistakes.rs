@@ -43,9 +43,10 @@ pub(crate) fn hint_for_condition(condition: &Condition) -> Option<&'static str> 
             "name the client port of a node, not its other ports, a Redis server or a gateway; if the \
              cluster has TLS, add --ca FILE or --tls",
         ),
-        Condition::OtherCluster { .. } => {
-            Some("name only nodes of one cluster, and start a gateway for each cluster")
-        }
+        Condition::OtherCluster { .. } => Some(
+            "name only nodes of one cluster, and start a gateway for each cluster; after a restore, a \
+             running gateway follows by itself as soon as no old node answers",
+        ),
         _ => None,
     }
 }
