@@ -127,7 +127,8 @@ pub struct Members {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drift_percent: Option<u32>,
     /// The store version at the first slot of the log. If it is missing, the node uses the newest one
-    /// of its release, and saves it in its copy of `members.toml`.
+    /// of its release, and saves it in its copy of `members.toml`. A restored cluster keeps the version
+    /// of its backup instead, but at least the version before this one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub store_version: Option<u32>,
     #[serde(rename = "member")]

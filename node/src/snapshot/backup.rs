@@ -173,6 +173,7 @@ fn name_in(data_dir: &Path) -> Result<Option<String>> {
 
 /// Returns the store version of a new cluster whose nodes apply `newest` and the version before. If it
 /// can, a restored cluster keeps the version of its backup, because a restore must not finish an update.
+/// All nodes must get the same result, so it ignores the oldest version of this node's release.
 pub(crate) fn first_store_version(data_dir: &Path, newest: u32) -> Result<u32> {
     let Some(name) = name_in(data_dir)? else { return Ok(newest) };
     let (_, _, configuration, _) = file::open(&RealDisk::open_to_read(data_dir)?, &name)?;
