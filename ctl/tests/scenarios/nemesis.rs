@@ -203,9 +203,8 @@ fn torment(
             evidence.iter().all(|seen| seen.acted),
             "unknown: {faults:?} had no visible effect"
         );
-        for id in &fleet.running {
-            assert!(fleet.process(*id).is_some(), "n{id} has ended: {}", last_words(fleet, *id));
-        }
+        let do_all_run = fleet.running.iter().all(|id| fleet.process(*id).is_some());
+        assert!(do_all_run, "a node is missing after {faults:?}\n{}", fleet.describe());
         // The first faults are short and have no companions, so they come again.
         if first.is_none() {
             acted.extend(faults);
@@ -349,10 +348,4 @@ fn keep(history: &History, seed: u64) {
     let lines: String = history.operations.iter().map(|one| format!("{one:?}\n")).collect();
     std::fs::write(&path, lines).expect("write the history");
     show(&format!("the history is in {}", path.display()));
-}
-
-fn last_words(fleet: &Fleet, id: u32) -> String {
-    let said = fleet.said(id);
-    let lines: Vec<&str> = said.lines().collect();
-    lines[lines.len().saturating_sub(15)..].join("\n")
 }

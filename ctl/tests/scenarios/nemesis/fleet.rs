@@ -260,11 +260,15 @@ impl Fleet {
             .unwrap_or_else(|| panic!("not within {SOON:?}: {what}\n{}", self.describe()))
     }
 
-    /// Returns one line for each node, for error messages.
+    /// Describes each node that should run, for error messages. `make nemesis BROKEN=…` looks for the
+    /// words "has ended".
     pub(crate) fn describe(&self) -> String {
         let statuses = self.statuses();
         let line = |id: &u32| match statuses.get(id) {
-            None => format!("  n{id}: no answer, process {:?}", self.process(*id)),
+            None => match self.process(*id) {
+                Some(process) => format!("  n{id}: no answer from process {process}"),
+                None => format!("  n{id} has ended: {}", self.last_words(*id)),
+            },
             Some(s) => format!(
                 "  n{id}: {:?}, leader {:?}, ballot {:?}, configuration {}, chosen {}, applied {}, \
                  stalled {} ms, {:?}",
@@ -279,6 +283,16 @@ impl Fleet {
             ),
         };
         self.running.iter().map(line).collect::<Vec<String>>().join("\n")
+    }
+
+    /// Returns the last line of a node's output, which usually has the reason of its end, and then some
+    /// lines before it.
+    fn last_words(&self, id: u32) -> String {
+        let said = self.said(id);
+        let mut lines: Vec<&str> = said.lines().collect();
+        let last = lines.pop().unwrap_or_default();
+        let before = lines[lines.len().saturating_sub(15)..].join("\n");
+        format!("{last}\n  before that:\n{before}")
     }
 
     /// Returns the complete output of a node since its first start.
