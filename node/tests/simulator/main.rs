@@ -87,6 +87,14 @@ fn seeds() {
     SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_OF_FULL_COVERAGE);
 }
 
+/// Each of these seeds has failed in a long run. A change of the simulator may give it another course.
+#[test]
+fn rare_runs_pass() {
+    for (seed, course) in [(179_877_006_803_517, "a follower forwards a long backlog of batches")] {
+        assert_eq!(run(Run { seed, ..Run::default() }).violation, None, "seed {seed}: {course}");
+    }
+}
+
 /// A few seeds are enough to execute every command of all types, and every script.
 #[test]
 fn every_command_has_an_effect() {

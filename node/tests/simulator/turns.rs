@@ -229,7 +229,10 @@ impl Simulation {
                 + frame.len() as u64 * SECOND / self.plan.bulk_bytes_per_s;
             arrival_us = arrival_us.max(*free_us);
         }
-        if self.plan.in_order && !is_slow {
+        // Progress needs forwarded batches in order, as their TCP connection delivers them. Safety
+        // does not, so they may overtake each other until the faults end.
+        let is_in_order = self.plan.in_order || (self.calm && is_bulk);
+        if is_in_order && !is_slow {
             let last_us = self.last_arrival_us.entry((from, to)).or_default();
             arrival_us = arrival_us.max(*last_us);
             *last_us = arrival_us;
