@@ -50,15 +50,15 @@
 //!
 //! | model | states | transitions | depth | s | |
 //! |---|---|---|---|---|---|
-//! | paxos: hints | 205 860 | 1 507 644 | 22 | 1 | exhausted |
-//! | paxos: a power failure | 803 120 | 6 272 009 | 26 | 4 | exhausted |
-//! | paxos: hints and a power failure | 22 193 136 | 241 737 501 | 29 | 271 | exhausted |
+//! | paxos: hints | 204 688 | 1 499 216 | 22 | 1 | exhausted |
+//! | paxos: a power failure | 803 482 | 6 272 878 | 26 | 4 | exhausted |
+//! | paxos: hints and a power failure | 22 182 711 | 241 636 497 | 29 | 271 | exhausted |
 //! | paxos: three ballots | 8 176 998 | 61 473 368 | 29 | 40 | exhausted |
 //! | paxos: quorum reads | 73 361 | 451 374 | 20 | 1 | exhausted |
 //! | membership: {1,2,3} to {1,2} | 839 272 | 5 167 656 | 32 | 3 | exhausted |
 //! | membership: {1,2,3} to {1,2}, a power failure | 3 551 335 | 31 287 573 | 33 | 30 | exhausted |
-//! | membership: {1,2} to {1,3,4} | 12 989 285 | 125 383 955 | 40 | 76 | exhausted |
-//! | membership: {1,2,3} to {1,4,5} | 501 859 | 4 801 221 | 36 | – | exhausted |
+//! | membership: {1,2} to {1,3,4} | 12 919 649 | 124 810 512 | 39 | 76 | exhausted |
+//! | membership: {1,2,3} to {1,4,5} | 381 219 | 3 622 751 | 35 | – | exhausted |
 //! | membership: {1,2,3} to {1,4,5}, two of the old | 25 877 771 | 291 135 053 | 36 | – | exhausted |
 //! | membership: {1,2,3} to {1,2,4} to {1,4} | 13 132 | 102 910 | 35 | 1 | exhausted |
 //! | leases | 72 330 | 503 248 | 25 | 1 | exhausted |
@@ -71,7 +71,7 @@
 //! | leases: drift at the bound, two steps | 309 617 | 2 281 612 | 29 | 11 | exhausted |
 //! | leases: late grants | 684 358 | 7 706 389 | 34 | 21 | exhausted |
 //! | leases: a read apart from its check | 1 540 675 | 13 522 651 | 34 | – | exhausted |
-//! | leases: {1,2} to {1,3,4} | 1 014 753 | 8 817 742 | 43 | – | exhausted |
+//! | leases: {1,2} to {1,3,4} | 852 423 | 7 446 421 | 42 | – | exhausted |
 //! | leases: {1,2,3} to {1,2} | 527 347 | 4 280 209 | 34 | 6 | exhausted |
 //!
 //! A dash in the column `s` means that the time was not measured, because other programs ran at the
