@@ -133,7 +133,8 @@ async fn snapshots_a_join_and_restarts_of_a_large_store() {
         ms(quiet.longest),
     ));
     // Compare the medians of the gaps between acknowledged writes. The longest gap depends too much
-    // on chance.
+    // on chance. A CPU quota distorts both medians: it stops a busy virtual machine every 100 ms, and
+    // the stops are longer than the gaps that a snapshot causes.
     let promised = quiet.median + Duration::from_secs_f64(sync / 1e3);
     within("gap while a snapshot is taken", taking.median, promised);
     assert!(gaps.snapshots > 0, "no snapshot was taken while it was watched");
