@@ -10,8 +10,10 @@ impl Simulation {
         self.cluster.trace.line(|| format!("---- calm from {now_us} µs on"));
         self.calm = true;
         self.cut.clear();
-        // All links work again. Messages that were sent before this moment are lost.
-        self.queue.retain(|_, event| !matches!(event, Event::Deliver(_)));
+        // All links work again. Messages that were sent before this moment are lost. So are reports
+        // of closed connections, which a pause of the node may have put off for seconds.
+        self.queue
+            .retain(|_, event| !matches!(event, Event::Deliver(_) | Event::Disconnected { .. }));
         self.last_arrival_us.clear();
         // Handle all delayed events now: paused nodes continue, and hanging syncs end.
         let is_held_up = |event: &Event| {
