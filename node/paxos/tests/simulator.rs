@@ -31,6 +31,17 @@ fn seeds() {
     SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_OF_FULL_COVERAGE);
 }
 
+/// Each of these seeds has failed in a long run. A change of the simulator may give it another course.
+#[test]
+fn rare_runs_pass() {
+    for (seed, course) in [
+        (179_877_006_800_040, "a snapshot is ahead of the journal, and the configuration changes"),
+        (179_877_006_800_508, "a pause puts off the report of a closed connection"),
+    ] {
+        assert_eq!(run(Run { seed, ..Run::default() }).violation, None, "seed {seed}: {course}");
+    }
+}
+
 #[test]
 fn replay() {
     SIMULATOR.replay(TRACE_LINES);

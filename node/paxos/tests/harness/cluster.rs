@@ -98,12 +98,12 @@ pub struct Cluster {
     /// Number of processes started so far. Each new process gets this number as its incarnation.
     incarnations: u64,
     reads: u64,
-    /// Whether a test may make a snapshot unreadable although the log is already trimmed up to it.
+    /// Whether a test may make a snapshot unreadable although the journal cannot replace it.
     /// The node then has to get the missing entries from other nodes. This must be false if members
     /// are removed, because the nodes with these entries may be gone.
     pub may_tear: bool,
-    /// Nodes that lack log entries: only the older snapshot is readable, and the log is trimmed
-    /// above it.
+    /// Nodes that lack log entries: only the older snapshot is readable, and the journal lacks
+    /// slots above it.
     torn: BTreeSet<NodeId>,
 }
 
@@ -290,16 +290,16 @@ impl Cluster {
         });
     }
 
-    /// Makes the newest snapshot of a stopped node unreadable. The log may already be trimmed above
+    /// Makes the newest snapshot of a stopped node unreadable. The journal may lack slots above
     /// the older snapshot. Then the node must get the missing entries from other nodes. Only one
     /// node may be in this state, because otherwise chosen entries could be lost.
     pub fn spoil_newest_snapshot(&mut self, id: NodeId) {
         let may_tear = id == NodeId(1) && self.nodes.len() > 1 && self.may_tear;
         let node = self.node(id);
-        let [.., older, _newest] = node.disk.snapshots.as_slice() else { return };
+        let [.., older, newest] = node.disk.snapshots.as_slice() else { return };
         let below = older.below;
         let configuration = older.configuration.number;
-        let is_torn = node.disk.trimmed_below() > below;
+        let is_torn = node.disk.needs_peer_for(below..newest.below);
         if node.process.is_some() || (is_torn && !may_tear) {
             return;
         }

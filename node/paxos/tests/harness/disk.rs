@@ -7,7 +7,8 @@
 //! of their entries is needed. So a promise can disappear with its segment, as in the real journal
 //! (PITFALLS 101).
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 
 use paxos::{Configuration, Position, Record, Slot};
 
@@ -131,8 +132,29 @@ impl Disk {
         self.groups.iter().flat_map(|group| group.records.iter().cloned()).collect()
     }
 
+    /// Returns true if the node needs a peer for the slots `covered` when it loses their snapshot.
+    ///
+    /// The journal may be trimmed there. Or a power failure came after the snapshot, but before the
+    /// record that a slot is chosen. The node can then choose this slot again, but only while it
+    /// knows no later configuration.
+    pub fn needs_peer_for(&self, covered: Range<Slot>) -> bool {
+        let mut unmarked = BTreeSet::from_iter(covered.start.until(covered.end));
+        let mut configured = Slot::ZERO;
+        for record in self.groups.iter().flat_map(|group| &group.records) {
+            match record {
+                Record::Chosen { slot, .. } => _ = unmarked.remove(slot),
+                Record::ChosenRange { from, below } => {
+                    unmarked.retain(|slot| !(from..below).contains(&slot));
+                }
+                Record::Configuration(known) => configured = configured.max(known.slot),
+                _ => {}
+            }
+        }
+        self.trimmed_below() > covered.start || unmarked.iter().any(|slot| *slot <= configured)
+    }
+
     /// Returns the slot below which the journal is trimmed, according to its records.
-    pub fn trimmed_below(&self) -> Slot {
+    fn trimmed_below(&self) -> Slot {
         let records = self.groups.iter().flat_map(|group| &group.records);
         let trimmed = records.filter_map(|record| match record {
             Record::TrimmedBelow(below) => Some(*below),
