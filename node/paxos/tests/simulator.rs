@@ -37,6 +37,8 @@ fn rare_runs_pass() {
     for (seed, course) in [
         (179_877_006_800_040, "a snapshot is ahead of the journal, and the configuration changes"),
         (179_877_006_800_508, "a pause puts off the report of a closed connection"),
+        (179_877_006_816_178, "the first Accept of the highest id precedes its heartbeat"),
+        (179_877_006_846_331, "only snapshots know that a slot is chosen"),
     ] {
         assert_eq!(run(Run { seed, ..Run::default() }).violation, None, "seed {seed}: {course}");
     }

@@ -299,7 +299,7 @@ impl Cluster {
         let [.., older, newest] = node.disk.snapshots.as_slice() else { return };
         let below = older.below;
         let configuration = older.configuration.number;
-        let is_torn = node.disk.needs_peer_for(below..newest.below);
+        let is_torn = !node.disk.journal_has_chosen(below..newest.below);
         if node.process.is_some() || (is_torn && !may_tear) {
             return;
         }

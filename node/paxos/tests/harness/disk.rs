@@ -132,25 +132,20 @@ impl Disk {
         self.groups.iter().flat_map(|group| group.records.iter().cloned()).collect()
     }
 
-    /// Returns true if the node needs a peer for the slots `covered` when it loses their snapshot.
-    ///
-    /// The journal may be trimmed there. Or a power failure came after the snapshot, but before the
-    /// record that a slot is chosen. The node can then choose this slot again, but only while it
-    /// knows no later configuration.
-    pub fn needs_peer_for(&self, covered: Range<Slot>) -> bool {
-        let mut unmarked = BTreeSet::from_iter(covered.start.until(covered.end));
-        let mut configured = Slot::ZERO;
+    /// Returns true if the journal alone knows that these slots are chosen. It may be trimmed there.
+    /// Or a power failure came after their snapshot, but before the record that they are chosen.
+    pub fn journal_has_chosen(&self, slots: Range<Slot>) -> bool {
+        let mut unmarked = BTreeSet::from_iter(slots.start.until(slots.end));
         for record in self.groups.iter().flat_map(|group| &group.records) {
             match record {
                 Record::Chosen { slot, .. } => _ = unmarked.remove(slot),
                 Record::ChosenRange { from, below } => {
                     unmarked.retain(|slot| !(from..below).contains(&slot));
                 }
-                Record::Configuration(known) => configured = configured.max(known.slot),
                 _ => {}
             }
         }
-        self.trimmed_below() > covered.start || unmarked.iter().any(|slot| *slot <= configured)
+        self.trimmed_below() <= slots.start && unmarked.is_empty()
     }
 
     /// Returns the slot below which the journal is trimmed, according to its records.
