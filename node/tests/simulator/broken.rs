@@ -59,18 +59,18 @@ impl Broken {
         (Broken::SnapshotsNotSynced, 2),
         (Broken::SpeaksBeforeSync, 1),
         (Broken::ForgetsLastSync, 5),
-        (Broken::RepliesBeforeApply, 2),
+        (Broken::RepliesBeforeApply, 0),
         (Broken::ReadsWithoutRound, 5),
         (Broken::LostDiskStarts, 15),
         (Broken::ForeignDiskStarts, 6),
-        (Broken::CopiesAdmitted, 54),
+        (Broken::CopiesAdmitted, 17),
         (Broken::StaleTakenForNew, 0),
         (Broken::SlowDiskTakesPart, 9),
         (Broken::FullDiskTakesPart, 7),
         (Broken::StopsWithoutHandover, 22),
         (Broken::ContentForEver, 3),
-        (Broken::ResendsBlindly, 3),
-        (Broken::WatchesNothing, 0),
+        (Broken::ResendsBlindly, 19),
+        (Broken::WatchesNothing, 9),
     ];
 
     /// Returns the seeds with which a test searches for this defect. The known seed comes first.

@@ -68,7 +68,7 @@ const SEEDS_OF_FULL_COVERAGE: u64 = 20_000;
 /// With this seed, `log_time_mutant_is_detected` finds the broken rule immediately. Without it, the
 /// test would have to try many seeds.
 #[cfg(feature = "mutants")]
-const SEED_OF_LOG_TIME: u64 = 69;
+const SEED_OF_LOG_TIME: u64 = 48;
 /// Number of trace lines that a replay shows.
 const TRACE_LINES: usize = 300;
 
@@ -87,12 +87,10 @@ fn seeds() {
     SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_OF_FULL_COVERAGE);
 }
 
-/// Each of these seeds has failed in a long run. A change of the simulator may give it another course.
+/// This seed has failed in a long run. A change of the simulator may give it another course.
 #[test]
-fn rare_runs_pass() {
-    for (seed, course) in [(179_877_006_803_517, "a follower forwards a long backlog of batches")] {
-        assert_eq!(run(Run { seed, ..Run::default() }).violation, None, "seed {seed}: {course}");
-    }
+fn follower_forwards_a_long_backlog_after_the_faults() {
+    assert_eq!(run(Run { seed: 179_877_006_803_517, ..Run::default() }).violation, None);
 }
 
 /// A few seeds are enough to execute every command of all types, and every script.
@@ -171,7 +169,7 @@ fn every_mutant_of_forwarding_is_detected() {
     for (rule, known) in [
         (BatchIsExecutedOnce, 9),
         (NoBatchIsSkipped, 7),
-        (ProcessBeginsWithFirstBatch, 78),
+        (ProcessBeginsWithFirstBatch, 51),
         (SnapshotContainsOrder, 0),
         (BatchesAreSentAgain, 0),
     ] {
