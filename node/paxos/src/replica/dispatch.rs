@@ -59,10 +59,15 @@ impl Replica {
             Message::Behind { ballot, first_kept, first_unchosen: peer_first_unchosen } => {
                 self.election.peer_or_new(from).first_kept = first_kept;
                 let first_unchosen = self.learner.first_unchosen;
+                // A candidate repeats the same Prepare, even if it has learned more slots since.
+                let asked_from = match &self.proposer {
+                    Proposer::Preparing(preparing) => preparing.from_slot,
+                    Proposer::Following | Proposer::Leading(_) => first_unchosen,
+                };
+                if peer_first_unchosen > asked_from && self.proposer.ballot() == Some(ballot) {
+                    self.end_ballot(Deposed::GaveUp);
+                }
                 if peer_first_unchosen > first_unchosen {
-                    if self.proposer.ballot() == Some(ballot) {
-                        self.end_ballot(Deposed::GaveUp);
-                    }
                     self.ask_for_entries(from);
                 }
             }
