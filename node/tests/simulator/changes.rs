@@ -169,7 +169,7 @@ impl Simulation {
     }
 
     /// Gives the address of a current voter to each node that does not know the newest
-    /// configuration, as an administrator would.
+    /// configuration, as an administrator would. If no voter knows it, names a node that does.
     pub(super) fn introduce(&mut self) {
         let newest = self.checker.configuration().clone();
         let voters: Vec<NodeId> = newest.voters().collect();
@@ -179,7 +179,9 @@ impl Simulation {
         };
         // A removed member must not be stopped while most voters do not know the newest
         // configuration. Perhaps only this member can send the configuration to them.
-        let can_do_without = voters.iter().filter(knows).count() > voters.len() / 2;
+        let informed_count = voters.iter().filter(knows).count();
+        let can_do_without = informed_count > voters.len() / 2;
+        let other_source = self.ids().iter().find(knows).copied().filter(|_| informed_count == 0);
         for id in self.ids() {
             let concerns = newest.contains(id) || newest.removed.contains(&id);
             let known = self.process(id).map(|process| process.node.configuration().number);
@@ -189,11 +191,11 @@ impl Simulation {
             if known.is_some() && is_removed && self.chance.one_in(4) {
                 self.bury(id);
             } else if concerns && known.is_some_and(|known| known < newest.number) {
-                let voter = *self.chance.pick(&voters);
-                let named = newest.members[&voter].clone();
+                let source = other_source.unwrap_or_else(|| *self.chance.pick(&voters));
+                let named = newest.members.get(&source).cloned().unwrap_or_else(|| member(source));
                 self.at(id, |process, _| {
-                    process.links.introduce(process.node.configuration(), voter, named);
-                    process.node.ask(voter);
+                    process.links.introduce(process.node.configuration(), source, named);
+                    process.node.ask(source);
                 });
             }
         }

@@ -87,10 +87,16 @@ fn seeds() {
     SIMULATOR.check_seeds(SEEDS_QUICK, SEEDS_OF_FULL_COVERAGE);
 }
 
-/// This seed has failed in a long run. A change of the simulator may give it another course.
+/// Each of these seeds has failed in a long run. A change of the simulator may give it another course.
 #[test]
-fn follower_forwards_a_long_backlog_after_the_faults() {
-    assert_eq!(run(Run { seed: 179_877_006_803_517, ..Run::default() }).violation, None);
+fn rare_runs_pass() {
+    for (seed, course) in [
+        (179_877_006_803_517, "a follower forwards a long backlog of batches"),
+        (179_877_006_826_155, "a peer trims the slot that a candidate prepares"),
+        (179_877_006_859_313, "only a removed member knows the configuration"),
+    ] {
+        assert_eq!(run(Run { seed, ..Run::default() }).violation, None, "seed {seed}: {course}");
+    }
 }
 
 /// A few seeds are enough to execute every command of all types, and every script.
