@@ -81,6 +81,7 @@ rules::names! {
     CandidateReachesQuorum,
     PriorityOnlyBreaksTies,
     HigherIdLeads,
+    HigherLeaderIsKept,
     CandidateIsNotFarBehind,
     NoAcceptForTrimmedSlots,
     BytesInFlightAreLimited,

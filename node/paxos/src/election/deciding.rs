@@ -125,7 +125,11 @@ impl Election {
         let leader = self.happy_with(now_us).and_then(|leader| self.peers.get(&leader));
         let leader_uses_leases = leader.is_some_and(|leader| leader.heartbeat.lease_us > 0);
         // The first Accept of a new leader may arrive before a heartbeat that says it could lead.
-        let leader_is_higher = self.happy_with(now_us).is_some_and(is_higher);
+        let leader_is_higher = rule!(
+            HigherLeaderIsKept,
+            self.happy_with(now_us).is_some_and(is_higher)
+                && self.followed.is_some_and(|followed| followed.can_choose)
+        );
         let waits = leader_uses_leases || leader_is_higher || now_us < self.waits_until_us();
         // After a start, give the other nodes time to report whether they reach a quorum.
         let just_started = now_us.saturating_sub(self.started_us) < 2 * patience_us;

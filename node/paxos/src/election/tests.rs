@@ -111,8 +111,13 @@ impl Case {
         !self.is_alone && (self.higher == Higher::Able || self.hears_lower && self.lower_is_happy)
     }
 
+    fn follows_higher(&self) -> bool {
+        !self.is_alone && self.leader == Leader::Content
+    }
+
     fn may_try(&self) -> bool {
         !self.hears_of_higher()
+            && !self.follows_higher()
             && !self.has_just_started
             && !self.is_bound
             && self.waits == Waits::Not
@@ -172,7 +177,7 @@ const ROWS: [Row; 15] = [
         Decision::TakeOver,
     ),
     (
-        "by id: a follower stays if a higher id could lead, or if it has to wait",
+        "by id: a follower stays if a higher id leads or could lead, or if it has to wait",
         |case| case.by_id(true) && !case.may_try(),
         Decision::Stay,
     ),
