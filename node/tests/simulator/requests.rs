@@ -172,6 +172,8 @@ impl Simulation {
         if !self.clients.waits(client) {
             return;
         }
+        let server = self.clients.all[client].server;
+        self.trace(|| format!("client {client} gives up on {server:?}"));
         self.coverage.count(Rare::ClientGaveUp);
         if self.plan.has_single_faults {
             self.checker.fail(format!("a client of a gateway is stuck: client {client}"));

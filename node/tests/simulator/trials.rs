@@ -273,6 +273,8 @@ impl Simulation {
             })
         };
         self.clients_work = false;
+        // A full node that has missed a write may keep its client waiting for longer than the trial.
+        self.give_up(0);
         let end_us = self.time_us + ANSWERED_WITHIN_US;
         while !self.is_broken() && !is_done(self) {
             if self.time_us > end_us {

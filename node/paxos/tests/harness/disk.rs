@@ -132,8 +132,8 @@ impl Disk {
         self.groups.iter().flat_map(|group| group.records.iter().cloned()).collect()
     }
 
-    /// Returns true if the journal alone knows that these slots are chosen. It may be trimmed there.
-    /// Or a power failure came after their snapshot, but before the record that they are chosen.
+    /// Returns true if the journal alone knows that these slots are chosen. It does not know this if
+    /// it is trimmed there, or if a power failure came between their snapshot and their record.
     pub fn journal_has_chosen(&self, slots: Range<Slot>) -> bool {
         let mut unmarked = BTreeSet::from_iter(slots.start.until(slots.end));
         for record in self.groups.iter().flat_map(|group| &group.records) {
