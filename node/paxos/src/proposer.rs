@@ -10,7 +10,7 @@ mod preparing;
 
 use std::hash::{Hash, Hasher};
 
-use crate::ballot::{Ballot, NodeId};
+use crate::ballot::{Ballot, NodeId, Slot};
 
 pub(crate) use leading::{Leading, Transfer};
 pub(crate) use preparing::Preparing;
@@ -29,6 +29,16 @@ impl Proposer {
             Proposer::Following => None,
             Proposer::Preparing(preparing) => Some(preparing.ballot),
             Proposer::Leading(leading) => Some(leading.ballot),
+        }
+    }
+
+    /// Returns the lowest slot for which this ballot still needs votes. It needs them even if this
+    /// node has since learned from a peer that the slot is chosen.
+    pub(crate) fn first_open_slot(&self) -> Option<Slot> {
+        match self {
+            Proposer::Following => None,
+            Proposer::Preparing(preparing) => Some(preparing.from_slot),
+            Proposer::Leading(leading) => Some(leading.chosen_below),
         }
     }
 

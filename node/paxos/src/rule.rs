@@ -94,6 +94,7 @@ rules::names! {
     SilentNodesCannotGrant,
     LeaderWaitsTwoLeases,
     LateQuorumSkipsTrimmedSlot,
+    TrimmedSlotEndsBallot,
 }
 
 /// True if a rule is broken on this thread. This is much faster than [`broken_rules`].

@@ -94,6 +94,7 @@ fn rare_runs_pass() {
         (179_877_006_803_517, "a follower forwards a long backlog of batches"),
         (179_877_006_826_155, "a peer trims the slot that a candidate prepares"),
         (179_877_006_859_313, "only a removed member knows the configuration"),
+        (179_877_006_865_460, "the peers trim a slot that a new leader proposes again"),
         (179_877_006_886_951, "the client that must delete still waits at a full node"),
     ] {
         assert_eq!(run(Run { seed, ..Run::default() }).violation, None, "seed {seed}: {course}");

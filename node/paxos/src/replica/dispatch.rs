@@ -54,17 +54,18 @@ impl Replica {
                 }
             }
             // The peer has trimmed a slot that this node asked about, or this node lacks too many
-            // entries for one Promise. If the peer knows more chosen slots, end this node's ballot
-            // and catch up. Otherwise continue, because the other nodes may still be a quorum.
+            // entries for one Promise. End the ballot if it still needs votes for a slot that the
+            // peer knows to be chosen. Otherwise continue, because the others may be a quorum.
             Message::Behind { ballot, first_kept, first_unchosen: peer_first_unchosen } => {
                 self.election.peer_or_new(from).first_kept = first_kept;
                 let first_unchosen = self.learner.first_unchosen;
-                // A candidate repeats the same Prepare, even if it has learned more slots since.
-                let asked_from = match &self.proposer {
-                    Proposer::Preparing(preparing) => preparing.from_slot,
-                    Proposer::Following | Proposer::Leading(_) => first_unchosen,
-                };
-                if peer_first_unchosen > asked_from && self.proposer.ballot() == Some(ballot) {
+                let first_open = rule!(
+                    TrimmedSlotEndsBallot,
+                    self.proposer.first_open_slot(),
+                    instead_of = Some(first_unchosen)
+                );
+                let is_outdated = first_open.is_some_and(|slot| slot < peer_first_unchosen);
+                if is_outdated && self.proposer.ballot() == Some(ballot) {
                     self.end_ballot(Deposed::GaveUp);
                 }
                 if peer_first_unchosen > first_unchosen {
