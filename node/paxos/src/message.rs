@@ -166,7 +166,7 @@ pub enum Message {
     Nack { ballot: Ballot, promised: Ballot },
     /// The acceptor refuses a message of `ballot`, because the message concerns trimmed slots, or
     /// because the candidate lacks too many entries for a Promise. The node that started `ballot`
-    /// has to catch up first.
+    /// may have to catch up, and to begin a new ballot.
     Behind { ballot: Ballot, first_kept: Slot, first_unchosen: Slot },
     /// Phase 2a: the leader of `ballot` proposes `value`. For `chosen_below`, see [`Heartbeat`].
     Accept { ballot: Ballot, slot: Slot, value: Value, chosen_below: Slot },

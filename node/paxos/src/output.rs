@@ -132,7 +132,7 @@ pub enum Deposed {
     LostQuorum,
     /// A node with a higher id is available (highest-id strategy).
     HigherId,
-    /// Phase 1 did not end in time, or the candidate has to catch up first.
+    /// Phase 1 did not end in time, or a peer has answered with `Behind`.
     GaveUp,
     /// A newer configuration is in effect, which ends all ballots of the older one.
     NewConfiguration,

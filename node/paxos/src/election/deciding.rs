@@ -31,7 +31,7 @@ impl Election {
                 self.decide_by_ballot(now_us, configuration, standing, stalled, bound)
             }
             ElectionStrategy::HighestId => {
-                self.decide_by_id(now_us, configuration, standing, bound)
+                self.decide_by_id(now_us, configuration, standing, stalled, bound)
             }
         }
     }
@@ -92,6 +92,7 @@ impl Election {
         now_us: u64,
         configuration: &Configuration,
         standing: Standing,
+        stalled: bool,
         bound: bool,
     ) -> Decision {
         let patience_us = 2 * self.settings.timing.heartbeat_us;
@@ -134,8 +135,7 @@ impl Election {
         // After a start, give the other nodes time to report whether they reach a quorum.
         let just_started = now_us.saturating_sub(self.started_us) < 2 * patience_us;
         let cut_off_us = now_us.saturating_sub(self.quorum_connected_us);
-        let is_cut_off =
-            standing == Standing::Leading && cut_off_us >= self.settings.timing.silence_us;
+        let is_cut_off = cut_off_us >= self.settings.timing.silence_us;
         match standing {
             Standing::Following if higher || just_started || bound || waits => Decision::Stay,
             Standing::Following if reaches_quorum && (self.health.can_accept || alone) => {
@@ -143,9 +143,8 @@ impl Election {
             }
             Standing::Following => Decision::Stay,
             _ if higher => Decision::StepDown(Deposed::HigherId),
-            _ if is_cut_off || self.should_yield(configuration) => {
-                Decision::StepDown(Deposed::LostQuorum)
-            }
+            Standing::Leading if stalled || is_cut_off => Decision::StepDown(Deposed::LostQuorum),
+            _ if self.should_yield(configuration) => Decision::StepDown(Deposed::LostQuorum),
             _ => Decision::Stay,
         }
     }

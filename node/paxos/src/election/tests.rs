@@ -203,18 +203,18 @@ const ROWS: [Row; 15] = [
         Decision::StepDown(Deposed::HigherId),
     ),
     (
-        "by id: a node steps down if it cannot accept, or has led without a quorum",
+        "by id: a node steps down if it cannot accept, or has led without a quorum or progress",
         |case| {
-            let is_lost = case.standing == Standing::Leading && case.is_lost();
-            case.by_id(false) && !case.hears_of_higher() && (is_lost || case.is_in_the_way())
+            let fails = case.standing == Standing::Leading && (case.is_stalled || case.is_lost());
+            case.by_id(false) && !case.hears_of_higher() && (fails || case.is_in_the_way())
         },
         Decision::StepDown(Deposed::LostQuorum),
     ),
     (
         "by id: otherwise, a leader or candidate continues",
         |case| {
-            let is_lost = case.standing == Standing::Leading && case.is_lost();
-            case.by_id(false) && !case.hears_of_higher() && !(is_lost || case.is_in_the_way())
+            let fails = case.standing == Standing::Leading && (case.is_stalled || case.is_lost());
+            case.by_id(false) && !case.hears_of_higher() && !(fails || case.is_in_the_way())
         },
         Decision::Stay,
     ),
