@@ -279,7 +279,7 @@ fn check_dashboard(text: &str) {
 
 #[test]
 fn overview_is_small_and_is_the_home_dashboard() {
-    assert!(panels::of(OVERVIEW).len() <= 12);
+    assert!(panels::of(OVERVIEW).len() <= 15);
     let [prometheus, grafana] = [9090, 3000].map(|port| ([127, 0, 0, 1], port).into());
     let settings = Settings { prometheus, grafana, scrape_interval: Duration::from_secs(5) };
     let files = render(Path::new("/watch"), &settings, "demo", &[]);
@@ -293,17 +293,69 @@ fn overview_is_small_and_is_the_home_dashboard() {
 }
 
 #[test]
-fn details_are_in_closed_rows_and_all_panels_fill_the_width() {
-    let [overview, details] = [OVERVIEW, DETAILS].map(|text| serde_json::from_str(text).unwrap());
-    let rows = panels::list(&details, "panels");
-    assert!(rows.iter().all(|row| row["type"] == "row" && row["collapsed"] == true));
-    for group in rows.iter().chain([&overview]) {
-        let mut widths: BTreeMap<u64, u64> = BTreeMap::new();
-        for panel in panels::list(group, "panels") {
-            let at = |key: &str| panel["gridPos"][key].as_u64().unwrap();
-            *widths.entry(at("y")).or_default() += at("w");
+fn both_dashboards_open_with_graphs_of_leader_changes_slots_and_lag() {
+    let visible_graphs = |text| {
+        let mut visible = panels::list(&serde_json::from_str(text).unwrap(), "panels");
+        visible.retain(|panel| panel["type"] == "timeseries");
+        visible.sort_by_key(|panel| ["y", "x"].map(|key| panel["gridPos"][key].as_u64()));
+        Vec::from_iter(visible.iter().map(|panel| panel["title"].as_str().unwrap().to_owned()))
+    };
+    assert_eq!(
+        visible_graphs(OVERVIEW)[..3],
+        ["Leader changes", "Chosen slots", "Replication lag"]
+    );
+    for title in ["Preemptions and leader changes", "Chosen and applied", "Lag by follower"] {
+        assert!(visible_graphs(DETAILS).contains(&title.to_owned()), "{title} is hidden");
+    }
+}
+
+/// With a range query, a panel about the present would also show each series that has ended.
+#[test]
+fn only_panels_with_a_time_axis_use_range_queries() {
+    for panel in [OVERVIEW, DETAILS].into_iter().flat_map(panels::of) {
+        let is_present = match panel["type"].as_str().unwrap() {
+            "stat" | "table" => true,
+            "timeseries" | "state-timeline" | "row" => false,
+            other => panic!("{other} is no plain panel, and no test renders the dashboards"),
+        };
+        for target in panels::list(&panel, "targets") {
+            let is_instant = target["instant"] == true && target["range"] == false;
+            assert_eq!(is_instant, is_present, "{}", panel["title"]);
         }
-        assert!(!widths.is_empty() && widths.values().all(|width| *width == 24), "{widths:?}");
+    }
+}
+
+/// With colours from thresholds, Grafana merges the values of a timeline, and ignores its mappings.
+#[test]
+fn timelines_give_each_state_its_own_colour() {
+    for panel in [OVERVIEW, DETAILS].into_iter().flat_map(panels::of) {
+        if panel["type"] == "state-timeline" {
+            let defaults = &panel["fieldConfig"]["defaults"];
+            assert_eq!(defaults["color"]["mode"], "fixed", "{}", panel["title"]);
+            let states = defaults["mappings"][0]["options"].as_object().unwrap();
+            let colours: BTreeSet<_> = states.values().map(|it| it["color"].as_str()).collect();
+            assert_eq!(colours.len(), states.len(), "{}", panel["title"]);
+        }
+    }
+}
+
+#[test]
+fn panels_fill_the_width_and_leave_no_gap() {
+    for text in [OVERVIEW, DETAILS] {
+        let dashboard: Value = serde_json::from_str(text).unwrap();
+        let mut closed_rows = panels::list(&dashboard, "panels");
+        closed_rows.retain(|row| row["collapsed"] == true);
+        for group in closed_rows.iter().chain([&dashboard]) {
+            let mut widths: BTreeMap<u64, u64> = BTreeMap::new();
+            for panel in panels::list(group, "panels") {
+                let at = |key: &str| panel["gridPos"][key].as_u64().unwrap();
+                for line in at("y")..at("y") + at("h") {
+                    *widths.entry(line).or_default() += at("w");
+                }
+            }
+            let lines = widths.keys().max().unwrap() - widths.keys().min().unwrap() + 1;
+            assert_eq!(Vec::from_iter(widths.values().copied()), vec![24; lines as usize]);
+        }
     }
 }
 

@@ -327,17 +327,16 @@ groups:
 
       - alert: PaxosStoreNearlyFull
         # A limit of 0 means no limit. At the limit, PaxosStoreFull fires instead.
-        expr: paxos_store_bytes / (paxos_store_limit_bytes > 0) > 0.9 unless paxos_store_limit_bytes - paxos_store_bytes < 4096
+        expr: paxos_store_bytes / (paxos_store_limit_bytes > 0) > 0.9 unless cluster_node:paxos_store_bytes:full
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: the data uses {{ $value | humanizePercentage }} of the memory limit of {{ $labels.node }}"
-          description: "Clients notice nothing yet. At 100%, the leader refuses writes that add data (OOM), even if {{ $labels.node }} is a follower: the smallest limit of all connected nodes counts. Delete keys, or add memory and raise `store_bytes_max` on every node."
+          description: "No write was refused in the last 5 minutes. At 100%, the leader refuses writes that add data (OOM), even if {{ $labels.node }} is a follower: the smallest limit of all connected nodes counts. Delete keys, or add memory and raise `store_bytes_max` on every node."
           runbook_url: "monitoring/RUNBOOK.md#paxosstorenearlyfull"
 
       - alert: PaxosStoreFull
-        # The leader refuses a write that would exceed its limit, so the data never reaches it exactly.
-        expr: (paxos_store_limit_bytes > 0) - paxos_store_bytes < 4096
+        expr: cluster_node:paxos_store_bytes:full
         for: 30s
         labels: {severity: warning}
         annotations:

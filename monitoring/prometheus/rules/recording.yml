@@ -38,10 +38,16 @@ groups:
       - record: cluster:paxos_is_leader:max
         expr: max by (cluster) (paxos_is_leader) or 0 * cluster:up:sum
 
-      # Every node counts the chosen slots that it learns. The highest rate is the rate of the cluster,
-      # because other nodes may lag.
+      # A node that is cut off or has just started reports less than the others, so the highest value counts.
+      - record: cluster:paxos_leader_changes:max
+        expr: max by (cluster) (paxos_leader_changes_total)
+      # A node reports the slot 0 while it loads its data.
+      - record: cluster:paxos_chosen_slot:max
+        expr: max by (cluster) (paxos_chosen_slot > 0)
+
+      # The rate of one node is too high while this node catches up. So this rate uses the slot above.
       - record: cluster:paxos_slots_chosen:rate1m
-        expr: max by (cluster) (rate(paxos_slots_chosen_total[1m]))
+        expr: clamp_min(delta(cluster:paxos_chosen_slot:max[1m]), 0) / 60
 
       # Every node counts all unplanned elections. A node that was down or paused has counted fewer.
       - record: cluster:paxos_failovers:increase15m
@@ -64,6 +70,16 @@ groups:
               "node", "$1", "peer", "(.*)"
             )
           )
+
+      # Nodes whose limit for data refuses writes. A large write is refused while small ones still fit, so a
+      # nearly full node counts too if clients of any node were refused.
+      - record: cluster_node:paxos_store_bytes:full
+        expr: |
+          paxos_store_bytes and (paxos_store_limit_bytes > 0) - paxos_store_bytes < 4096
+          or
+          paxos_store_bytes > 0.9 * (paxos_store_limit_bytes > 0)
+            and on (cluster)
+          increase(paxos_limit_refusals_total{limit="data"}[5m]) > 0
 
       - record: cluster:paxos_commit_duration_seconds:p50_5m
         expr: histogram_quantile(0.5, sum by (cluster, le) (rate(paxos_commit_duration_seconds_bucket[5m])))

@@ -425,7 +425,7 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
             exp_annotations:
               summary: 'demo: the data uses 95% of the memory limit of n1'
-              description: 'Clients notice nothing yet. At 100%, the leader refuses writes that add data (OOM), even if n1 is a follower: the smallest limit of all connected nodes counts. Delete keys, or add memory and raise `store_bytes_max` on every node.'
+              description: 'No write was refused in the last 5 minutes. At 100%, the leader refuses writes that add data (OOM), even if n1 is a follower: the smallest limit of all connected nodes counts. Delete keys, or add memory and raise `store_bytes_max` on every node.'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstorenearlyfull'
 
   - name: 'PaxosStoreNearlyFull stays silent below 90%'

@@ -31,16 +31,22 @@ tests:
         exp_samples:
           - {labels: '{cluster="demo"}', value: 524}
 
-  - name: 'each chosen slot counts once, not once for each node, also after a restart'
+  - name: 'a node that restarts and catches up adds no chosen slots and no leader changes'
     interval: 15s
     input_series:
-      - {series: 'paxos_slots_chosen_total{cluster="demo",node="n1"}', values: '0+150x20'}
-      - {series: 'paxos_slots_chosen_total{cluster="demo",node="n2"}', values: '0+150x10 0+150x10'}
+      - {series: 'paxos_chosen_slot{cluster="demo",node="n1"}', values: '150+150x20'}
+      - {series: 'paxos_chosen_slot{cluster="demo",node="n2"}', values: '150 stale _x7 0 150 1800+150x9'}
+      - {series: 'paxos_leader_changes_total{cluster="demo",node="n1"}', values: '4 5 6x18'}
+      - {series: 'paxos_leader_changes_total{cluster="demo",node="n2"}', values: '4 stale _x7 4 4 6x9'}
     promql_expr_test:
       - expr: cluster:paxos_slots_chosen:rate1m
         eval_time: 3m
         exp_samples:
           - {labels: 'cluster:paxos_slots_chosen:rate1m{cluster="demo"}', value: 10}
+      - expr: changes(cluster:paxos_leader_changes:max[5m])
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{cluster="demo"}', value: 2}
 
   - name: 'lag comes from the leader and has the name of the follower'
     interval: 15s

@@ -165,23 +165,20 @@ tests:
       - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
       - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
       - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
       - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
       - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
       - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
       - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
       - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
       - {series: 'paxos_proposals_pending{cluster="demo",node="n2",host="h-n2"}', values: '17x60'}
-      - {series: 'paxos_slots_chosen_total{cluster="demo",node="n1",host="h-n1"}', values: '900x60'}
-      - {series: 'paxos_slots_chosen_total{cluster="demo",node="n2",host="h-n2"}', values: '900x60'}
-      - {series: 'paxos_slots_chosen_total{cluster="demo",node="n3",host="h-n3"}', values: '900x60'}
+      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '900x60'}
+      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '900x60'}
+      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '900x60'}
     alert_rule_test:
       - alertname: PaxosChosenStalled
         eval_time: 4m
@@ -197,7 +194,7 @@ tests:
     interval: 30s
     input_series:
       - {series: 'paxos_proposals_pending{cluster="demo",node="n2",host="h-n2"}', values: '17x10'}
-      - {series: 'paxos_slots_chosen_total{cluster="demo",node="n2",host="h-n2"}', values: '900x10'}
+      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '900x10'}
     alert_rule_test:
       - alertname: PaxosChosenStalled
         eval_time: 4m
@@ -216,23 +213,20 @@ tests:
       - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
       - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
       - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
       - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
       - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
       - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
       - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
       - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
       - {series: 'paxos_proposals_pending{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
-      - {series: 'paxos_slots_chosen_total{cluster="demo",node="n1",host="h-n1"}', values: '900x60'}
-      - {series: 'paxos_slots_chosen_total{cluster="demo",node="n2",host="h-n2"}', values: '900x60'}
-      - {series: 'paxos_slots_chosen_total{cluster="demo",node="n3",host="h-n3"}', values: '900x60'}
+      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '900x60'}
+      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '900x60'}
+      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '900x60'}
     alert_rule_test:
       - alertname: PaxosChosenStalled
         eval_time: 4m
@@ -246,23 +240,20 @@ tests:
       - {series: 'paxos_is_voter{cluster="demo",node="n1",host="h-n1"}', values: '1x60'}
       - {series: 'paxos_configuration_number{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
       - {series: 'paxos_voters{cluster="demo",node="n2",host="h-n2"}', values: '3x60'}
       - {series: 'paxos_is_voter{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
       - {series: 'paxos_configuration_number{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '10+10x60'}
       - {series: 'up{job="paxos",cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
       - {series: 'paxos_voters{cluster="demo",node="n3",host="h-n3"}', values: '3x60'}
       - {series: 'paxos_is_voter{cluster="demo",node="n3",host="h-n3"}', values: '1x60'}
       - {series: 'paxos_configuration_number{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n3",host="h-n3"}', values: '0x60'}
-      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '10+10x60'}
       - {series: 'paxos_proposals_pending{cluster="demo",node="n2",host="h-n2"}', values: '17x60'}
-      - {series: 'paxos_slots_chosen_total{cluster="demo",node="n1",host="h-n1"}', values: '900+100x60'}
-      - {series: 'paxos_slots_chosen_total{cluster="demo",node="n2",host="h-n2"}', values: '900+100x60'}
-      - {series: 'paxos_slots_chosen_total{cluster="demo",node="n3",host="h-n3"}', values: '900+100x60'}
+      - {series: 'paxos_chosen_slot{cluster="demo",node="n1",host="h-n1"}', values: '900+100x60'}
+      - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '900+100x60'}
+      - {series: 'paxos_chosen_slot{cluster="demo",node="n3",host="h-n3"}', values: '900+100x60'}
     alert_rule_test:
       - alertname: PaxosChosenStalled
         eval_time: 4m

@@ -131,6 +131,28 @@ tests:
         eval_time: 7m
         exp_alerts: []
 
+  - name: 'PaxosStoreFull fires if large writes are refused below the limit, also at another node'
+    interval: 30s
+    input_series:
+      - {series: 'paxos_store_limit_bytes{cluster="demo",node="n2"}', values: '20000000x16'}
+      - {series: 'paxos_store_bytes{cluster="demo",node="n2"}', values: '19800000x16'}
+      - {series: 'paxos_limit_refusals_total{cluster="demo",node="n1",limit="data"}', values: '0x10 1x5'}
+    alert_rule_test:
+      - alertname: PaxosStoreFull
+        eval_time: 5m
+        exp_alerts: []
+      - alertname: PaxosStoreFull
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n2}
+            exp_annotations:
+              summary: 'demo: writes are refused: n2 has no memory for more data'
+              description: 'Writes that add data are refused (OOM), even if n2 is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n n2`.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosstorefull'
+      - alertname: PaxosStoreNearlyFull
+        eval_time: 7m
+        exp_alerts: []
+
   - name: 'one refusal by a limit fires PaxosRequestsRefused for ten minutes'
     interval: 30s
     input_series:
