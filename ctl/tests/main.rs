@@ -10,6 +10,7 @@ mod compatibility;
 mod dev_tools;
 mod disk_trouble;
 mod failover;
+mod figures;
 mod first_start;
 mod five_minutes;
 mod floor_plan;

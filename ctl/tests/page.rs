@@ -3,8 +3,9 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-use crate::local_cluster::{SOON, start};
+use crate::local_cluster::{SOON, start, status_of};
 use crate::skipped;
+use monitoring::graphs::Point;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use wait::until;
@@ -143,4 +144,40 @@ async fn page_explains_its_terms_in_tooltips() {
         })
         .await;
     }
+}
+
+/// The restarted node has recorded nothing about the first leader, so its graphs need its peers.
+#[tokio::test(flavor = "multi_thread")]
+async fn page_of_a_restarted_leader_draws_the_time_before_its_start() {
+    let mut cluster = start(3, |_| {}).await;
+    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let before = status_of(&cluster, leader).await.leader_changes;
+    let peer = cluster.node(leader % 3 + 1).listen.http.to_string();
+    until("a peer has recorded a whole step with the first leader", async || {
+        let history = monitoring::http::get(&peer, "/history", SOON).await.unwrap();
+        let points: Vec<Point> = serde_json::from_str(&history.text).unwrap();
+        points.iter().skip(1).any(|point| point.leader_changes == Some(before))
+    })
+    .await;
+    cluster.node(leader).kill();
+    cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
+    cluster.node(leader).start().unwrap();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    let url = format!("http://{}/", cluster.node(leader).listen.http);
+    let Some(mut browser) = Browser::open(&url) else {
+        return skipped("chromium is not installed (Debian: chromium)");
+    };
+    // For each graph: its title, and whether its line covers a part of both axes.
+    let script = "[...document.querySelectorAll('.graph')].map((graph) => {
+        const { width, height } = graph.querySelector('path').getBBox();
+        return [graph.querySelector('h2').textContent, width > 0, height > 0];
+    })";
+    until("the graphs show the figures of the status", async || {
+        let status = status_of(&cluster, leader).await;
+        let graphs = browser.evaluate(script);
+        graphs[0] == json!([format!("Leader changes {}", status.leader_changes), true, true])
+            && graphs[1] == json!([format!("Chosen slots {}", status.chosen_slot), true, true])
+            && (&graphs[2][0], &graphs[2][1]) == (&json!("Replication lag 0"), &json!(true))
+    })
+    .await;
 }

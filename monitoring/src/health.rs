@@ -77,10 +77,16 @@ pub struct ClusterStatus {
     pub leader: Option<Leader>,
     /// True if writes that add data are refused, because disks or the memory of a node are full.
     pub refuses_writes: bool,
-    /// The highest number of leader changes that any node has seen since its start.
+    /// How often another node has become the leader, since the cluster was created.
     pub leader_changes: u64,
     #[serde(with = "crate::status::string")]
     pub chosen_slot: u64,
+    /// Memory that the data uses.
+    #[serde(default, with = "crate::status::string")]
+    pub store_bytes: u64,
+    /// The lowest limit for the data that a member has; 0 if there is none.
+    #[serde(default, with = "crate::status::string")]
+    pub store_limit_bytes: u64,
     /// True if some nodes could not be read. The slots and the headroom may then be too low.
     pub partial: bool,
     pub insecure: Vec<String>,
@@ -206,6 +212,7 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
     let is_expected = |sample: &&Sample| sample.outcome.is_ok() || view.is_member(sample.target.id);
     let total = samples.iter().filter(is_expected).count();
     let unreadable = samples.iter().filter(|sample| view.is_alive_but_unread(sample)).count();
+    let most_advanced = view.members().max_by_key(|status| status.applied_slot);
     ClusterStatus {
         schema_version: SCHEMA_VERSION,
         cluster: expect.cluster.clone(),
@@ -220,6 +227,8 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
         leader,
         leader_changes: view.statuses.iter().map(|status| status.leader_changes).max().unwrap_or(0),
         chosen_slot: view.statuses.iter().map(|status| status.chosen_slot).max().unwrap_or(0),
+        store_bytes: most_advanced.map_or(0, |status| status.store_bytes),
+        store_limit_bytes: view.lowest_limit_bytes().unwrap_or(0),
         partial: view.statuses.len() < total,
         insecure: insecure.into_iter().cloned().collect(),
         backup: Backups::of(&view.statuses),

@@ -6,7 +6,7 @@
 //! - [`crash`]: the report about a request that crashes a node. [`users`]: the list of users.
 //! - [`scrape`]: reads the pages of all nodes with [`http`]. [`sample`]: the result for one node.
 //! - [`health`]: judges the cluster. [`membership`]: compares the members with the inventory.
-//! - [`overview`]: the cluster for the page in the browser. [`timeline`]: events of the last hour.
+//! - [`overview`]: the cluster for the page in the browser. [`timeline`], [`graphs`]: the last hour.
 //! - [`monitor`]: runs Prometheus and Grafana on the operator's machine. [`alertmanager`]: where alerts go.
 //! - [`trace`]: the trace output of our programs. [`date`], [`format`](mod@format): format values.
 
@@ -17,6 +17,7 @@ pub mod crash;
 pub mod date;
 pub mod exposition;
 pub mod format;
+pub mod graphs;
 pub mod health;
 pub mod http;
 pub mod membership;

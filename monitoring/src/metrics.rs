@@ -123,7 +123,8 @@ table! {
         "1 if the node is the leader: it has completed phase 1 of its ballot, and was not deposed \
          since.");
     LEADER_CHANGES = counter("paxos_leader_changes_total",
-        "Number of leader changes that this node has seen, planned or not.");
+        "How often another node has become the leader of the cluster, planned or not. All nodes \
+         report the same number, also after a restart.");
     FAILOVERS = counter("paxos_failovers_total",
         "Number of unplanned elections that this node has seen. Leadership transfers and \
          configuration changes do not count.");
@@ -155,7 +156,8 @@ table! {
     APPLY_LAG_SLOTS = gauge("paxos_apply_lag_slots",
         "Slots that the node knows to be chosen but has not applied yet.");
     REPLICATION_LAG_SLOTS = gauge("paxos_replication_lag_slots",
-        "On the leader: chosen slots that the peer has not acknowledged. 0 on other nodes.")
+        "On the leader: chosen slots that the peer has not acknowledged. Missing until the leader \
+         has heard from the peer. 0 on other nodes.")
         .by(&["peer"]);
     REPLICATION_LAG_SECONDS = gauge("paxos_replication_lag_seconds",
         "On the leader: time since the first slot that the peer lacks was chosen. 0 on other \

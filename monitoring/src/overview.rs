@@ -6,7 +6,8 @@ mod terms;
 use serde::Serialize;
 
 use crate::format::{grouped, millis, used_percent};
-use crate::health::{self, Expectations, Health, Row, State};
+use crate::graphs::{self, Point};
+use crate::health::{self, ClusterStatus, Expectations, Health, Row, State};
 use crate::sample::Sample;
 use crate::status::{Event, EventKind, NodeStatus, newest_configuration};
 use crate::timeline::{self, PastEvent};
@@ -27,6 +28,9 @@ pub struct Overview {
     /// What to do, the most urgent first.
     pub hints: Vec<String>,
     pub nodes: Vec<Node>,
+    pub graphs: Vec<Graph>,
+    /// The time between two values of a graph.
+    pub graph_step_ms: u64,
     /// The newest event first.
     pub events: Vec<Happened>,
     /// The words that the page explains in tooltips.
@@ -52,6 +56,17 @@ pub struct Figure {
     pub text: String,
     /// The highest value of the other nodes, if the value of this node is much higher.
     pub others: Option<String>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Graph {
+    pub name: &'static str,
+    /// The present value, as in `paxosctl status`.
+    pub text: String,
+    /// The last hour, the newest value first. `None` if no node that was read knew a leader then.
+    pub values: Vec<Option<u64>>,
+    /// False for a total, whose axis begins at its lowest value.
+    pub begins_at_zero: bool,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -120,8 +135,8 @@ const MEASURES: [Measure; 6] = [
 ];
 
 /// Judges the cluster as `paxosctl status` does. `own` is the id of the node that has read the
-/// others.
-pub fn overview(samples: &[Sample], own: u32) -> Overview {
+/// others. `histories` has the points that each node has recorded.
+pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own: u32) -> Overview {
     let statuses: Vec<&NodeStatus> = samples.iter().filter_map(status_of).collect();
     let configuration = newest_configuration(statuses.iter().copied()).cloned().unwrap_or_default();
     let seen_from = statuses.iter().find(|status| status.id == own);
@@ -145,6 +160,8 @@ pub fn overview(samples: &[Sample], own: u32) -> Overview {
         meaning,
         facts: judged.facts().split_off(2),
         nodes: nodes(samples, &judged.rows),
+        graphs: graphs_of(&judged, &graphs::merge(histories)),
+        graph_step_ms: graphs::STEP_MS,
         events,
         cluster: judged.cluster,
         verdict: judged.verdict,
@@ -153,13 +170,34 @@ pub fn overview(samples: &[Sample], own: u32) -> Overview {
     }
 }
 
+fn graphs_of(judged: &ClusterStatus, points: &[Point]) -> Vec<Graph> {
+    let graph = |name, text, value: fn(&Point) -> Option<u64>| Graph {
+        name,
+        text,
+        values: points.iter().map(value).collect(),
+        begins_at_zero: false,
+    };
+    let lags = judged.rows.iter().filter_map(|row| Some((row.lag_slots?, &row.node)));
+    let lag = match lags.max() {
+        None => "-".to_owned(),
+        Some((0, _)) => "0".to_owned(),
+        Some((slots, node)) => format!("{} ({node})", grouped(slots)),
+    };
+    vec![
+        graph("leader changes", grouped(judged.leader_changes), |point| point.leader_changes),
+        graph("chosen slots", grouped(judged.chosen_slot), |point| point.chosen_slot),
+        Graph { begins_at_zero: true, ..graph("replication lag", lag, |point| point.lag_slots) },
+    ]
+}
+
 fn status_of(sample: &Sample) -> Option<&NodeStatus> {
     sample.outcome.as_ref().ok().map(|reading| &reading.status)
 }
 
 fn nodes(samples: &[Sample], rows: &[Row]) -> Vec<Node> {
+    let unread = NodeStatus::default();
     let values = |measure: &Measure| -> Vec<Option<u64>> {
-        let value = |(sample, row)| (measure.value)(row, status_of(sample)?);
+        let value = |(sample, row)| (measure.value)(row, status_of(sample).unwrap_or(&unread));
         samples.iter().zip(rows).map(value).collect()
     };
     let columns = MEASURES.map(|measure| (values(&measure), measure));

@@ -54,7 +54,8 @@ pub struct NodeStatus {
     pub leader_contact_ms: Option<u64>,
     /// How long this node has known this leader without interruption.
     pub leader_for_ms: Option<u64>,
-    /// Number of leader changes that this node has seen since its start.
+    /// How often another node has become the leader of the cluster. A node of release 0.1 reports
+    /// only what it has seen since its start.
     #[serde(with = "string")]
     pub leader_changes: u64,
     /// The highest ballot that this node has promised. On the leader, the ballot of its leadership.
@@ -85,6 +86,9 @@ pub struct NodeStatus {
     /// Remaining time of the lease that allows this node to serve reads alone.
     pub lease_remaining_us: u64,
     pub peers: Vec<Peer>,
+    /// The largest lag of a follower, as the leader reports it. `None` without such a report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub largest_lag_slots: Option<u64>,
     /// Why new clients should not use this node. `None` if it serves them. `/readyz` shows the same.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cannot_serve: Option<String>,
@@ -128,6 +132,10 @@ pub struct NodeStatus {
     pub store_bytes: u64,
     #[serde(with = "string")]
     pub store_limit_bytes: u64,
+    /// Time since the limit for data has refused a write of this node's clients. `None` again when
+    /// the data has room.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_write_ago_ms: Option<u64>,
     /// The number of users in this node's store. `None` while the node does not serve clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub users: Option<u32>,
@@ -274,6 +282,10 @@ pub struct Peer {
     #[serde(with = "string")]
     pub lag_slots: u64,
     pub lag_ms: u64,
+    /// True on a leader that has not heard from this peer since its own start. The lag above is then
+    /// the whole log.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lag_is_unknown: bool,
     /// True on the leader while it slows down clients that write until this peer has caught up.
     pub slows_writers: bool,
 }

@@ -31,7 +31,7 @@ fn sample(id: u32, count: u32) -> Sample {
         acked_slot: 1_203_918,
         lag_slots: 0,
         lag_ms: 0,
-        slows_writers: false,
+        ..Peer::default()
     };
     let status = NodeStatus {
         schema_version: 1,
@@ -341,6 +341,12 @@ golden! {
         for (id, limit) in [(1, 2_200_000), (3, 1 << 20)] {
             (status(s, id).store_bytes, status(s, id).store_limit_bytes) = (2 << 20, limit);
         }
+    };
+    refusal_of_a_large_write_degrades_and_names_the_lowest_limit: 3, |s| {
+        for (id, limit) in [(1, 40_000_000), (2, 0), (3, 20_000_000)] {
+            (status(s, id).store_bytes, status(s, id).store_limit_bytes) = (19_800_000, limit);
+        }
+        status(s, 1).refused_write_ago_ms = Some(95_000);
     };
     a_node_that_crashes_every_nine_seconds: 3, |s| {
         status(s, 3).restarts_ago_ms = (0..11).map(|crash| 8_000 + crash * 9_000).collect();

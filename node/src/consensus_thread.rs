@@ -3,6 +3,7 @@
 
 pub mod admin;
 mod append;
+pub mod cluster_figures;
 mod event_trace;
 pub mod fault_injection;
 mod isolation;
@@ -10,6 +11,7 @@ mod leadership_transfer;
 mod loop_load;
 pub mod membership;
 mod metrics;
+mod refused_writes;
 pub mod shutdown;
 mod status;
 mod status_tracker;
@@ -25,6 +27,7 @@ use tokio::sync::mpsc;
 
 use self::admin::AdminRequest;
 use self::append::SyncedJournal;
+use self::cluster_figures::ClusterFigures;
 use self::fault_injection::Faults;
 use self::leadership_transfer::RequestedTransfer;
 use self::membership::Membership;
@@ -80,6 +83,7 @@ pub struct ConsensusThread {
     shutdown: NodeShutdown,
     pub memory_guard: MemoryGuard,
     pub restarts: Restarts,
+    pub figures: ClusterFigures,
     faults: Faults,
 }
 
@@ -115,6 +119,7 @@ impl ConsensusThread {
             shutdown: NodeShutdown::default(),
             memory_guard: MemoryGuard::default(),
             restarts: Restarts::default(),
+            figures: ClusterFigures::default(),
             faults: Faults::new(),
             consensus,
             log_writer,
@@ -167,6 +172,7 @@ impl ConsensusThread {
                     self.send_states();
                 }
             }
+            Frame::Figures(figures) => self.figures.receive(from, figures),
             _ => unreachable!("a connection handles all other frames itself"),
         }
     }
@@ -286,10 +292,13 @@ impl ConsensusThread {
         }
         let mut status_is_old = self.consensus.to_data.standing.service != former_service;
         for note in effects.notes.drain(..) {
-            if let Note::Elected { .. } | Note::Deposed { .. } | Note::Following { .. } = note {
-                (self.tracker.chosen_history, status_is_old) = (Default::default(), true);
-            }
-            status_is_old |= matches!(note, Note::ConfigurationKnown { .. });
+            status_is_old |= matches!(
+                note,
+                Note::Elected { .. }
+                    | Note::Deposed { .. }
+                    | Note::Following { .. }
+                    | Note::ConfigurationKnown { .. }
+            );
             self.shutdown.on_note(&self.consensus, now, &note);
             self.on_transfer_note(now, &note);
             self.metrics.observe_note(&note);
@@ -312,8 +321,15 @@ impl ConsensusThread {
         self.say_what_differs(now);
         self.consensus.ask_for_confirmation();
         self.send_states();
+        if let Some(ballot) = self.consensus.replica.leader_ballot() {
+            self.figures.observe_leader(ballot);
+        }
         self.publish_metrics(now);
         let status = self.status(now);
+        let own_lag_slots = status.largest_lag_slots.filter(|_| status.leader == Some(status.id));
+        if let Some(figures) = self.figures.take_due(now.mono_us, own_lag_slots) {
+            self.links.send_figures(figures);
+        }
         self.tracker.next_publish_us = now.mono_us + PUBLISH_US;
         self.setup.latest_status.store(status);
     }

@@ -2,6 +2,7 @@
 //! The journal and the snapshots have their own folders in it.
 
 pub mod identity;
+pub mod leader_changes;
 pub mod log_reader;
 pub mod log_writer;
 pub mod longest_lease;

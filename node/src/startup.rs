@@ -8,10 +8,12 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail};
 use config::{Members, NodeConfig, StoreVersions};
 use journal::{Disk, Journal, Options, RealDisk};
+use monitoring::metrics::LEADER_CHANGES;
 use paxos::{Configuration, NodeId};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::client_tls::ClientTls;
+use crate::consensus_thread::cluster_figures::ClusterFigures;
 use crate::consensus_thread::membership::Membership;
 use crate::consensus_thread::{self, ConsensusThread, Setup, admin};
 use crate::data_thread;
@@ -21,7 +23,7 @@ use crate::disk::log_writer::LogWriter;
 use crate::disk::longest_lease::longest_lease_us;
 use crate::disk::recent_starts::Restarts;
 use crate::disk::small_file::write_durably;
-use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, retired, skipped};
+use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, leader_changes, retired, skipped};
 use crate::engine::Engine;
 use crate::loading::{self, Origin, Start};
 use crate::log::order::ProcessId;
@@ -108,6 +110,9 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
             .context("cannot rename the snapshots of the outvoted release")?;
     }
     let metrics = Arc::new(Metrics::new(crate::VERSION, &crate::BUILD));
+    // Set the counter before the first scrape. Prometheus would take a jump from 0 for new changes.
+    let stored_changes = leader_changes::read(&config.data_dir, &identity.cluster.to_string());
+    metrics.exposition.counter(&LEADER_CHANGES).inc_by(stored_changes.count);
     let latest_status = Arc::new(LatestStatus::new(Arc::clone(&metrics)));
     let scrape_from = http::ScrapeFrom::default();
     scrape_from.set(&config.security.scrape_from)?;
@@ -203,11 +208,14 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     };
     let listener = client_port.listen(sockets::BACKLOG).and_then(|listener| listener.into_std());
     let listener = listener.with_context(cannot_listen)?;
+    let changes_file =
+        leader_changes::start_writer(&config.data_dir, identity.cluster.to_string())?;
     let setup = Setup { config, identity, latest_status, scrape_from, tls, mailboxes };
     let mut thread = ConsensusThread::new(
         setup, consensus, links, log_writer, log_reader, snapshots, membership,
     );
     (thread.memory_guard, thread.restarts) = (MemoryGuard::of_this_process(), restarts);
+    thread.figures = ClusterFigures::new(stored_changes, changes_file);
     data_thread::start(of_data, orders, listener)?;
     stop_on_signals(admin_requests)?;
     // Do not run the event loop as the main future of the runtime. Before each run of the main

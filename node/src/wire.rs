@@ -19,6 +19,7 @@
 //! The received bytes may come from an attacker. So the decoder never panics, and it limits the
 //! memory that a frame can use.
 
+mod figures;
 mod hello;
 mod record;
 mod transfer;
@@ -28,16 +29,19 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use paxos::{Ballot, Message, Slot, Value};
 use smallvec::{SmallVec, smallvec};
 
+pub use self::figures::{Figures, LeaderChanges};
 pub use self::hello::{Hello, Lane, Led, Pulse, Refusal, RefusalCode};
 pub use self::record::{
     JournalRecord, PeerDisk, PeerDisks, RECORD_VERSION, decode_records, encode_records,
 };
 pub use self::transfer::{FileId, TransferMessage};
 
-pub const WIRE_VERSION: u8 = 9;
+pub const WIRE_VERSION: u8 = 10;
 /// The oldest frame version that this release reads. If a release raises [`WIRE_VERSION`], it must
 /// still read the version of the release before it.
 pub const WIRE_VERSION_OLDEST: u8 = 9;
+/// The first frame version that has [`Frame::Figures`].
+pub const FIGURES_SINCE: u8 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -116,6 +120,8 @@ pub enum Frame {
     Durable { promised: Ballot, last_slot: Slot },
     /// Sent with each heartbeat, to detect that a member runs twice (`peers/duplicates.rs`).
     Pulse { own: Pulse, heard: Vec<Pulse> },
+    /// What the sender knows about the whole cluster, for monitoring.
+    Figures(Figures),
     /// The first frame on a connection, from the node that opened it.
     Hello(Hello) = 16,
     /// The answer to a `Hello`, with the same fields.

@@ -185,11 +185,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     stop(gateway, &mut cluster, context).await;
     observer.summarize(&args, ran, &proof);
     match &proof.verdict {
-        Verdict::Holds if args.steady && observer.leader_changes > 0 => {
+        Verdict::Holds if args.steady && observer.elections > 0 => {
             let traces = cluster.spec.dir.join("n*").join("stderr.log");
             let doing = format!(
-                "`--steady` allows no change of the leader, but the leader changed {} times",
-                observer.leader_changes
+                "`--steady` allows no election after the first one, but there were {}",
+                observer.elections
             );
             Err(Error::new(Kind::Degraded, doing)
                 .because(
@@ -230,7 +230,10 @@ struct Observer<'a> {
     context: &'a Context,
     stats: Arc<Stats>,
     led_by: Option<(u32, Ballot)>,
-    /// Number of times that the leader has changed, not counting the first election.
+    /// Number of new ballots that have led, also with the same node as before.
+    elections: u64,
+    /// The number of leader changes that the first leader has reported, and the number since then.
+    earlier_changes: Option<u64>,
     leader_changes: u64,
     leader: Option<String>,
     last_line: Instant,
@@ -246,6 +249,8 @@ impl<'a> Observer<'a> {
             context,
             stats,
             led_by: None,
+            elections: 0,
+            earlier_changes: None,
             leader_changes: 0,
             leader: None,
             last_line: Instant::now(),
@@ -309,8 +314,10 @@ impl<'a> Observer<'a> {
         if let Some(status) = status {
             let leads = (status.id, status.ballot);
             if self.led_by.is_some_and(|before| before != leads) {
-                self.leader_changes += 1;
+                self.elections += 1;
             }
+            let earlier = *self.earlier_changes.get_or_insert(status.leader_changes);
+            self.leader_changes = status.leader_changes.saturating_sub(earlier);
             self.led_by = Some(leads);
         }
     }

@@ -65,7 +65,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Returns the findings about one member.
 pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
-    let all = [lost_data, stuck, restarts, disk, memory, slow_sync, certificate];
+    let all = [lost_data, stuck, restarts, disk, slow_sync, certificate];
     all.into_iter().filter_map(|of| of(status))
 }
 
@@ -185,13 +185,16 @@ fn read_only(leader: &NodeStatus) -> Option<Finding> {
     })
 }
 
-/// PaxosStoreFull.
-fn memory(status: &NodeStatus) -> Option<Finding> {
+/// PaxosStoreFull. `refused_ago_ms` is the time since the limit of this node has refused a write.
+pub(super) fn memory(status: &NodeStatus, refused_ago_ms: Option<u64>) -> Option<Finding> {
     let (name, bytes, limit) = (&status.name, status.store_bytes, status.store_limit_bytes);
     let percent = used_percent(limit.saturating_sub(bytes), limit)?;
     // The limit of a node counts only while the node is connected to the leader.
     let (severity, what) = if status.lacks_memory() && status.leader.is_some() {
         (Severity::RefusesWrites, format!("writes are refused: {name} has no memory for more data"))
+    } else if let Some(ago) = refused_ago_ms.map(duration) {
+        let what = format!("a write was refused {ago} ago: {name} had no memory for it");
+        (Severity::RefusesWrites, what)
     } else if percent >= USED_PERCENT_MAX {
         (Severity::Advice, format!("{name} will soon have no memory for more data"))
     } else {

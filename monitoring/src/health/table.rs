@@ -1,7 +1,7 @@
 //! Formats a [`ClusterStatus`] as text. `ctl` adds colours and column widths.
 
 use super::{Backups, ClusterStatus, Health, Leader, Row, State};
-use crate::format::{counted, duration, grouped, millis};
+use crate::format::{counted, duration, grouped, mebibytes, millis};
 
 /// The titles of the columns of [`Row::cells`], without the last column.
 pub const COLUMNS: [&str; 10] =
@@ -54,6 +54,15 @@ impl ClusterStatus {
             }
             if self.unreadable > 0 {
                 parts.push(format!("{} not readable from here", counted(self.unreadable, "node")));
+            }
+            if self.up > self.unreadable {
+                parts.push(counted(self.leader_changes as usize, "leader change"));
+                parts.push(match self.store_limit_bytes {
+                    0 => format!("data {}", mebibytes(self.store_bytes)),
+                    limit => {
+                        format!("data {} of {}", mebibytes(self.store_bytes), mebibytes(limit))
+                    }
+                });
             }
         }
         parts.extend(self.backup.as_ref().map(Backups::fact));

@@ -55,10 +55,25 @@ impl<'a> View<'a> {
         self.statuses.iter().filter(|status| self.configuration.is_voter(status.id)).count()
     }
 
+    /// Returns the statuses of the members that were read.
+    pub(super) fn members(&self) -> impl Iterator<Item = &'a NodeStatus> + Clone {
+        self.statuses.iter().copied().filter(|status| self.is_member(status.id))
+    }
+
+    pub(super) fn lowest_limit_bytes(&self) -> Option<u64> {
+        self.members().map(|status| status.store_limit_bytes).filter(|bytes| *bytes > 0).min()
+    }
+
     /// Returns the findings about all members and the leader, the most urgent first.
     pub(super) fn findings(&self) -> Vec<Finding> {
-        let members = self.statuses.iter().copied().filter(|status| self.is_member(status.id));
+        let members = self.members();
         let mut found: Vec<Finding> = members.clone().flat_map(findings::of_node).collect();
+        // The node of the client reports a refusal, but the lowest limit has caused it.
+        let refused_ago_ms = members.clone().filter_map(|status| status.refused_write_ago_ms).min();
+        for status in members.clone() {
+            let is_lowest = Some(status.store_limit_bytes) == self.lowest_limit_bytes();
+            found.extend(findings::memory(status, refused_ago_ms.filter(|_| is_lowest)));
+        }
         if let Some(leader) = self.leader {
             let follows = |s: &&NodeStatus| s.id != leader.id && self.healthy.contains(&s.id);
             found.extend(findings::of_leader(leader, &members.filter(follows).collect::<Vec<_>>()));
@@ -168,10 +183,16 @@ impl<'a> View<'a> {
     fn lag(&self, status: &NodeStatus) -> Option<(u64, u64)> {
         let leader = self.leader.filter(|leader| leader.id != status.id)?;
         let sampled = leader.chosen_slot.saturating_sub(status.chosen_slot);
-        let booked = leader.peers.iter().find(|peer| peer.id == status.id && peer.connected);
-        let lag_slots = booked.map_or(sampled, |peer| sampled.min(peer.lag_slots));
+        let booked = self.booked(status.id);
+        let current = booked.filter(|peer| peer.connected);
+        let lag_slots = current.map_or(sampled, |peer| sampled.min(peer.lag_slots));
         let lag_ms = if lag_slots == 0 { 0 } else { booked.map_or(0, |peer| peer.lag_ms) };
         Some((lag_slots, lag_ms))
+    }
+
+    /// Returns what the leader reports about this node, if the leader knows its lag.
+    fn booked(&self, id: u32) -> Option<&Peer> {
+        self.leader?.peers.iter().find(|peer| peer.id == id && !peer.lag_is_unknown)
     }
 
     pub(super) fn row(&self, sample: &Sample) -> Row {
@@ -204,7 +225,14 @@ impl<'a> View<'a> {
                     Failure::Unreachable(_) => State::Unreachable,
                     Failure::Refused(_) => State::Down,
                 };
-                Row { state, reason: Some(failure.to_string()), ..empty }
+                let booked = self.booked(*id);
+                Row {
+                    state,
+                    reason: Some(failure.to_string()),
+                    lag_slots: booked.map(|peer| peer.lag_slots),
+                    lag_ms: booked.map(|peer| peer.lag_ms),
+                    ..empty
+                }
             }
             Ok(reading) => {
                 let status = &reading.status;

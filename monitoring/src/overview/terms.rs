@@ -42,6 +42,16 @@ pub(super) const TERMS: &[Term] = &[
         meaning: "The nodes communicate without encryption, and do not check each other's keys.",
     },
     Term {
+        word: "leader changes",
+        meaning: "How often another node has become the leader since the cluster was created, after \
+                  a failure or as planned.",
+    },
+    Term {
+        word: "replication lag",
+        meaning: "How many chosen slots the slowest follower lacks. The graph has the highest value \
+                  of each five seconds.",
+    },
+    Term {
         word: "leader",
         meaning: "The node that decides the order of all writes. If it fails, the voters elect \
                   another one.",

@@ -44,7 +44,8 @@ impl Consensus {
         configured.into_iter().chain(self.data_limit.by_memory_left).min().map(|bytes| bytes.max(1))
     }
 
-    fn lowest_bytes_max(&self) -> Option<u64> {
+    /// The limit that refuses writes: the lowest one of all connected nodes.
+    pub fn lowest_bytes_max(&self) -> Option<u64> {
         self.own_bytes_max().into_iter().chain(self.data_limit.of_others).min()
     }
 

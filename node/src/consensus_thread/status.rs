@@ -6,6 +6,7 @@ use monitoring::metrics as table;
 use monitoring::status::{self, NodeStatus, StateHash};
 use paxos::{NodeId, Now, Role};
 use rustix::fs::StatVfs;
+use store::Limit;
 
 use super::{ConsensusThread, Setup, event_trace};
 use crate::disk;
@@ -20,10 +21,18 @@ impl ConsensusThread {
             |id: &NodeId| *id == self.setup.identity.id || self.links.is_connected(*id);
         let leader = self.consensus.replica.happy_with(now).filter(is_reached).map(|id| id.0);
         let former = self.tracker.last_leader;
-        self.tracker.observe_leader(now, leader, &self.metrics.exposition);
+        let leader_ballot = leader.and(self.consensus.replica.leader_ballot());
+        self.tracker.observe_leader(now, leader_ballot, &self.metrics.exposition);
         if former != self.tracker.last_leader {
             self.trace_new_leader(former);
         }
+        let store_bytes = self.consensus.report.store.memory_bytes as u64;
+        let refused_write_ago_ms = self.tracker.refused_writes.observe(
+            now.mono_us,
+            self.metrics.refusals(Limit::Data).get(),
+            store_bytes,
+            self.consensus.lowest_bytes_max(),
+        );
         let replica = &self.consensus.replica;
         let (first_unchosen, proposals_pending) =
             (replica.first_unchosen().0, replica.pending_count());
@@ -71,6 +80,7 @@ impl ConsensusThread {
             proposals_pending,
             stalled_ms: self.tracker.stalled_ms(now),
             lease_remaining_us: replica.lease_remaining_us(now),
+            largest_lag_slots: leader.and_then(|id| self.largest_lag_slots(NodeId(id), &peers)),
             writers_slowed: status::writers_slowed(&peers),
             peers,
             cannot_serve: self.consensus.to_data.standing.service.why_not().map(str::to_lowercase),
@@ -88,7 +98,8 @@ impl ConsensusThread {
             disk_total_bytes: disk_bytes(|disk| disk.f_blocks),
             disk_free_inodes: disk.as_ref().map_or(0, |disk| disk.f_favail),
             disk_total_inodes: disk.as_ref().map_or(0, |disk| disk.f_files),
-            store_bytes: self.consensus.report.store.memory_bytes as u64,
+            store_bytes,
+            refused_write_ago_ms,
             users: self.user_count(),
             store_limit_bytes: self.consensus.own_bytes_max().unwrap_or(0),
             sync_p99_us: self.metrics.recent_syncs.p99_us(std::time::Instant::now()),
@@ -147,6 +158,14 @@ impl ConsensusThread {
         (!state.can_write(now.mono_us)).then(|| format!("a sync has taken {unsynced_ms} ms so far"))
     }
 
+    fn largest_lag_slots(&self, leader: NodeId, peers: &[status::Peer]) -> Option<u64> {
+        if leader != self.setup.identity.id {
+            return self.figures.lag_slots(leader);
+        }
+        let known = peers.iter().filter(|peer| !peer.lag_is_unknown);
+        Some(known.map(|peer| peer.lag_slots).max().unwrap_or(0))
+    }
+
     /// Returns the status of each peer. The lag is 0 if this node does not lead, because only a
     /// leader knows how far its peers lag.
     fn peer_statuses(&self, now: Now, chosen_slot: u64) -> Vec<status::Peer> {
@@ -163,6 +182,7 @@ impl ConsensusThread {
                 acked_slot,
                 lag_slots: lag(chosen_slot.saturating_sub(acked_slot)),
                 lag_ms: lag(chosen_history.lag_us(now.mono_us, acked_slot) / 1_000),
+                lag_is_unknown: leading && peer.first_unchosen.0 == 0,
                 slows_writers: leading
                     && self.snapshots.slowed_for().any(|slowed_for| slowed_for == peer.node),
             }

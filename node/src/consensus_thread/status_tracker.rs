@@ -1,12 +1,11 @@
 //! Remembers past events for the status of the node, for example the last change of leader.
 
-use std::collections::VecDeque;
-
 use monitoring::exposition::Exposition;
 use monitoring::metrics as table;
-use paxos::{Deposed, Now};
+use paxos::{Ballot, Deposed, Now};
 
 use super::loop_load::{LoadMeter, WorkClock};
+use super::refused_writes::RefusedWrites;
 use crate::status::metrics::seconds;
 
 #[derive(Default)]
@@ -19,6 +18,8 @@ pub(super) struct StatusTracker {
     leader: Option<u32>,
     /// The current leader, or the last known leader.
     pub(super) last_leader: Option<u32>,
+    /// The ballot of `last_leader`.
+    last_ballot: Ballot,
     leader_since_us: u64,
     observed_us: Option<u64>,
     /// Why this node no longer leads. `None` again as soon as the next leader is known.
@@ -30,27 +31,36 @@ pub(super) struct StatusTracker {
     /// The last time at which a slot was chosen, or at which no proposal waited to be chosen.
     progress_us: u64,
     pub(super) chosen_history: ChosenHistory,
+    pub(super) refused_writes: RefusedWrites,
     pub(super) alone_since_us: Option<u64>,
     pub(super) has_traced_isolation: bool,
 }
 
 impl StatusTracker {
-    /// Counts changes of leader, and the time without a leader. The first leader is not a change.
-    pub(super) fn observe_leader(&mut self, now: Now, leader: Option<u32>, metrics: &Exposition) {
+    /// Measures the time without a leader, and the duration of elections. `ballot` is that of the
+    /// leader. If a lost leader returns with the same ballot, there was no election.
+    pub(super) fn observe_leader(
+        &mut self,
+        now: Now,
+        ballot: Option<Ballot>,
+        metrics: &Exposition,
+    ) {
+        let leader = ballot.map(|ballot| ballot.node.0);
         let observed_us = self.observed_us.replace(now.mono_us).unwrap_or(now.mono_us);
         if self.leader.is_none() {
             let leaderless_us = now.mono_us.saturating_sub(observed_us);
             metrics.counter_f64(&table::LEADERLESS_SECONDS).inc_by(seconds(leaderless_us));
         }
+        let is_new_ballot = ballot.is_some_and(|ballot| ballot != self.last_ballot);
+        self.last_ballot = ballot.unwrap_or(self.last_ballot);
         if leader == self.leader {
             return;
         }
-        if leader.is_some() && self.last_leader.is_some() {
+        if is_new_ballot && self.last_leader.is_some() {
             let election_us = match self.leader {
                 Some(_) => 0,
                 None => now.mono_us.saturating_sub(self.leader_since_us),
             };
-            metrics.counter(&table::LEADER_CHANGES).inc();
             metrics.histogram(&table::ELECTION_DURATION).observe(seconds(election_us));
         }
         (self.leader, self.leader_since_us) = (leader, now.mono_us);
@@ -74,27 +84,35 @@ impl StatusTracker {
 }
 
 const SAMPLE_US: u64 = 100_000;
-/// Maximum number of samples: ten per second for two minutes.
-const SAMPLES_MAX: usize = 1_200;
+/// With this number of samples, the older ones are merged.
+const SAMPLES_MAX: usize = 1_500;
+/// Samples are merged if their ages differ by less than 1/N. So a long lag is up to 1/N too high.
+const PRECISION: u64 = 50;
 
-/// Remembers when the newest slots were chosen, to compute for how long a follower lags. If the lag
-/// began before the oldest sample, the age of this sample is reported.
+/// Remembers when this node has learned of chosen slots, to compute for how long a follower lags.
+/// A lag that began before the start of this process counts from this start.
 #[derive(Default)]
 pub(super) struct ChosenHistory {
     /// Each sample holds a time in microseconds, and the highest slot that was chosen at this time.
-    samples: VecDeque<(u64, u64)>,
+    samples: Vec<(u64, u64)>,
 }
 
 impl ChosenHistory {
     pub(super) fn record(&mut self, now_us: u64, chosen_slot: u64) {
-        let newest = self.samples.back();
+        let newest = self.samples.last();
         if newest.is_some_and(|&(at_us, slot)| slot == chosen_slot || now_us < at_us + SAMPLE_US) {
             return;
         }
-        if self.samples.len() == SAMPLES_MAX {
-            self.samples.pop_front();
+        if self.samples.len() >= SAMPLES_MAX {
+            self.samples.dedup_by(|(later_us, later_slot), (at_us, slot)| {
+                let is_close = *later_us - *at_us < (now_us - *later_us) / PRECISION;
+                if is_close {
+                    *slot = *later_slot;
+                }
+                is_close
+            });
         }
-        self.samples.push_back((now_us, chosen_slot));
+        self.samples.push((now_us, chosen_slot));
     }
 
     /// Returns the time since slot `acked_slot + 1` was chosen, or 0 if it is not chosen yet.
@@ -119,13 +137,15 @@ mod tests {
             (10, Some(1)),
             (11, None),
             (13, Some(2)),
+            (14, None),
+            (14, Some(2)),
             (14, Some(3)),
         ];
         for (second, leader) in script {
             let now = Now { mono_us: second * 1_000_000, ..Now::default() };
-            tracker.observe_leader(now, leader, &metrics);
+            let ballot = |id| Ballot { configuration: 0, round: 1, node: paxos::NodeId(id) };
+            tracker.observe_leader(now, leader.map(ballot), &metrics);
         }
-        assert_eq!(metrics.counter(&table::LEADER_CHANGES).get(), 2, "the first is no change");
         assert_eq!(metrics.counter_f64(&table::LEADERLESS_SECONDS).get(), 5.0, "0–3 and 11–13");
         let page = metrics.text();
         assert!(page.contains("paxos_election_duration_seconds_sum 2\n"), "{page}");
@@ -150,13 +170,20 @@ mod tests {
     }
 
     #[test]
-    fn memory_stays_bounded_and_the_lag_becomes_a_lower_bound() {
+    fn lag_of_a_day_is_right_and_needs_little_memory() {
         let mut history = ChosenHistory::default();
-        for turn in 0..100_000 {
+        let turns = 864_000;
+        for turn in 0..=turns {
             history.record(turn * 100 * MS, turn);
+            assert!(history.samples.len() <= SAMPLES_MAX);
         }
-        assert_eq!(history.samples.len(), 1_200);
-        let now_us = 99_999 * 100 * MS;
-        assert_eq!(history.lag_us(now_us, 0), 1_199 * 100 * MS);
+        for behind in [10, 1_000, 6_000, 36_000, turns] {
+            let lag_ms = history.lag_us(turns * 100 * MS, turns - behind) / MS;
+            let true_ms = (behind - 1) * 100;
+            assert!(
+                (true_ms..=true_ms + true_ms / 20).contains(&lag_ms),
+                "{lag_ms}, not {true_ms}"
+            );
+        }
     }
 }

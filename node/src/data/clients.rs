@@ -206,7 +206,7 @@ impl Clients {
 
     pub fn count_refusal(&self, limit: store::Limit) {
         if let Some(metrics) = &self.metrics {
-            metrics.count_refusal(limit);
+            metrics.refusals(limit).inc();
         }
     }
 

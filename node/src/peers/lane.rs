@@ -36,7 +36,7 @@ pub(super) struct Connection {
     out: OutBuffer,
     /// Wakes the task of this connection, which writes what [`OutLane::flush`] has left.
     task: Waker,
-    version: u8,
+    pub(super) version: u8,
     pub(super) process: u64,
     pub(super) introduction: Introduction,
 }

@@ -1,4 +1,4 @@
-//! What this node reports to its peers about its own disk, its state and the log time.
+//! What this node reports to its peers about its own disk, its state, the log time and the cluster.
 
 use std::cell::Cell;
 
@@ -6,6 +6,7 @@ use paxos::{Ballot, Replica, Slot};
 
 use super::Links;
 use crate::log::time::LogTimeSample;
+use crate::wire::{FIGURES_SINCE, Figures, Frame, Lane};
 
 /// The highest promise and the last log slot that a replica knows. Peers refuse a node that knows
 /// less than it has reported before: see `disk_history.rs`.
@@ -59,5 +60,15 @@ impl Links {
     pub fn note_state(&self, log_time: Option<LogTimeSample>, newest: Option<(Slot, u128)>) {
         self.shared.reports.log_time.set(log_time);
         self.shared.reports.state.set(newest);
+    }
+
+    /// Sends the figures to each connected peer whose release knows them.
+    pub fn send_figures(&self, figures: Figures) {
+        for peer in self.shared.peers.borrow().values().filter(|peer| !peer.is_removed()) {
+            let lane = peer.lane(Lane::Control);
+            if lane.get(|connection| connection.version >= FIGURES_SINCE) == Some(true) {
+                lane.push_short(Frame::Figures(figures));
+            }
+        }
     }
 }

@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
 use config::validate::Cidr;
+use monitoring::graphs::Recorder;
 use monitoring::http::server::{self, Answer, HEADER_BYTES_MAX, Request, SEND_WITHIN};
 use monitoring::status::Member;
 use monitoring::timeline::History;
@@ -86,13 +87,14 @@ struct Pages {
     /// The IP addresses of the members, from the last name lookup.
     members: RwLock<BTreeSet<IpAddr>>,
     history: Mutex<History>,
+    graphs: Mutex<Recorder>,
     /// When the nodes were last read for the page `/cluster`, and the result as JSON.
     newest_overview: Arc<tokio::sync::Mutex<Option<(Instant, String)>>>,
 }
 
 async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages>) {
     tokio::spawn(follow_members(Arc::clone(&pages)));
-    tokio::spawn(Arc::clone(&pages).remember_events());
+    tokio::spawn(Arc::clone(&pages).remember_last_hour());
     let (mut readers, mut strangers) = (Places::default(), Places::default());
     loop {
         let failure = "cannot accept connections to the HTTP pages";
@@ -129,7 +131,7 @@ impl Pages {
         own_names: Vec<String>,
         scrape_from: ScrapeFrom,
     ) -> Self {
-        let (members, history, newest_overview) = Default::default();
+        let (members, history, graphs, newest_overview) = Default::default();
         Pages {
             latest_status,
             own_address,
@@ -137,6 +139,7 @@ impl Pages {
             scrape_from,
             members,
             history,
+            graphs,
             newest_overview,
         }
     }
@@ -169,7 +172,7 @@ impl Pages {
             return Answer::plain(405, "these pages are read-only: use GET or HEAD\n");
         }
         let path = request.path.as_str();
-        if ["/metrics", "/status", "/cluster"].contains(&path)
+        if ["/metrics", "/status", "/cluster", "/history"].contains(&path)
             && let Some(refusal) = self.refusal(from, &request)
         {
             return Answer::plain(403, refusal);
@@ -185,6 +188,10 @@ impl Pages {
                 Answer { status: 200, content_type: prometheus::TEXT_FORMAT, body }
             }
             "/status" => self.status(),
+            "/history" => {
+                let body = serde_json::to_string(&self.own_points()).expect("numbers are JSON");
+                Answer { status: 200, content_type: "application/json", body }
+            }
             "/cluster" => match self.overview().await {
                 Err(reason) => Answer::plain(503, reason + "\n"),
                 Ok(body) => Answer { status: 200, content_type: "application/json", body },
@@ -245,6 +252,7 @@ const PAGES: &str = "/         the whole cluster, for people\n\
                      /metrics  Prometheus text format\n\
                      /cluster  the whole cluster as JSON\n\
                      /status   this node as JSON\n\
+                     /history  what this node has recorded for the graphs of /, as JSON\n\
                      /healthz  200 while the event loop runs, with or without a leader\n\
                      /readyz   200 while this node serves clients\n";
 

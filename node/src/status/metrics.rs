@@ -156,7 +156,8 @@ impl Metrics {
         self.batch_commands.observe(request_count as f64);
     }
 
-    pub fn count_refusal(&self, limit: Limit) {
+    /// Returns the counter of the requests that this limit has refused.
+    pub fn refusals(&self, limit: Limit) -> IntCounter {
         let label = match limit {
             Limit::Data => "data",
             Limit::Disk => "disk",
@@ -165,7 +166,7 @@ impl Metrics {
             Limit::Size | Limit::Script => "size",
             Limit::Reply => "reply",
         };
-        self.exposition.counter_with(&table::LIMIT_REFUSALS, &[label]).inc();
+        self.exposition.counter_with(&table::LIMIT_REFUSALS, &[label])
     }
 
     pub fn observe_sync(&self, took: Duration) {
@@ -339,6 +340,7 @@ mod tests {
         };
         assert_eq!(lag(vec![peer(2, 5_000)]), Some(5_000.0));
         assert_eq!(lag(Vec::new()), None);
+        assert_eq!(lag(vec![Peer { lag_is_unknown: true, ..peer(2, 5_000) }]), None);
         assert_eq!(lag(vec![peer(6, 7)]), Some(7.0), "a new member with the same name");
         assert_eq!(lag(vec![peer(2, 5_000), peer(6, 7)]), Some(7.0), "both are members");
     }

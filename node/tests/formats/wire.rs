@@ -8,8 +8,9 @@ use node::log::order::BatchName;
 use node::log::order::ProcessId;
 use node::log::session_command::{ChunkHead, SessionAction};
 use node::wire::{
-    FRAME_BYTES_MAX, FileId, Frame, FrameDecoder, Hello, Lane, Led, Pulse, Refusal, RefusalCode,
-    TransferMessage, Versions, WIRE_VERSION, WIRE_VERSION_OLDEST, WireError,
+    FIGURES_SINCE, FRAME_BYTES_MAX, Figures, FileId, Frame, FrameDecoder, Hello, Lane,
+    LeaderChanges, Led, Pulse, Refusal, RefusalCode, TransferMessage, Versions, WIRE_VERSION,
+    WIRE_VERSION_OLDEST, WireError,
 };
 use paxos::{NodeId, Slot};
 use store::Limits;
@@ -38,7 +39,7 @@ pub(crate) fn hello() -> Hello {
     }
 }
 
-fn one_of_each_frame() -> Vec<(&'static str, Frame)> {
+fn one_of_each_frame(version: u8) -> Vec<(&'static str, Frame)> {
     let mut frames: Vec<_> = one_of_each(a_configuration())
         .into_iter()
         .map(|message| (message.kind(), Frame::Paxos(message)))
@@ -63,6 +64,10 @@ fn one_of_each_frame() -> Vec<(&'static str, Frame)> {
         ("welcome", Frame::Welcome(hello())),
         ("refused", Frame::Refused(Refusal::new(RefusalCode::WrongIncarnation, "who are you?"))),
     ]);
+    if version >= FIGURES_SINCE {
+        let leader_changes = LeaderChanges { ballot: ballot(7), count: 3 };
+        frames.push(("figures", Frame::Figures(Figures { leader_changes, lag_slots: Some(12) })));
+    }
     frames
 }
 
@@ -74,16 +79,17 @@ fn decode(bytes: &[u8]) -> Result<Frame, WireError> {
 
 #[test]
 fn frames_keep_their_format() {
-    let today = one_of_each_frame();
+    let today = one_of_each_frame(WIRE_VERSION);
     let today = today.iter().map(|(name, frame)| (*name, frame.clone().into_bytes(WIRE_VERSION)));
     let name = format!("wire-{WIRE_VERSION}.hex");
     golden::check(&name, "WIRE_VERSION in node/src/wire.rs", &golden::lines(today));
     for version in WIRE_VERSION_OLDEST..=WIRE_VERSION {
         let kept = golden::read_lines(&format!("wire-{version}.hex"));
-        let expected = one_of_each_frame();
+        let expected = one_of_each_frame(version);
         assert_eq!(kept.len(), expected.len());
         for ((name, bytes), (expected_name, expected)) in kept.iter().zip(expected) {
             assert_eq!(name, expected_name);
+            assert_eq!(*bytes, expected.clone().into_bytes(version), "{name} of version {version}");
             assert_eq!(decode(bytes), Ok(expected), "{name} of version {version}");
         }
     }
@@ -115,7 +121,7 @@ fn only_consecutive_releases_agree_on_a_version() {
     let agree = |oldest, newest| Versions::OURS.agree(Versions { oldest, newest });
     let ours = WIRE_VERSION;
     assert_eq!(agree(ours, ours + 1), Some(ours), "a node that is one release ahead");
-    assert_eq!(agree(WIRE_VERSION_OLDEST.saturating_sub(1), WIRE_VERSION_OLDEST), Some(ours));
+    assert_eq!(agree(WIRE_VERSION_OLDEST - 1, WIRE_VERSION_OLDEST), Some(WIRE_VERSION_OLDEST));
     assert_eq!(agree(ours + 1, ours + 2), None);
     assert_eq!(agree(0, WIRE_VERSION_OLDEST - 1), None);
 }

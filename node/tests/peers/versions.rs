@@ -54,3 +54,35 @@ fn newer_node_uses_the_version_of_an_older_peer() {
         old.until_trouble(NodeId(2), &["upgrade one release at a time"]).await;
     });
 }
+
+/// Release 0.1 closes a connection on which it gets a kind of frame that it does not know.
+#[test]
+fn figures_go_only_to_peers_that_know_them() {
+    run(async {
+        let (disks, configuration) = format_cluster::<3>();
+        let first = Versions { oldest: 9, newest: 9 };
+        let [sender, mut old, mut new] = [(0, Versions::OURS), (1, first), (2, Versions::OURS)]
+            .map(|(index, versions)| {
+                let disk: &Disk = &disks[index];
+                let settings = LinkSettings { versions, ..disk.settings(PeerSecurity::Tls) };
+                disk.start_as(disk.begin_process(), &configuration, settings)
+            });
+        let (figures, states) = (wire::Figures::default(), [(Slot(64), 7)]);
+        for to in [2, 3].map(NodeId) {
+            while sender.send(to, &accept(1, 100)) != Sent::Queued {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        }
+        sender.links.send_figures(figures);
+        sender.links.send_states(NodeId(2), &states);
+        sender.links.flush();
+        new.until_frame(NodeId(1), &Frame::Figures(figures)).await;
+        let mut received = Vec::new();
+        while !received.contains(&Frame::States(states.to_vec())) {
+            if let LinkEvent::Received { frames, .. } = old.next().await {
+                received.extend(frames);
+            }
+        }
+        assert!(!received.contains(&Frame::Figures(figures)));
+    });
+}

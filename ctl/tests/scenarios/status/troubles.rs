@@ -101,6 +101,10 @@ fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
     cluster.ctl(&["call", "FLUSHALL"]).expect(0);
     cluster.ctl(&["up", "-n", "n2"]).expect(0);
     // A short value may still fit after a long one was refused.
+    cluster.write_until_refused(100_000);
+    cluster.degraded("n2 had no memory for it").says("writes are refused").says(" of 2.0 MiB");
+    cluster.ctl(&["call", "FLUSHALL"]).expect(0);
+    cluster.is_healthy_again();
     for bytes in [100_000, 10_000, 2_000] {
         cluster.write_until_refused(bytes);
     }

@@ -4,10 +4,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use monitoring::overview;
+use monitoring::graphs::Point;
 use monitoring::sample::{Failure, Reading, Sample, Target, Via};
 use monitoring::scrape::{self, Deadlines};
 use monitoring::status::{Member, NodeStatus};
+use monitoring::{http, overview};
+use tokio::task::JoinSet;
 
 use super::Pages;
 use crate::os::memory;
@@ -16,7 +18,7 @@ use store::commands::split_address;
 const AGE_MAX: Duration = Duration::from_millis(800);
 /// A peer that has not answered after this time is shown as silent.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
-/// How often a node compares its status with the one before, to remember events.
+/// How often a node compares its status with the one before, to remember the last hour.
 const OBSERVE_EVERY: Duration = Duration::from_millis(500);
 
 impl Pages {
@@ -46,7 +48,9 @@ impl Pages {
         // This task keeps the lock, also if the request loses its connection. Otherwise each new request
         // would connect to all peers, and many of them would use up the open files of the node.
         let reading = tokio::spawn(async move {
-            let overview = overview::overview(&pages.read(&status).await, status.id);
+            let samples = pages.read(&status).await;
+            let histories = pages.histories(&samples, status.id).await;
+            let overview = overview::overview(&samples, &histories, status.id);
             let json =
                 serde_json::to_string(&overview).expect("an overview can be written as JSON");
             *newest = Some((Instant::now(), json.clone()));
@@ -55,13 +59,30 @@ impl Pages {
         reading.await.map_err(|error| error.to_string())
     }
 
-    pub(super) async fn remember_events(self: Arc<Self>) {
+    pub(super) async fn remember_last_hour(self: Arc<Self>) {
         loop {
             if let Ok(status) = self.latest_status.newest() {
+                self.graphs.lock().expect("no holder of this lock panics").observe(&status);
                 self.history.lock().expect("no holder of this lock panics").observe(status);
             }
             tokio::time::sleep(OBSERVE_EVERY).await;
         }
+    }
+
+    pub(super) fn own_points(&self) -> Vec<Point> {
+        self.graphs.lock().expect("no holder of this lock panics").points()
+    }
+
+    /// Returns the points of this node, and of the other nodes whose status was read.
+    async fn histories(&self, samples: &[Sample], own: u32) -> Vec<Vec<Point>> {
+        let mut requests = JoinSet::new();
+        for sample in samples.iter().filter(|it| it.target.id != own && it.outcome.is_ok()) {
+            let address = sample.target.http.clone();
+            requests.spawn(async move { http::get(&address, "/history", ANSWER_MAX).await });
+        }
+        let answers = requests.join_all().await.into_iter().flatten();
+        let of_others = answers.filter_map(|answer| serde_json::from_str(&answer.text).ok());
+        of_others.chain([self.own_points()]).collect()
     }
 
     /// Reads all members of the newest configuration that this node knows. `own` is its own status.

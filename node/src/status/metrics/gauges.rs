@@ -60,11 +60,14 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus) {
             (&table::PEER_CONNECTED, peer.connected.into()),
             (&table::PEER_REFUSED, is_refused.into()),
             (&table::PEER_ACKED_SLOT, peer.acked_slot as f64),
-            (&table::REPLICATION_LAG_SLOTS, peer.lag_slots as f64),
-            (&table::REPLICATION_LAG_SECONDS, peer.lag_ms as f64 / 1e3),
             (&table::WRITERS_SLOWED, peer.slows_writers.into()),
         ] {
             e.gauge_with(metric, &[&peer.name]).set(value);
+        }
+        if !peer.lag_is_unknown {
+            let lag = |metric| e.gauge_with(metric, &[&peer.name]);
+            lag(&table::REPLICATION_LAG_SLOTS).set(peer.lag_slots as f64);
+            lag(&table::REPLICATION_LAG_SECONDS).set(peer.lag_ms as f64 / 1e3);
         }
     }
 }

@@ -118,15 +118,39 @@ function leaderships(overview) {
   return sections;
 }
 
-// The length of the time line: an hour, or less if the cluster has just started.
-function lineMinutes(events) {
-  const oldest = Math.max(...events.map((event) => event.ago_ms)) / MINUTE_MS;
+// The length of the time line and of the graphs: an hour, or less if the cluster has just started.
+function lineMinutes({ events, graphs, graph_step_ms }) {
+  const recordedMs = (graphs[0].values.length - 1) * graph_step_ms;
+  const oldest = Math.max(recordedMs, ...events.map((event) => event.ago_ms)) / MINUTE_MS;
   return [4, 20].find((minutes) => oldest < minutes) ?? 60;
+}
+
+const grouped = (number) => number.toLocaleString("en-US").replaceAll(",", " ");
+
+// Draws each value as a step, from the right. An unknown value leaves a gap.
+function showGraph(element, graph, minutes, stepMs) {
+  const count = minutes * MINUTE_MS / stepMs;
+  const values = graph.values.slice(0, count);
+  const known = values.filter((value) => value !== null);
+  const low = graph.begins_at_zero || known.length === 0 ? 0 : Math.min(...known);
+  const high = Math.max(low + 1, ...known);
+  const x = (index) => (100 - 100 * index / count).toFixed(2);
+  const steps = values.map((value, index) => {
+    if (value === null) return "";
+    const y = (100 * (high - value) / (high - low)).toFixed(2);
+    const continues = index > 0 && values[index - 1] !== null;
+    return `${continues ? "V" : `M${x(index)} `}${y}H${x(index + 1)}`;
+  });
+  element.querySelector("path").setAttribute("d", steps.join(""));
+  element.querySelector("svg").setAttribute("aria-label", `${graph.name} of the last ${minutes} minutes`);
+  writeWithTerms(element.querySelector(".name"), capital(graph.name));
+  const texts = { now: graph.text, high: grouped(high), low: grouped(low), begin: `${minutes} min ago` };
+  for (const [name, text] of Object.entries(texts)) write(element.querySelector(`.${name}`), text);
 }
 
 function showLine(overview) {
   const colour = (name) => `c${overview.nodes.findIndex((node) => node.name === name) % 9}`;
-  const minutes = lineMinutes(overview.events);
+  const minutes = lineMinutes(overview);
   const lineMs = minutes * MINUTE_MS;
   const percent = (ms) => 100 * (1 - Math.min(ms / lineMs, 1));
   const create = () => document.createElement("span");
@@ -168,6 +192,9 @@ function show(overview) {
   at("next").hidden = overview.hints.length === 0;
   fill(at("hints"), overview.hints, listItem, writeWithCommands);
   fill(at("nodes"), overview.nodes, () => copyOf("node"), showNode);
+  fill(at("graphs"), overview.graphs, () => copyOf("graph"), (element, graph) => {
+    showGraph(element, graph, lineMinutes(overview), overview.graph_step_ms);
+  });
   showLine(overview);
   at("picture").hidden = false;
 }

@@ -1,0 +1,145 @@
+//! Leader changes, chosen slots and replication lag of the last hour, for the page `/`. Each node
+//! records them ([`Recorder`]). [`merge`] lets the records of other nodes fill the time in which a
+//! node was down or cut off.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use crate::status::NodeStatus;
+
+/// The time between two points of a graph.
+pub const STEP_MS: u64 = 5_000;
+const POINTS_MAX: usize = 720;
+
+/// The highest values during one step. All are figures of the whole cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "[Option<u64>; 3]", into = "[Option<u64>; 3]")]
+pub struct Point {
+    pub leader_changes: Option<u64>,
+    pub chosen_slot: Option<u64>,
+    /// The largest lag of a follower.
+    pub lag_slots: Option<u64>,
+}
+
+impl Point {
+    /// A node without a leader knows nothing about the present, so its point is empty.
+    fn of(status: &NodeStatus) -> Point {
+        if status.leader.is_none() || status.is_stuck() {
+            return Point::default();
+        }
+        Point {
+            leader_changes: Some(status.leader_changes),
+            chosen_slot: Some(status.highest_known_slot),
+            lag_slots: status.largest_lag_slots,
+        }
+    }
+
+    fn highest(self, other: Point) -> Point {
+        Point {
+            leader_changes: self.leader_changes.max(other.leader_changes),
+            chosen_slot: self.chosen_slot.max(other.chosen_slot),
+            lag_slots: self.lag_slots.max(other.lag_slots),
+        }
+    }
+}
+
+// In JSON, a point is a list, because nodes read these points from their peers each second.
+impl From<[Option<u64>; 3]> for Point {
+    fn from([leader_changes, chosen_slot, lag_slots]: [Option<u64>; 3]) -> Point {
+        Point { leader_changes, chosen_slot, lag_slots }
+    }
+}
+
+impl From<Point> for [Option<u64>; 3] {
+    fn from(point: Point) -> [Option<u64>; 3] {
+        [point.leader_changes, point.chosen_slot, point.lag_slots]
+    }
+}
+
+/// The points of one node since its start, at most for an hour.
+#[derive(Debug, Default)]
+pub struct Recorder {
+    /// The newest point first.
+    points: VecDeque<Point>,
+    /// The number of steps from the start of the node to the newest point.
+    newest_step: u64,
+}
+
+impl Recorder {
+    /// Returns the content of the page `/history`: one point for each step, the newest first.
+    pub fn points(&self) -> Vec<Point> {
+        self.points.iter().copied().collect()
+    }
+
+    pub fn observe(&mut self, status: &NodeStatus) {
+        // Use the uptime, because the wall clock may jump.
+        let step = (status.uptime_ms + status.age_ms) / STEP_MS;
+        let new_steps = step.saturating_sub(self.newest_step).max(self.points.is_empty().into());
+        for _ in 0..new_steps.min(POINTS_MAX as u64) {
+            self.points.push_front(Point::default());
+        }
+        self.points.truncate(POINTS_MAX);
+        self.newest_step = self.newest_step.max(step);
+        self.points[0] = self.points[0].highest(Point::of(status));
+    }
+}
+
+/// Combines the points of several nodes, the newest first. Their clocks need not agree.
+pub fn merge(of_nodes: &[Vec<Point>]) -> Vec<Point> {
+    let mut merged: Vec<Point> = Vec::new();
+    for points in of_nodes {
+        merged.resize(merged.len().max(points.len().min(POINTS_MAX)), Point::default());
+        for (merged, point) in merged.iter_mut().zip(points) {
+            *merged = merged.highest(*point);
+        }
+    }
+    merged
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(second: u64, leader: Option<u32>, slot: u64, lag_slots: u64) -> NodeStatus {
+        NodeStatus {
+            uptime_ms: second * 1_000,
+            leader,
+            highest_known_slot: slot,
+            largest_lag_slots: Some(lag_slots),
+            ..NodeStatus::default()
+        }
+    }
+
+    fn recorded(statuses: impl IntoIterator<Item = NodeStatus>) -> Vec<Point> {
+        let mut recorder = Recorder::default();
+        for status in statuses {
+            recorder.observe(&status);
+        }
+        recorder.points()
+    }
+
+    #[test]
+    fn peers_fill_the_time_of_a_cut_and_before_a_start() {
+        let cut_off = recorded([at(0, Some(1), 10, 0), at(5, None, 10, 0), at(10, None, 10, 0)]);
+        let restarted = recorded([at(0, Some(1), 20, 10), at(5, Some(1), 30, 20)]);
+        let slots = |points: &[Point]| Vec::from_iter(points.iter().map(|it| it.chosen_slot));
+        assert_eq!(slots(&cut_off), [None, None, Some(10)]);
+        assert_eq!(slots(&merge(&[restarted, cut_off])), [Some(30), Some(20), Some(10)]);
+    }
+
+    #[test]
+    fn short_lag_stays_visible_and_a_pause_leaves_a_gap() {
+        let lags = [(0, 0), (1, 900), (2, 0), (15, 3)];
+        let points = recorded(lags.map(|(second, lag)| at(second, Some(1), 1, lag)));
+        let lags = Vec::from_iter(points.iter().map(|point| point.lag_slots));
+        assert_eq!(lags, [Some(3), None, None, Some(900)]);
+    }
+
+    #[test]
+    fn only_one_hour_is_kept_also_of_a_peer() {
+        let points = recorded((0..10_000).map(|second| at(second, Some(1), second, 0)));
+        assert_eq!(points.last().unwrap().chosen_slot, Some(6_404));
+        assert_eq!(merge(&[vec![Point::default(); 9_999]]).len(), points.len());
+    }
+}

@@ -1,0 +1,78 @@
+//! Decides how long the status reports that the limit for data has refused a write. The size of the
+//! data does not show a refusal, because a large write is refused while small ones still fit.
+
+/// If the data is not near its limit, a refusal is reported for this time: the write was just huge.
+const HUGE_WRITE_US: u64 = 300_000_000;
+
+#[derive(Default)]
+pub(super) struct RefusedWrites {
+    /// The number of refusals and the free memory for data, at the last observation.
+    count: u64,
+    free_bytes: u64,
+    last: Option<Refusal>,
+}
+
+#[derive(Clone, Copy)]
+struct Refusal {
+    at_us: u64,
+    free_bytes: u64,
+}
+
+impl RefusedWrites {
+    /// Returns the age of the last refusal, until another twentieth of the limit is free. `count`
+    /// is the number of refusals since the start.
+    pub(super) fn observe(
+        &mut self,
+        now_us: u64,
+        count: u64,
+        data_bytes: u64,
+        limit_bytes: Option<u64>,
+    ) -> Option<u64> {
+        let limit_bytes = limit_bytes.unwrap_or(u64::MAX);
+        let free_bytes = limit_bytes.saturating_sub(data_bytes);
+        if count > self.count {
+            // A client may have deleted keys between the refusal and this observation.
+            let free_bytes = free_bytes.min(self.free_bytes);
+            self.last = Some(Refusal { at_us: now_us, free_bytes });
+        }
+        self.count = count;
+        self.free_bytes = free_bytes;
+        let last = self.last?;
+        let age_us = now_us.saturating_sub(last.at_us);
+        let has_room = free_bytes >= last.free_bytes.saturating_add(limit_bytes / 20);
+        let was_huge = age_us > HUGE_WRITE_US && free_bytes > limit_bytes / 10;
+        if has_room || was_huge {
+            self.last = None;
+        }
+        self.last.map(|_| age_us / 1_000)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each step has the second, the number of refusals and the size of the data. The limit is 1 000.
+    fn ages_s<const N: usize>(steps: [(u64, u64, u64); N]) -> [Option<u64>; N] {
+        let mut refused = RefusedWrites::default();
+        steps.map(|(second, count, bytes)| {
+            refused.observe(second * 1_000_000, count, bytes, Some(1_000)).map(|ms| ms / 1_000)
+        })
+    }
+
+    #[test]
+    fn refusal_at_a_nearly_full_store_is_reported_until_keys_are_deleted() {
+        let steps = [(0, 0, 900), (1, 1, 985), (9_001, 1, 980), (9_002, 1, 900), (9_003, 1, 985)];
+        assert_eq!(ages_s(steps), [None, Some(0), Some(9_000), None, None]);
+    }
+
+    #[test]
+    fn refusal_of_a_huge_write_is_forgotten_after_five_minutes() {
+        assert_eq!(ages_s([(0, 0, 400), (1, 1, 400), (302, 1, 400)]), [None, Some(0), None]);
+    }
+
+    #[test]
+    fn deletion_right_after_the_refusal_ends_it() {
+        assert_eq!(ages_s([(0, 0, 985), (1, 1, 0)]), [None, None]);
+    }
+}
