@@ -1,6 +1,9 @@
 //! `paxosctl import` and `export`, between real servers and the cluster of `paxosctl run`. `make move` does the
 //! same with real job queues.
 
+mod assumptions;
+mod connections;
+mod memory;
 mod races;
 pub(crate) mod servers;
 
@@ -110,7 +113,11 @@ fn all_masters_of_a_redis_cluster_are_read_and_written() {
     one.call(&set_all("old"));
     let following = cluster.follow(&["import", &one.url, "--follow"]);
     one.call(&set_all("new"));
+    other.call(
+        "FUNCTION LOAD \"#!lua name=lib\\nredis.register_function('f', function() return 7 end)\"",
+    );
     following.switch().says("compared 1000 keys");
+    assert_eq!(cluster.call("FCALL f 0"), "7");
 
     let digests = || [&one, &other].map(|master| master.call("DEBUG DIGEST"));
     let before = digests();
@@ -153,6 +160,19 @@ fn lines_of_the_guide_move_in_and_out_through_kills_of_the_tool_and_the_leader()
     cluster.call("RPUSH jobs d\nSET new 1");
     following.switch();
     assert_eq!(redis.call("DBSIZE\nGET new\nLRANGE jobs 0 -1"), "2 1 b c d");
+}
+
+#[test]
+fn block_without_effect_and_early_worker_are_reported() {
+    let redis = Redis::start(INSTALLED, "--min-replicas-max-lag 0");
+    let (Some(redis), cluster) = (redis, Cluster::start(1)) else { return };
+    redis.call("RPUSH jobs a b");
+    let import = ["import", &redis.url, "--follow", "--block-source", "--yes"];
+    let following = cluster.follow(&import);
+    cluster.call("LPOP jobs");
+    following.end().expect(4).says("the key \"jobs\" has changed at the cluster");
+    let said = cluster.follow(&import).switch();
+    said.says("so it still accepts writes").never_says("now refuses writes");
 }
 
 #[test]

@@ -6,6 +6,7 @@
 
 mod authority;
 mod files;
+mod foreign;
 mod trust;
 
 use std::path::Path;
@@ -26,6 +27,7 @@ use crate::error::{Error, Result};
 pub use authority::Authority;
 pub use certificate::explain_io;
 pub use config::hide_private_keys;
+pub use foreign::{Foreign, Obstacle};
 pub use trust::Trust;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);

@@ -1,8 +1,8 @@
-//! Collects the names of the keys that change at the source. A task for each master reads them all the time.
+//! Collects the names of the keys that change at one side. A task for each master reads them all the time.
 //!
 //! They come from `CLIENT TRACKING … BCAST`, or from keyspace events where a provider forbids it. Neither
 //! reports all changes of consumer groups, or `SWAPDB`. Events also miss a flush. So the feed also watches
-//! how often the source has executed such commands.
+//! how often the server has executed such commands.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -12,13 +12,15 @@ use proof::connection::{Connection, Lost, command};
 use proof::resp::Reply;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::error::{Error, Result, Side};
+use crate::error::{Error, Result};
 use crate::replies::{self, Info};
 use crate::server::Server;
 
 /// Redis can close idle clients (its setting `timeout`), and a dead connection must not look quiet.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 const COMMANDS_ON_ALL_KEYS: [&str; 3] = ["swapdb", "flushall", "flushdb"];
+/// Keyspace events may have been off between two such commands.
+const SET_SETTING: &str = "config|set";
 const PUSHES: [&str; 3] = ["lpush", "rpush", "zadd"];
 const COMMANDS_ON_GROUPS: [&str; 9] = [
     "xreadgroup",
@@ -50,42 +52,65 @@ pub(crate) struct Feed {
     listeners: Vec<mpsc::Sender<Request>>,
     /// The section `commandstats` at the last look.
     statistics: Info,
+    /// False if the changes come from `CLIENT TRACKING`.
+    uses_events: bool,
+    /// How often the move itself has sent `CONFIG SET` since the last look.
+    own_setting_count: u64,
 }
 
 impl Feed {
-    /// Fails with [`Error::CannotFollow`] if the source reports no changes.
-    pub(crate) async fn open(source: &mut Server<'_>) -> Result<Feed> {
-        let statistics = source.info("commandstats").await?;
-        let (server, probe) = match track(source).await {
-            // Unlike `PING`, a read makes a lagging node of ours catch up.
-            Ok(server) => (server, "DBSIZE"),
-            Err(Error::Refused(_, said)) => match subscribe(source).await? {
-                Some(server) => (server, "PING"),
+    /// Fails with [`Error::CannotFollow`] if this side reports no changes.
+    pub(crate) async fn open(side: &mut Server<'_>) -> Result<Feed> {
+        let statistics = side.info("commandstats").await?;
+        let (server, uses_events) = match track(side).await {
+            Ok(server) => (server, false),
+            Err(Error::Refused(_, said)) => match subscribe(side).await? {
+                Some(server) => (server, true),
                 None => return Err(Error::CannotFollow(said)),
             },
             Err(other) => return Err(other),
         };
+        // Unlike `PING`, a read makes a lagging node of ours catch up.
+        let probe = if uses_events { "PING" } else { "DBSIZE" };
         let mut listeners = Vec::new();
         for connection in server.into_connections() {
             let (sender, requests) = mpsc::channel(1);
             tokio::spawn(Listener { connection, probe, changes: Changes::default() }.run(requests));
             listeners.push(sender);
         }
-        Ok(Feed { listeners, statistics })
+        Ok(Feed { listeners, statistics, uses_events, own_setting_count: 0 })
+    }
+
+    /// Notes a `CONFIG SET` that does not concern keyspace events.
+    pub(crate) fn note_own_setting(&mut self) {
+        self.own_setting_count += 1;
     }
 
     /// Returns the changes since the last call. They include each write that was answered before this call.
-    pub(crate) async fn take(&mut self, source: &mut Server<'_>) -> Result<Changes> {
+    pub(crate) async fn take(&mut self, side: &mut Server<'_>) -> Result<Changes> {
         let mut all = Changes::default();
         for listener in &self.listeners {
             let (request, answer) = oneshot::channel();
             let _ = listener.send(request).await;
             let answer = answer.await.unwrap_or(Err(Lost::Closed));
-            let changes = answer.map_err(|lost| Error::Lost(Side::Source, lost))?;
+            let changes = answer.map_err(|lost| side.lost(lost))?;
             all.names.extend(changes.names);
             all.are_all |= changes.are_all;
         }
-        let statistics = source.info("commandstats").await?;
+        if self.uses_events && !publishes_all_events(side).await? {
+            return Err(side.unfit(
+                "its setting notify-keyspace-events has changed during the move, so it no longer \
+                 reports all changes; send it `CONFIG SET notify-keyspace-events KEA`",
+            ));
+        }
+        let statistics = side.info("commandstats").await?;
+        let [before, now] = [&self.statistics, &statistics].map(|it| calls(it, &[SET_SETTING]));
+        let own_count = std::mem::take(&mut self.own_setting_count);
+        all.are_all |= self.uses_events && now > before.saturating_add(own_count);
+        // `CONFIG RESETSTAT` hides the commands before it.
+        all.are_all |= calls(&statistics, &["config|resetstat"])
+            != calls(&self.statistics, &["config|resetstat"])
+            || calls(&statistics, &["info"]) < calls(&self.statistics, &["info"]);
         let were_called = |names| calls(&statistics, names) != calls(&self.statistics, names);
         all.are_all |= were_called(&COMMANDS_ON_ALL_KEYS);
         all.are_all_streams = were_called(&COMMANDS_ON_GROUPS);
@@ -95,21 +120,30 @@ impl Feed {
     }
 }
 
-async fn track<'a>(source: &Server<'a>) -> Result<Server<'a>> {
-    let mut server = source.open_for_listening().await?;
+async fn track<'a>(side: &Server<'a>) -> Result<Server<'a>> {
+    let mut server = side.open_for_listening().await?;
     server.tell_all(&[b"HELLO", b"3"]).await?;
     server.tell_all(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]).await?;
     Ok(server)
 }
 
-/// Returns `None` unless each master publishes all events.
-async fn subscribe<'a>(source: &Server<'a>) -> Result<Option<Server<'a>>> {
-    let mut server = source.open_for_listening().await?;
-    for master in 0..server.facts.masters.len() {
-        let flags = server.setting(master, "notify-keyspace-events").await?.unwrap_or_default();
+async fn publishes_all_events(side: &mut Server<'_>) -> Result<bool> {
+    for master in 0..side.facts.masters.len() {
+        let flags = side.setting(master, "notify-keyspace-events").await?.unwrap_or_default();
         if !flags.contains('E') || !flags.contains('A') {
-            return Ok(None);
+            return Ok(false);
         }
+    }
+    Ok(true)
+}
+
+/// Returns `None` unless each master publishes all events.
+async fn subscribe<'a>(side: &mut Server<'a>) -> Result<Option<Server<'a>>> {
+    if !publishes_all_events(side).await? {
+        return Ok(None);
+    }
+    let mut server = side.open_for_listening().await?;
+    for master in 0..server.facts.masters.len() {
         if let Reply::Error(_) = server.ask(master, &[b"PSUBSCRIBE", b"__keyevent@*"]).await? {
             return Ok(None);
         }
@@ -119,7 +153,9 @@ async fn subscribe<'a>(source: &Server<'a>) -> Result<Option<Server<'a>>> {
 
 /// Counts the calls of these commands, with their subcommands.
 fn calls(statistics: &Info, names: &[&str]) -> u64 {
-    let is_named = |name: &str| name.split('|').next().is_some_and(|it| names.contains(&it));
+    let is_named = |name: &str| {
+        names.contains(&name) || name.split_once('|').is_some_and(|(it, _)| names.contains(&it))
+    };
     let calls = statistics.calls().filter(|(name, _)| is_named(name));
     calls.map(|(_, count)| count).fold(0, u64::wrapping_add)
 }

@@ -7,11 +7,13 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures_util::future::{try_join, try_join_all};
 
-use crate::changes::Changes;
+use crate::changes::{Changes, Feed};
+use crate::digest::Digest;
 use crate::error::{Error, Result, Side};
 use crate::ledger::{Key, Ledger, Task};
 use crate::mark::is_mark;
-use crate::plan::{Event, Operator, Plan};
+use crate::plan::{Event, Existing, Operator, Plan};
+use crate::reading;
 use crate::server::Server;
 use crate::worker::Worker;
 
@@ -26,6 +28,12 @@ pub(crate) struct Copier<'a> {
     pub(crate) ledger: Ledger,
     /// The databases in which either side has had keys.
     databases: BTreeSet<u32>,
+    /// `None` during the first copy, and if the target reports no changes.
+    target_feed: Option<Feed>,
+    /// The keys of the target that the move has found, and does not touch.
+    pub(crate) kept: HashSet<Key>,
+    /// The mark of another move, if the source has one.
+    pub(crate) mark_at_source: Option<Key>,
 }
 
 /// The keys of both sides, as far as the plan concerns them.
@@ -34,6 +42,12 @@ pub(crate) struct Listing {
     /// It can have a key twice.
     pub(crate) source: Vec<Key>,
     pub(crate) target: HashSet<Key>,
+}
+
+/// Sorts the keys, and divides them into batches that each have one database.
+fn batches(keys: &mut [Key]) -> impl Iterator<Item = &[Key]> {
+    keys.sort_by_key(|key| key.db);
+    keys.chunk_by(|one, other| one.db == other.db).flat_map(|keys| keys.chunks(BATCH_KEYS_MAX))
 }
 
 impl<'a> Copier<'a> {
@@ -55,6 +69,9 @@ impl<'a> Copier<'a> {
             workers,
             ledger: Ledger::default(),
             databases: BTreeSet::new(),
+            target_feed: None,
+            kept: HashSet::new(),
+            mark_at_source: None,
         })
     }
 
@@ -82,7 +99,10 @@ impl<'a> Copier<'a> {
         for &db in &self.databases {
             let key = |name: &[u8]| (!is_mark(name)).then(|| Key { db, name: name.into() });
             try_join(source.select(db), target.select(db)).await?;
-            let mut at_source = |name: &[u8]| listing.source.extend(key(name));
+            let mut at_source = |name: &[u8]| match key(name) {
+                Some(key) => listing.source.push(key),
+                None => self.mark_at_source = Some(Key { db, name: name.into() }),
+            };
             let mut at_target = |name: &[u8]| listing.target.extend(key(name));
             try_join(source.scan(pattern, &mut at_source), target.scan(pattern, &mut at_target))
                 .await?;
@@ -115,6 +135,65 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
+    /// From now on, each round looks for changes at the target. Returns false if it reports none.
+    pub(crate) async fn follow_target(&mut self) -> Result<bool> {
+        self.target_feed = match Feed::open(&mut self.sides().target).await {
+            Ok(feed) => Some(feed),
+            Err(Error::CannotFollow(_)) => None,
+            Err(other) => return Err(other),
+        };
+        Ok(self.follows_target())
+    }
+
+    pub(crate) fn follows_target(&self) -> bool {
+        self.target_feed.is_some()
+    }
+
+    /// Gives the ledger the changes at the target since the last call. `done` has the tasks since then.
+    pub(crate) async fn note_target_changes(&mut self, done: &[(Task, Key)]) -> Result<()> {
+        let Some(feed) = &mut self.target_feed else { return Ok(()) };
+        let changes = match feed.take(&mut self.workers[0].target).await {
+            Err(Error::Lost(..)) => {
+                self.target_feed = Some(Feed::open(&mut self.sides().target).await?);
+                Changes { are_all: true, ..Changes::default() }
+            }
+            changes => changes?,
+        };
+        if changes.are_all {
+            self.ledger.doubt_all();
+        }
+        if changes.names.is_empty() {
+            return Ok(());
+        }
+        let copies = done.iter().filter(|(task, _)| *task != Task::Compare);
+        let written: HashSet<&[u8]> = copies.map(|(_, key)| &*key.name).collect();
+        let mut foreign = Vec::new();
+        for key in self.keys_named(&changes.names).await? {
+            if written.contains(&*key.name) {
+                // The report does not say in which database the name has changed.
+                self.ledger.doubt(key);
+            } else if self.ledger.contains(&key) || self.plan.existing != Existing::Replace {
+                foreign.push(key);
+            }
+        }
+        let worker = &mut self.workers[0];
+        for batch in batches(&mut foreign) {
+            let names: Vec<&[u8]> = batch.iter().map(|key| &*key.name).collect();
+            worker.target.select(batch[0].db).await?;
+            for (key, copy) in batch.iter().zip(reading::read(&mut worker.target, &names).await?) {
+                match copy.map(|copy| Digest::of(&copy)) {
+                    Err(_) => self.ledger.doubt(key.clone()),
+                    Ok(copy) if self.ledger.contains(key) => {
+                        self.ledger.note_copy(key, &copy, worker.now_ms());
+                    }
+                    Ok(copy) if copy.is_gone(worker.now_ms()) => _ = self.kept.remove(key),
+                    Ok(_) => _ = self.kept.insert(key.clone()),
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Returns a key that a program has changed since its last task. It does not look at the target, which
     /// programs may use already.
     pub(crate) async fn find_write(
@@ -128,10 +207,8 @@ impl<'a> Copier<'a> {
         } else if changes.are_all_streams {
             keys.extend(self.ledger.streams().cloned());
         }
-        keys.sort_by_key(|key| key.db);
         let worker = &mut self.workers[0];
-        let databases = keys.chunk_by(|one, other| one.db == other.db);
-        for batch in databases.flat_map(|keys| keys.chunks(BATCH_KEYS_MAX)) {
+        for batch in batches(&mut keys) {
             let names: Vec<&[u8]> = batch.iter().map(|key| &*key.name).collect();
             let outcomes = worker.work(Task::Inspect, batch[0].db, &names).await?;
             for (key, outcome) in batch.iter().zip(outcomes) {
@@ -177,12 +254,13 @@ impl<'a> Copier<'a> {
             Ok::<(), Error>(())
         };
         try_join_all(self.workers.iter_mut().map(|worker| work(worker))).await?;
+        self.note_target_changes(&tasks).await?;
         Ok(tasks.len())
     }
 
-    /// Runs rounds until each key is done or given up. No key may be postponed.
+    /// Runs rounds until each key is done or given up, or has changed at the target. No key may be postponed.
     pub(crate) async fn drain(&mut self) -> Result<()> {
-        while self.ledger.task_count() > 0 {
+        while self.ledger.task_count() > 0 && self.ledger.changed_at_target().is_none() {
             self.round(None).await?;
         }
         Ok(())

@@ -45,7 +45,8 @@ impl Digest {
         let lasting = match content {
             Content::Absent | Content::Foreign(_) => None,
             Content::String(bytes) => Some(hash(("string", bytes))),
-            Content::List(items) => Some(hash(("list", items))),
+            // A list is empty if it was deleted between its type and its first page.
+            Content::List(items) => (!items.is_empty()).then(|| hash(("list", items))),
             Content::Scanned(kind, elements) => {
                 let mut hashes = Vec::new();
                 for element in elements {
@@ -103,7 +104,20 @@ impl Digest {
             && self.timed.iter().all(|part| before.contains(part))
     }
 
-    fn is_gone(&self, now_ms: i64) -> bool {
+    /// Whether both values have the same parts, apart from all that has a time.
+    pub(crate) fn has_content_of(&self, other: &Digest) -> bool {
+        self.lasting == other.lasting
+    }
+
+    /// Whether neither expiry nor an inexact time explains why this value differs from `before`.
+    pub(crate) fn shows_write_since(&self, before: &Digest, now_ms: i64) -> bool {
+        /// More than two clocks may differ, because this answer ends a move.
+        const MARGIN_MS: i64 = 5_000;
+        let may_have_expired = before.deadline.is_some_and(|ms| is_due(ms, now_ms + MARGIN_MS));
+        !self.has_content_of(before) && !may_have_expired
+    }
+
+    pub(crate) fn is_gone(&self, now_ms: i64) -> bool {
         self.deadline.is_some_and(|ms| is_due(ms, now_ms))
             || (self.lasting.is_none() && self.live_parts(now_ms).next().is_none())
     }

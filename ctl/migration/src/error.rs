@@ -15,6 +15,8 @@ pub enum Side {
 #[derive(Debug)]
 pub enum Error {
     Lost(Side, Lost),
+    /// The first connection has ended before its first reply, as with wrong settings for TLS.
+    Rejected(Side, Lost),
     /// An error reply that does not concern a single key, such as `OOM …`.
     Refused(Side, String),
     /// Why this server cannot take part, and what to do.
@@ -31,6 +33,8 @@ pub enum Error {
         key: String,
         reason: String,
     },
+    /// The target no longer has the value that the move gave to this key.
+    TargetIsBusy(String),
     /// Programs write to the source, for example to this key.
     SourceIsBusy(String),
     /// The operator has answered no, or cannot answer.

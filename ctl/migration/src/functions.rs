@@ -13,27 +13,38 @@ use crate::server::Server;
 pub(crate) type Libraries = BTreeMap<String, Bytes>;
 
 /// The inner error says why the server does not show its libraries.
-async fn read(server: &mut Server<'_>) -> Result<Parsed<Libraries>> {
+async fn read(server: &mut Server<'_>, master: usize) -> Result<Parsed<Libraries>> {
     let library = |reply| {
         let pairs = replies::array(reply)?;
         let code = replies::string(field(&pairs, "library_code"))?;
         Ok((replies::text(field(&pairs, "library_name"))?, code))
     };
-    Ok(match server.ask(0, &[b"FUNCTION", b"LIST", b"WITHCODE"]).await? {
+    Ok(match server.ask(master, &[b"FUNCTION", b"LIST", b"WITHCODE"]).await? {
         // Redis 6 has no functions.
         Reply::Error(said) if said.starts_with("ERR unknown command") => Ok(Libraries::new()),
         reply => replies::array(reply).and_then(|all| all.into_iter().map(library).collect()),
     })
 }
 
+/// Returns the libraries of all masters, because Redis Cluster does not share them.
 pub(crate) async fn read_source(
     source: &mut Server<'_>,
     unsupported: &mut Unsupported,
 ) -> Result<Libraries> {
-    Ok(read(source).await?.unwrap_or_else(|said| {
-        unsupported.add(&format!("the source answers: {said}"), "the functions");
-        Libraries::new()
-    }))
+    let mut all = Libraries::new();
+    for master in 0..source.facts.masters.len() {
+        let libraries = read(source, master).await?.unwrap_or_else(|said| {
+            unsupported.add(&format!("the source answers: {said}"), "the functions");
+            Libraries::new()
+        });
+        for (name, code) in libraries {
+            if *all.entry(name.clone()).or_insert_with(|| code.clone()) != code {
+                let reason = "the masters of the source have different versions of it";
+                unsupported.add(reason, format!("the library {name}"));
+            }
+        }
+    }
+    Ok(all)
 }
 
 /// Gives the target the libraries of the source, and compares them. `copied` has the result of the last call.
@@ -62,12 +73,13 @@ pub(crate) async fn copy(
     if copied.is_empty() {
         return Ok(());
     }
-    let found = read(target).await?.map_err(|said| Error::Refused(Side::Target, said))?;
-    match copied.iter().find(|(name, code)| found.get(*name) != Some(code)) {
-        Some((name, _)) => Err(Error::Differs {
-            key: format!("the library {name}"),
-            reason: "its code differs".to_owned(),
-        }),
-        None => Ok(()),
+    for master in 0..target.facts.masters.len() {
+        let found = read(target, master).await?;
+        let found = found.map_err(|said| Error::Refused(Side::Target, said))?;
+        if let Some((name, _)) = copied.iter().find(|(name, code)| found.get(*name) != Some(code)) {
+            let key = format!("the library {name}");
+            return Err(Error::Differs { key, reason: "its code differs".to_owned() });
+        }
     }
+    Ok(())
 }

@@ -51,6 +51,8 @@ pub(crate) enum Task {
 /// What the last read has shown of an existing key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
+    pub(crate) weight_bytes: usize,
+    /// What it will take at the target. Only [`Task::Inspect`] estimates this.
     pub(crate) memory_bytes: usize,
     pub(crate) digest: Digest,
 }
@@ -63,16 +65,34 @@ pub(crate) enum Outcome {
     /// Nothing is left to do. `None` if the key is no longer a part of the move.
     Done(Option<Seen>),
     Unsupported(String),
+    Differs(Box<Difference>),
     Failed(String),
+}
+
+/// The values of a key at both sides, if they do not match.
+#[derive(Debug)]
+pub(crate) struct Difference {
+    pub(crate) original: Digest,
+    pub(crate) copy: Digest,
+    pub(crate) now_ms: i64,
 }
 
 #[derive(Default)]
 struct Entry {
     seen: Option<Seen>,
+    /// Whether the last task has left `seen` at the target.
+    is_at_target: bool,
     task: Option<Task>,
     failure_count: u8,
     /// Its share in the time of its last copy.
     copy_us: u32,
+}
+
+impl Entry {
+    /// Returns what the target must have, if this is known.
+    fn expected(&self) -> Option<Digest> {
+        self.is_at_target.then(|| self.seen.clone().unwrap_or_default().digest)
+    }
 }
 
 #[derive(Default)]
@@ -87,6 +107,8 @@ pub(crate) struct Ledger {
     unsupported: HashMap<Key, String>,
     /// The keys that were given up, with the last reason.
     failed: HashMap<Key, String>,
+    /// A key that a program has changed at the target. Another copy would let a popped job run twice.
+    changed_at_target: Option<Key>,
 }
 
 impl Ledger {
@@ -104,7 +126,7 @@ impl Ledger {
     /// Notes that the source has reported a change of this key.
     pub(crate) fn note_change(&mut self, key: Key, now: Instant) {
         match self.entries.get(&key) {
-            Some(Entry { seen: Some(seen), .. }) if seen.memory_bytes > LARGE_BYTES => {
+            Some(Entry { seen: Some(seen), .. }) if seen.weight_bytes > LARGE_BYTES => {
                 self.assign(key.clone(), Task::Copy);
                 self.postponed.insert(key, now);
             }
@@ -121,6 +143,33 @@ impl Ledger {
         for key in Vec::from_iter(written.map(|(key, _)| key.clone())) {
             self.assign(key, Task::Compare);
         }
+    }
+
+    /// Call this if the key may have changed at the target. Each other task ends with a comparison too.
+    pub(crate) fn doubt(&mut self, key: Key) {
+        if self.entries.get(&key).is_some_and(|it| it.is_at_target && it.task.is_none()) {
+            self.assign(key, Task::Compare);
+        }
+    }
+
+    pub(crate) fn doubt_all(&mut self) {
+        for key in Vec::from_iter(self.entries.keys().cloned()) {
+            self.doubt(key);
+        }
+    }
+
+    /// Takes the value of a key for which the target has reported a change that the move has not made.
+    pub(crate) fn note_copy(&mut self, key: &Key, copy: &Digest, now_ms: i64) {
+        let Some(expected) = self.entries.get(key).and_then(Entry::expected) else { return };
+        if copy.shows_write_since(&expected, now_ms) {
+            self.changed_at_target = Some(key.clone());
+        } else if !copy.matches(&expected, now_ms) {
+            self.doubt(key.clone());
+        }
+    }
+
+    pub(crate) fn changed_at_target(&self) -> Option<&Key> {
+        self.changed_at_target.as_ref()
     }
 
     /// Adds the tasks that wait for the last rounds. Changes of consumer groups are not reported, so each
@@ -152,7 +201,7 @@ impl Ledger {
         took: Duration,
     ) {
         let weight = |outcome: &Outcome| match outcome {
-            Outcome::Copied(Some(seen)) | Outcome::Done(Some(seen)) => seen.memory_bytes as f64,
+            Outcome::Copied(Some(seen)) | Outcome::Done(Some(seen)) => seen.weight_bytes as f64,
             _ => 1.0,
         };
         let total: f64 = outcomes.iter().map(weight).sum();
@@ -165,6 +214,15 @@ impl Ledger {
     fn record(&mut self, task: Task, key: &Key, outcome: Outcome, took: Duration) {
         let entry = self.entries.get_mut(key).expect("a key with a task has an entry");
         self.unsupported.remove(key);
+        // If the source has changed too, the last read may have mixed two values. Then it proves nothing.
+        if let Outcome::Differs(found) = &outcome
+            && let Some(expected) = entry.expected()
+            && found.original.has_content_of(&expected)
+            && found.copy.shows_write_since(&expected, found.now_ms)
+        {
+            self.changed_at_target = Some(key.clone());
+        }
+        entry.is_at_target = matches!(outcome, Outcome::Copied(_) | Outcome::Done(_));
         match outcome {
             Outcome::Copied(seen) => {
                 entry.seen = seen;
@@ -184,7 +242,10 @@ impl Ledger {
             Outcome::Failed(reason) if entry.failure_count + 1 == FAILURES_MAX => {
                 self.failed.insert(key.clone(), reason);
             }
-            Outcome::Failed(_) => {
+            Outcome::Differs(_) if entry.failure_count + 1 == FAILURES_MAX => {
+                self.failed.insert(key.clone(), "its copy differs".to_owned());
+            }
+            Outcome::Differs(_) | Outcome::Failed(_) => {
                 entry.failure_count += 1;
                 let is_repeated = matches!(task, Task::Add | Task::Inspect);
                 entry.task = Some(if is_repeated { task } else { Task::Copy });
@@ -231,7 +292,7 @@ impl Ledger {
             }
             Outcome::Unsupported(_) => !self.unsupported.contains_key(key),
             // The key has changed between its pages.
-            Outcome::Failed(_) => true,
+            Outcome::Differs(_) | Outcome::Failed(_) => true,
         }
     }
 
@@ -278,7 +339,7 @@ mod tests {
     #[test]
     fn large_key_waits_until_it_is_quiet_or_the_programs_stop() {
         let (mut ledger, now) = (Ledger::default(), Instant::now());
-        let large = &Seen { memory_bytes: 1 << 20, ..Seen::default() };
+        let large = &Seen { weight_bytes: 1 << 20, ..Seen::default() };
         ledger.note_change(key(), now);
         assert_eq!(rounds(&mut ledger, now, large, true), [Task::CopyIfPresent, Task::Compare]);
         ledger.note_change(key(), now);

@@ -8,17 +8,22 @@
 //!    copied again. A copied key is compared in the next round. It is done when both sides are equal.
 //! 3. The operator stops the programs. The last rounds handle the rest, and all streams.
 //!
-//! `procedure.rs` has these steps. The target is consistent only after the last one.
+//! `procedure.rs` has these steps. The target is consistent only after the last one. It reports its changes
+//! too, so the move notices a program that uses it too early. `conditions.rs` has what a move assumes, and
+//! `omissions.rs` what it leaves out.
 
 #![forbid(unsafe_code)]
 
 mod changes;
+mod conditions;
 mod copier;
 mod digest;
 mod error;
 mod functions;
 mod ledger;
 mod mark;
+mod memory;
+mod omissions;
 mod pipeline;
 mod plan;
 mod procedure;

@@ -14,7 +14,7 @@ use crate::server::Server;
 const NAME: &str = "paxosctl:move";
 
 pub(crate) fn is_mark(key: &[u8]) -> bool {
-    key.starts_with(NAME.as_bytes())
+    matches!(key.strip_prefix(NAME.as_bytes()), Some([] | [b':', ..]))
 }
 
 pub(crate) struct Mark {

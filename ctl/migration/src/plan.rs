@@ -17,15 +17,23 @@ pub struct Plan {
     pub follows: bool,
 }
 
+impl Plan {
+    pub(crate) fn copies_functions(&self) -> bool {
+        self.pattern.is_none() && self.existing != Existing::Keep
+    }
+}
+
 /// A Redis server, a node of a Redis Cluster, or a gateway.
 pub struct Endpoint {
     /// A name that is the same in each run.
     pub name: String,
-    /// `host:port`
+    /// `host:port`, or the absolute path of a Unix socket.
     pub address: String,
     pub tls: Option<Tls>,
+    /// The name that TLS uses for all masters, instead of their hosts.
+    pub tls_name: Option<String>,
     /// The arguments of `AUTH`. Empty for no login.
-    pub login: Vec<String>,
+    pub login: Vec<Vec<u8>>,
     /// The only database that takes part. Both endpoints have one, or neither.
     pub database: Option<u32>,
 }
@@ -97,6 +105,8 @@ pub struct Summary {
     pub kept: usize,
     pub libraries: usize,
     pub skipped: Unsupported,
+    /// A sentence for each other thing that the source has, and that a move does not copy.
+    pub left_behind: Vec<String>,
     pub first_copy_keys: usize,
     /// The time for listing and copying these keys.
     pub first_copy: Duration,

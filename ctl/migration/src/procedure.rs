@@ -4,14 +4,15 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use crate::changes::{Changes, Feed};
+use crate::conditions::Conditions;
 use crate::copier::{Copier, Listing};
-use crate::error::{Error, Result, Side};
+use crate::error::{Error, Result};
 use crate::functions::{self, Libraries};
 use crate::ledger::{Key, Task};
 use crate::mark::Mark;
 use crate::plan::{Event, Existing, Operator, Plan, Summary};
 use crate::worker::Worker;
-use crate::{replies, survey};
+use crate::{omissions, replies};
 
 /// The rest between two rounds. A key that changes more often is still copied only once in each round.
 const REST: Duration = Duration::from_millis(100);
@@ -20,6 +21,7 @@ const SHORT_ROUND: Duration = Duration::from_millis(500);
 const QUIET_FOR: Duration = Duration::from_millis(300);
 /// A master refuses writes while it has fewer replicas than this setting says.
 const BLOCKING_SETTING: &str = "min-replicas-to-write";
+const LAG_SETTING: &str = "min-replicas-max-lag";
 const BLOCKING_VALUE: &str = "99";
 
 struct Move<'a> {
@@ -31,30 +33,31 @@ struct Move<'a> {
     /// `None` if the source reports no changes.
     feed: Option<Feed>,
     mark: Mark,
-    /// How many keys the target had evicted before this run.
-    evicted_at_start: u64,
+    conditions: Conditions,
+    /// The indexes of the masters of the source that the move has blocked.
+    blocked: Vec<usize>,
     libraries: Libraries,
     summary: Summary,
 }
 
 pub(crate) async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
     let mut copier = Copier::connect(plan, operator).await?;
-    survey::check_clocks(copier.sides()).map_err(|why| Error::Unfit(Side::Source, why))?;
-    let other_databases = survey::other_databases(plan, &mut copier.sides().source).await?;
-    if let Some(text) = &other_databases {
-        operator.tell(Event::Warning(text));
-    }
+    let conditions = Conditions::note(plan, copier.sides()).await?;
+    conditions.check(copier.sides()).await?;
+    let has_other_databases = !omissions::other_databases(plan, &mut copier).await?.is_empty();
     let mut it = Move {
         plan,
         operator,
-        evicted_at_start: copier.sides().target.info("stats").await?.sum("evicted_keys"),
+        conditions,
+        blocked: Vec::new(),
         copier,
-        is_partial: plan.pattern.is_some() || other_databases.is_some(),
+        is_partial: plan.pattern.is_some() || has_other_databases,
         feed: None,
         mark: Mark::of(plan),
         libraries: Libraries::new(),
         summary: Summary::default(),
     };
+    it.name_omissions().await?;
     if plan.existing == Existing::Keep {
         it.add_missing().await?;
     } else if plan.follows {
@@ -71,7 +74,6 @@ pub(crate) async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary>
 
 impl Move<'_> {
     async fn follow_and_switch(&mut self) -> Result<()> {
-        self.refuse_replica().await?;
         let source = &mut self.copier.sides().source;
         self.feed = Some(Feed::open(source).await?);
         let must_block =
@@ -90,12 +92,18 @@ impl Move<'_> {
                 result => break result?,
             }
         }
-        self.refuse_replica().await?;
-        self.mark.remove(&mut self.copier.sides().target).await?;
+        self.check_block().await?;
+        self.finish().await?;
         self.operator.tell(Event::StartPrograms);
         // The move is complete, and the operator may already have stopped the source.
-        if self.watch().await.is_err() {
-            self.warn("cannot look for late writes, because the source no longer answers");
+        match self.watch().await {
+            Ok(()) => {}
+            Err(Error::Unfit(_, why)) => {
+                self.warn(format!("cannot look for late writes at the source, because {why}"));
+            }
+            Err(_) => {
+                self.warn("cannot look for late writes, because the source no longer answers")
+            }
         }
         Ok(())
     }
@@ -112,7 +120,7 @@ impl Move<'_> {
         }
         self.copy_all().await?;
         self.last_rounds().await?;
-        self.mark.remove(&mut self.copier.sides().target).await
+        self.finish().await
     }
 
     async fn add_missing(&mut self) -> Result<()> {
@@ -120,25 +128,44 @@ impl Move<'_> {
         for key in source.into_iter().filter(|key| !target.contains(key)) {
             self.copier.ledger.assign(key, Task::Add);
         }
-        self.summary.kept = target.len();
+        self.copier.kept = target;
         self.copier.round(Some("copying")).await?;
         self.copier.drain().await?;
         self.summary.skipped = self.copier.ledger.unsupported();
+        self.check().await?;
         self.refuse_unsupported()?;
-        self.refuse_failure(false)
+        self.refuse_failure(false)?;
+        self.finish().await
+    }
+
+    /// Names all that is not equal, and removes the mark.
+    async fn finish(&mut self) -> Result<()> {
+        self.name_omissions().await?;
+        let Copier { kept, ledger, .. } = &self.copier;
+        let kept = Vec::from_iter(kept.iter().filter(|key| !ledger.contains(key)));
+        self.summary.kept = kept.len();
+        if let (Existing::Refuse | Existing::Delete, Some(key)) = (self.plan.existing, kept.first())
+        {
+            self.warn(format!(
+                "a program has created keys at the target during the move, such as {key}; they stay"
+            ));
+        }
+        self.mark.remove(&mut self.copier.sides().target).await
+    }
+
+    /// Warns of each thing that stays behind, unless an earlier call has named it.
+    async fn name_omissions(&mut self) -> Result<()> {
+        let omissions = omissions::list(self.plan, &mut self.copier).await?;
+        let texts = Vec::from_iter(omissions.into_iter().map(|it| it.text));
+        for text in texts.iter().filter(|text| !self.summary.left_behind.contains(text)) {
+            self.warn(text);
+        }
+        self.summary.left_behind = texts;
+        Ok(())
     }
 
     fn warn(&self, text: impl AsRef<str>) {
         self.operator.tell(Event::Warning(text.as_ref()));
-    }
-
-    /// A replica may lack the last writes. A master can become one during the move.
-    async fn refuse_replica(&mut self) -> Result<()> {
-        if self.copier.sides().source.info("replication").await?.has("role", "slave") {
-            let why = "it is a replica, which may lack the last writes; name the master".to_owned();
-            return Err(Error::Unfit(Side::Source, why));
-        }
-        Ok(())
     }
 
     /// Copies and compares each key once.
@@ -155,6 +182,13 @@ impl Move<'_> {
         self.summary.first_copy_keys = self.copier.round(Some("copying")).await?;
         self.summary.first_copy = listed + began.elapsed();
         self.copy_functions().await?;
+        self.name_omissions().await?;
+        if !self.copier.follow_target().await? && self.plan.follows {
+            self.warn(
+                "the target reports no changes, so the switch compares all keys again, and its \
+                 pause is longer than expected",
+            );
+        }
         self.collect_changes().await?;
         self.copier.round(Some("comparing")).await?;
         Ok(())
@@ -174,7 +208,7 @@ impl Move<'_> {
 
     fn handle_own_keys_of_target(&mut self, keys: HashSet<Key>) {
         if self.plan.existing == Existing::Replace {
-            self.summary.kept = keys.len();
+            self.copier.kept = keys;
             return;
         }
         // The copy of a key that the source lacks deletes it.
@@ -220,18 +254,19 @@ impl Move<'_> {
         self.assign_changes(changes).await
     }
 
-    /// Fails if the target may have lost keys that were compared already.
-    async fn check_target(&mut self) -> Result<()> {
-        let target = &mut self.copier.sides().target;
-        if target.info("stats").await?.sum("evicted_keys") > self.evicted_at_start {
-            let why = "it has evicted keys during the move; give it more memory".to_owned();
-            return Err(Error::Unfit(Side::Target, why));
+    /// Fails unless all that the move assumes still holds. It runs before each round, and at the end.
+    async fn check(&mut self) -> Result<()> {
+        self.copier.note_target_changes(&[]).await?;
+        self.conditions.check(self.copier.sides()).await?;
+        self.mark.check(&mut self.copier.sides().target).await?;
+        match self.copier.ledger.changed_at_target() {
+            Some(key) => Err(Error::TargetIsBusy(key.to_string())),
+            None => Ok(()),
         }
-        self.mark.check(target).await
     }
 
     async fn assign_changes(&mut self, changes: Changes) -> Result<()> {
-        self.check_target().await?;
+        self.check().await?;
         if changes.are_all {
             self.warn(
                 "any key may have changed, as after a flush or a fail-over; comparing all again",
@@ -245,7 +280,7 @@ impl Move<'_> {
         let listing = self.copier.list().await?;
         let only_target = self.assign_all(listing);
         // Other programs have created these keys during the move, so nobody has agreed to delete them.
-        self.summary.kept = only_target.len();
+        self.copier.kept = only_target;
         Ok(())
     }
 
@@ -300,8 +335,17 @@ impl Move<'_> {
     }
 
     async fn block_source(&mut self) -> Result<()> {
+        self.blocked.clear();
         let source = &mut self.copier.sides().source;
         for (master, address) in source.facts.clone().masters.iter().enumerate() {
+            if source.setting(master, LAG_SETTING).await?.as_deref() == Some("0") {
+                let text = format!(
+                    "cannot block {address}, so it still accepts writes: its setting {LAG_SETTING} \
+                     is 0, which turns {BLOCKING_SETTING} off"
+                );
+                self.operator.tell(Event::Warning(&text));
+                continue;
+            }
             // An interrupted run may have blocked it already.
             let former = source.setting(master, BLOCKING_SETTING).await?;
             let former = former.filter(|value| value != BLOCKING_VALUE);
@@ -309,12 +353,34 @@ impl Move<'_> {
             let undo = format!("CONFIG SET {BLOCKING_SETTING} {former}");
             let block = ["CONFIG", "SET", BLOCKING_SETTING, BLOCKING_VALUE].map(str::as_bytes);
             match replies::no_error(source.ask(master, &block).await?) {
-                Ok(_) => self.operator.tell(Event::Blocked { address, undo: &undo }),
+                Ok(_) => {
+                    if let Some(feed) = &mut self.feed {
+                        feed.note_own_setting();
+                    }
+                    self.blocked.push(master);
+                    self.operator.tell(Event::Blocked { address, undo: &undo });
+                }
                 Err(said) => {
                     let text =
                         format!("cannot block {address}, so it still accepts writes: {said}");
                     self.operator.tell(Event::Warning(&text));
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Warns if a blocked master accepts writes again.
+    async fn check_block(&mut self) -> Result<()> {
+        for master in self.blocked.clone() {
+            let source = &mut self.copier.sides().source;
+            if source.setting(master, BLOCKING_SETTING).await?.as_deref() != Some(BLOCKING_VALUE)
+                || source.setting(master, LAG_SETTING).await?.as_deref() == Some("0")
+            {
+                let address = source.facts.masters[master].clone();
+                self.warn(format!(
+                    "{address} accepts writes again, because its settings have changed"
+                ));
             }
         }
         Ok(())
@@ -326,24 +392,31 @@ impl Move<'_> {
         if self.feed.is_none() {
             self.list_again().await?;
         }
+        if !self.copier.follows_target() {
+            self.copier.ledger.doubt_all();
+        }
         let mut changes = self.take_changes().await?;
         loop {
             self.assign_changes(changes).await?;
             self.copier.ledger.begin_last_rounds();
             self.copier.drain().await?;
-            self.copy_functions().await?;
             self.operator.tell(Event::LastCheck);
             tokio::time::sleep(QUIET_FOR).await;
+            self.copy_functions().await?;
             changes = self.take_changes().await?;
-            if !changes.are_all {
+            if changes.are_all {
+                continue;
+            }
+            let written = self.copier.find_write(&changes, self.is_partial).await?;
+            if let Some(key) = written {
+                self.assign_changes(changes).await?;
+                return Err(Error::SourceIsBusy(key.to_string()));
+            }
+            self.check().await?;
+            if self.copier.ledger.task_count() == 0 {
                 break;
             }
         }
-        if let Some(key) = self.copier.find_write(&changes, self.is_partial).await? {
-            self.assign_changes(changes).await?;
-            return Err(Error::SourceIsBusy(key.to_string()));
-        }
-        self.check_target().await?;
         self.summary.pause = began.elapsed();
         self.refuse_failure(false)
     }
@@ -381,6 +454,7 @@ impl Move<'_> {
             let changes = self.take_changes().await?;
             let key = self.copier.find_write(&changes, self.is_partial).await?;
             self.summary.late_write = key.map(|key| key.to_string());
+            self.conditions.check_source(&mut self.copier.sides().source).await?;
         }
         Ok(())
     }

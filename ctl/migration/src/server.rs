@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use proof::connection::{Connection, Lost, command};
+use proof::connection::{Connection, Lost};
 use proof::resp::Reply;
 
 use crate::error::{Error, Result, Side};
@@ -48,7 +48,11 @@ impl Facts {
         local_ms() + self.clock_ahead_ms
     }
 
-    fn master_of(&self, slot: u16) -> usize {
+    pub(crate) fn is_redis_cluster(&self) -> bool {
+        !self.slots.is_empty()
+    }
+
+    pub(crate) fn master_of(&self, slot: u16) -> usize {
         self.slots.range(..=slot).next_back().map_or(0, |(_, master)| *master)
     }
 
@@ -60,8 +64,9 @@ impl Facts {
             let [first, last, master] = replies::first(replies::array(range)?)?;
             let [host, port] = replies::first(replies::array(master)?)?;
             let host = match replies::text(host).unwrap_or_default() {
+                // The path of a Unix socket has no port.
                 host if host.is_empty() => {
-                    address.rsplit_once(':').unwrap_or_default().0.to_owned()
+                    address.rsplit_once(':').map_or("127.0.0.1", |(host, _)| host).to_owned()
                 }
                 host if host.contains(':') => format!("[{host}]"),
                 host => host,
@@ -103,8 +108,16 @@ impl<'a> Server<'a> {
     pub(crate) async fn discover(side: Side, endpoint: &'a Endpoint) -> Result<Server<'a>> {
         let only_endpoint =
             || Facts { masters: vec![endpoint.address.clone()], ..Facts::default() };
-        let mut first = Server::open(side, endpoint, Rc::new(only_endpoint())).await?;
-        let info = first.info("default").await?;
+        let greeting = async {
+            let mut first = Server::open(side, endpoint, Rc::new(only_endpoint())).await?;
+            Ok((first.info("default").await?, first))
+        };
+        let (info, mut first) = greeting.await.map_err(|error| match error {
+            Error::Lost(_, lost @ (Lost::Closed | Lost::Broken(_) | Lost::Garbled(_))) => {
+                Error::Rejected(side, lost)
+            }
+            other => other,
+        })?;
         if info.has("redis_mode", "sentinel") || info.has("server_mode", "sentinel") {
             return Err(Error::Unfit(side, "it is a Sentinel; name the master instead".to_owned()));
         }
@@ -143,23 +156,31 @@ impl<'a> Server<'a> {
 
     async fn connect(&self, master: usize) -> Result<Connection> {
         let lost = |lost| Error::Lost(self.side, lost);
-        let Endpoint { tls, login, .. } = self.endpoint;
-        let opened =
-            Connection::open_with(&self.facts.masters[master], tls.as_ref(), CONNECT_WITHIN);
-        let connection = opened.await.map_err(lost)?.with_patience(REPLY_WITHIN);
+        let Endpoint { tls, tls_name, login, .. } = self.endpoint;
+        let address = &self.facts.masters[master];
+        // Only the operator may name a socket of this machine, and no server.
+        let opened = if address.starts_with('/') && *address == self.endpoint.address {
+            Connection::open_unix(address, CONNECT_WITHIN).await
+        } else {
+            let name = tls_name.as_ref().map_or(address.clone(), |name| format!("{name}:0"));
+            Connection::open_through(address, &name, tls.as_ref(), CONNECT_WITHIN).await
+        };
+        let connection = opened.map_err(lost)?.with_patience(REPLY_WITHIN);
         let mut connection =
             connection.with_buffer(WINDOW_BYTES).with_replies_up_to(REPLY_BYTES_MAX);
-        let mut commands = Vec::new();
+        let refused = |said| Error::Refused(self.side, said);
         if !login.is_empty() {
             let mut words: Vec<&[u8]> = vec![b"AUTH"];
-            words.extend(login.iter().map(String::as_bytes));
-            commands.push(command(&words));
+            words.extend(login.iter().map(Vec::as_slice));
+            let reply = connection.call(&words).await.map_err(lost)?;
+            // A server without a password answers `ERR`. redis-cli continues then too.
+            if reply.error_word() != Some("ERR") {
+                replies::no_error(reply).map_err(refused)?;
+            }
         }
         if self.selected != 0 {
-            commands.push(command(&[b"SELECT", &word(self.selected)]));
-        }
-        for reply in connection.call_all(&commands).await.map_err(lost)? {
-            replies::no_error(reply).map_err(|said| Error::Refused(self.side, said))?;
+            let reply = connection.call(&[b"SELECT", &word(self.selected)]).await.map_err(lost)?;
+            replies::no_error(reply).map_err(refused)?;
         }
         Ok(connection)
     }
@@ -180,6 +201,14 @@ impl<'a> Server<'a> {
     /// Like [`Server::open_another`], for connections that will get invalidations or messages.
     pub(crate) async fn open_for_listening(&self) -> Result<Server<'a>> {
         Ok(Server { may_reconnect: false, ..self.open_another().await? })
+    }
+
+    pub(crate) fn lost(&self, lost: Lost) -> Error {
+        Error::Lost(self.side, lost)
+    }
+
+    pub(crate) fn unfit(&self, why: &str) -> Error {
+        Error::Unfit(self.side, why.to_owned())
     }
 
     pub(crate) fn into_connections(self) -> Vec<Connection> {

@@ -19,9 +19,19 @@ const PENDING_PER_PAGE: usize = 1_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Id(u128);
 
+impl Id {
+    pub(crate) fn ms(self) -> u64 {
+        (self.0 >> 64) as u64
+    }
+
+    pub(crate) fn sequence(self) -> u64 {
+        self.0 as u64
+    }
+}
+
 impl fmt::Display for Id {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}-{}", self.0 >> 64, self.0 as u64)
+        write!(out, "{}-{}", self.ms(), self.sequence())
     }
 }
 
@@ -173,6 +183,19 @@ impl Stream {
         let entries = self.entries.values().map(|words| words.iter().map(Bytes::len).sum());
         let deliveries = self.groups.iter().flat_map(|group| group.pending.values());
         entries.chain(deliveries.map(|it| size_of::<Delivery>() + it.consumer.len()))
+    }
+
+    /// Returns the id of each entry, and its names and values in turn.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (Id, &[Bytes])> {
+        self.entries.iter().map(|(id, words)| (*id, &words[..]))
+    }
+
+    pub(crate) fn group_names(&self) -> impl Iterator<Item = &Bytes> {
+        self.groups.iter().map(|group| &group.name)
+    }
+
+    pub(crate) fn consumer_names(&self) -> impl Iterator<Item = &Bytes> {
+        self.groups.iter().flat_map(|group| &group.consumers)
     }
 
     /// Returns each pending entry, and the time of its delivery.

@@ -5,18 +5,19 @@ use std::collections::BTreeMap;
 use proof::resp::Reply;
 
 use crate::changes::Feed;
+use crate::conditions::Conditions;
 use crate::copier::{Copier, Listing};
-use crate::error::{Error, Result};
-use crate::functions;
+use crate::error::{Error, Result, Side};
 use crate::ledger::Task;
 use crate::mark::Mark;
 use crate::plan::{Existing, Operator, Plan};
 use crate::replies::{self, Info};
 use crate::server::Server;
 use crate::worker::Worker;
+use crate::{functions, omissions};
 
-/// Deadlines are copied as absolute times, so a difference between the clocks changes how long keys live.
-const CLOCK_DIFFERENCE_MS_MAX: u64 = 2_000;
+/// The memory that a cluster of ours counts without any key.
+const EMPTY_CLUSTER_BYTES: u64 = 1 << 20;
 /// A command without any of these flags only describes or administers a server.
 const FLAGS_OF_DATA: [&str; 4] = ["write", "readonly", "pubsub", "module"];
 
@@ -41,42 +42,23 @@ struct Findings(Vec<Finding>);
 pub(crate) async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Vec<Finding>> {
     let mut copier = Copier::connect(plan, operator).await?;
     let mut findings = Findings::default();
+    findings.check_conditions(plan, copier.sides()).await?;
     findings.check_commands(copier.sides()).await?;
     let needed_bytes = findings.check_keys(plan, &mut copier).await?;
     let sides = copier.sides();
     let (source, target) =
         (sides.source.info("default").await?, sides.target.info("default").await?);
-    findings.check_memory(plan, needed_bytes, &target);
+    findings.check_memory(plan, needed_bytes, &target, sides.target.facts.is_paxos);
     findings.check_eviction(&source, &target);
-    findings.check_modules(&source);
-    findings.check_source(plan, sides).await?;
-    Ok(findings.0)
-}
-
-pub(crate) fn check_clocks(Worker { source, target }: &Worker<'_>) -> Result<(), String> {
-    match source.facts.clock_ahead_ms.abs_diff(target.facts.clock_ahead_ms) {
-        ..=CLOCK_DIFFERENCE_MS_MAX => Ok(()),
-        ms => Err(format!(
-            "the clocks of source and target differ by {} s, so keys would expire at wrong times; set \
-             both with NTP",
-            ms / 1000
-        )),
+    let omissions = omissions::list(plan, &mut copier).await?;
+    if !omissions.iter().any(|it| it.topic == "modules") {
+        findings.add(Level::Ok, "modules", "the source has loaded none");
     }
-}
-
-/// Returns a warning if the plan leaves out databases that have keys.
-pub(crate) async fn other_databases(
-    plan: &Plan,
-    source: &mut Server<'_>,
-) -> Result<Option<String>> {
-    let Some(only) = plan.source.database else { return Ok(None) };
-    let used = source.used_databases().await?;
-    let others: Vec<String> = used.iter().filter(|db| **db != only).map(u32::to_string).collect();
-    let text = format!(
-        "the URL ends with a number, so these databases stay behind: {}",
-        others.join(", ")
-    );
-    Ok((!others.is_empty()).then_some(text))
+    for omission in omissions {
+        findings.add(Level::Warning, omission.topic, omission.text);
+    }
+    findings.check_feed(plan, &mut copier.sides().source).await?;
+    Ok(findings.0)
 }
 
 /// Returns the flags of a command, or `None` if the server does not know it.
@@ -95,13 +77,26 @@ async fn flags_of(server: &mut Server<'_>, command: &str) -> Result<Option<Vec<S
     server.get(0, &[b"COMMAND", b"INFO", command.as_bytes()], parse).await
 }
 
-fn mebibytes(bytes: u64) -> String {
-    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+/// Rounds up, so that no need looks smaller than it is.
+fn size(bytes: u64) -> String {
+    match bytes.div_ceil(1 << 10) {
+        kibibytes @ ..1_024 => format!("{kibibytes} KiB"),
+        kibibytes => format!("{:.1} MiB", (kibibytes as f64 / 102.4).ceil() / 10.0),
+    }
 }
 
 impl Findings {
     fn add(&mut self, level: Level, topic: &'static str, text: impl Into<String>) {
         self.0.push(Finding { level, topic, text: text.into() });
+    }
+
+    async fn check_conditions(&mut self, plan: &Plan, sides: &mut Worker<'_>) -> Result<()> {
+        match Conditions::note(plan, sides).await?.check(sides).await {
+            Err(Error::Unfit(Side::Source, why)) => self.add(Level::Problem, "source", why),
+            Err(Error::Unfit(Side::Target, why)) => self.add(Level::Problem, "target", why),
+            other => other?,
+        }
+        Ok(())
     }
 
     async fn check_commands(&mut self, Worker { source, target }: &mut Worker<'_>) -> Result<()> {
@@ -169,14 +164,17 @@ impl Findings {
         let ledger = &copier.ledger;
         let mut text = format!("{} can be copied", ledger.all_seen().count());
         if let Some((key, seen)) = ledger.all_seen().max_by_key(|(_, seen)| seen.memory_bytes) {
-            text +=
-                &format!("; {key} is the largest, with {}", mebibytes(seen.memory_bytes as u64));
+            text += &format!("; {key} is the largest, with {}", size(seen.memory_bytes as u64));
         }
         self.add(Level::Ok, "keys", text);
-        let needed_bytes = ledger.all_seen().map(|(_, seen)| seen.memory_bytes as u64).sum();
+        let mut needed_bytes = ledger.all_seen().map(|(_, seen)| seen.memory_bytes as u64).sum();
         let mut unsupported = ledger.unsupported();
-        if plan.pattern.is_none() && plan.existing != Existing::Keep {
-            functions::read_source(&mut copier.sides().source, &mut unsupported).await?;
+        if plan.copies_functions() {
+            let source = &mut copier.sides().source;
+            for code in functions::read_source(source, &mut unsupported).await?.values() {
+                // A server keeps more than the text of a library.
+                needed_bytes += 1_024 + 2 * code.len() as u64;
+            }
         }
         let level = if plan.skips_unsupported { Level::Warning } else { Level::Problem };
         for line in unsupported.lines() {
@@ -188,24 +186,32 @@ impl Findings {
         Ok(needed_bytes)
     }
 
-    fn check_memory(&mut self, plan: &Plan, needed_bytes: u64, target: &Info) {
-        let text = format!("the keys need about {}", mebibytes(needed_bytes));
-        let free_bytes = match (target.sum("maxmemory"), plan.existing) {
-            (0, _) => return self.add(Level::Ok, "memory", text + ", and the target has no limit"),
-            (limit, Existing::Refuse | Existing::Delete) if plan.pattern.is_none() => limit,
-            (limit, _) => limit.saturating_sub(target.sum("used_memory")),
+    fn check_memory(&mut self, plan: &Plan, needed_bytes: u64, target: &Info, is_paxos: bool) {
+        let text = format!("the keys need about {}", size(needed_bytes));
+        let limit = target.sum("maxmemory");
+        if limit == 0 {
+            return self.add(Level::Ok, "memory", text + ", and the target has no limit");
+        }
+        let free_bytes = limit.saturating_sub(target.sum("used_memory"));
+        let mut text = format!("{text}, and the target has room for {}", size(free_bytes));
+        let empty_bytes =
+            if is_paxos { EMPTY_CLUSTER_BYTES } else { target.sum("used_memory_startup") };
+        let replaces_all = matches!(plan.existing, Existing::Refuse | Existing::Delete)
+            && plan.pattern.is_none()
+            && plan.target.database.is_none()
+            && target.lines("db").next().is_some();
+        let level = if needed_bytes <= free_bytes / 2 {
+            Level::Ok
+        } else if needed_bytes <= free_bytes {
+            text += "; little is left for their growth";
+            Level::Warning
+        } else if replaces_all && needed_bytes + empty_bytes <= limit {
+            text += "; they fit only if its present keys are replaced early enough";
+            Level::Warning
+        } else {
+            Level::Problem
         };
-        let level = match needed_bytes {
-            bytes if bytes > free_bytes => Level::Problem,
-            // The estimate can be wrong by this factor.
-            bytes if 2 * bytes > free_bytes => Level::Warning,
-            _ => Level::Ok,
-        };
-        self.add(
-            level,
-            "memory",
-            format!("{text}, and the target has room for {}", mebibytes(free_bytes)),
-        );
+        self.add(level, "memory", text);
     }
 
     fn check_eviction(&mut self, source: &Info, target: &Info) {
@@ -223,35 +229,7 @@ impl Findings {
         self.add(level, "eviction", text);
     }
 
-    fn check_modules(&mut self, source: &Info) {
-        let names =
-            source.values("module").filter_map(|it| it.strip_prefix("name=")?.split(',').next());
-        // These two are a part of each Redis 8 and Valkey 9. Their use shows in the commands and the keys.
-        let mut names: Vec<&str> =
-            names.filter(|name| !["vectorset", "lua"].contains(name)).collect();
-        names.sort_unstable();
-        names.dedup();
-        match names.join(", ").as_str() {
-            "" => self.add(Level::Ok, "modules", "the source has loaded none"),
-            names => self.add(Level::Warning, "modules", format!("these stay behind: {names}")),
-        }
-    }
-
-    async fn check_source(&mut self, plan: &Plan, sides: &mut Worker<'_>) -> Result<()> {
-        const EVENTS: &str = "notify-keyspace-events";
-        if let Err(text) = check_clocks(sides) {
-            self.add(Level::Problem, "clocks", text);
-        }
-        let Worker { source, target } = sides;
-        if let Some(text) = other_databases(plan, source).await? {
-            self.add(Level::Warning, "databases", text);
-        }
-        let flags = source.setting(0, EVENTS).await?.unwrap_or_default();
-        if !flags.is_empty() && target.setting(0, EVENTS).await?.as_ref() != Some(&flags) {
-            let text =
-                format!("the source has {EVENTS} {flags}; set it at the target with CONFIG SET");
-            self.add(Level::Warning, "settings", text);
-        }
+    async fn check_feed(&mut self, plan: &Plan, source: &mut Server<'_>) -> Result<()> {
         match Feed::open(source).await {
             Ok(_) => {
                 self.add(Level::Ok, "follow", "programs may run during the copy, with --follow")

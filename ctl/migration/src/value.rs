@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::pipeline::{Pipeline, word};
 use crate::stream::Stream;
 
-/// Estimates of the memory that a server needs beside the bytes of a key, and of an element.
+/// What a key and an element add to [`Size::weight_bytes`], beside their own bytes.
 const KEY_BYTES: usize = 48;
 const ELEMENT_BYTES: usize = 24;
 
@@ -47,7 +47,8 @@ pub(crate) struct Element {
 
 #[derive(Default)]
 pub(crate) struct Size {
-    pub(crate) memory_bytes: usize,
+    /// A measure for the work of a copy.
+    pub(crate) weight_bytes: usize,
     /// The largest part that must fit into one command.
     pub(crate) element_bytes_max: usize,
 }
@@ -63,9 +64,9 @@ impl Value {
             Content::Scanned(_, all) => &mut all.iter().map(|it| it.name.len() + it.value.len()),
             Content::Stream(stream) => &mut stream.lengths(),
         };
-        let mut size = Size { memory_bytes: key.len() + KEY_BYTES, element_bytes_max: key.len() };
+        let mut size = Size { weight_bytes: key.len() + KEY_BYTES, element_bytes_max: key.len() };
         for length in lengths {
-            size.memory_bytes += length + ELEMENT_BYTES;
+            size.weight_bytes += length + ELEMENT_BYTES;
             size.element_bytes_max = size.element_bytes_max.max(length);
         }
         size

@@ -5,7 +5,8 @@ use proof::resp::Reply;
 
 use crate::digest::Digest;
 use crate::error::Result;
-use crate::ledger::{Outcome, Seen, Task};
+use crate::ledger::{Difference, Outcome, Seen, Task};
+use crate::memory;
 use crate::pipeline::Pipeline;
 use crate::reading::{self, Reader};
 use crate::replies::{self, Parsed};
@@ -16,7 +17,6 @@ use crate::value::{Content, Value};
 const GROUP_BYTES: usize = 4 << 20;
 /// [`Task::Add`] builds a key under its name with this ending. So a user needs no rights for other prefixes.
 const UNFINISHED: &[u8] = b":paxosctl:part";
-const DIFFERS: &str = "its copy differs";
 
 pub(crate) struct Worker<'a> {
     pub(crate) source: Server<'a>,
@@ -90,7 +90,15 @@ impl Worker<'_> {
                 "the target has no expiry of hash fields, which needs Redis 7.4 or Valkey 9"
                     .to_owned()
             }
-            _ => return Ok((value, Some(Seen { memory_bytes: size.memory_bytes, digest }))),
+            _ => {
+                let memory_bytes = match task {
+                    Task::Inspect if self.target.facts.is_paxos => memory::in_cluster(key, &value),
+                    Task::Inspect => memory::in_redis(key, &value),
+                    _ => 0,
+                };
+                let seen = Seen { weight_bytes: size.weight_bytes, memory_bytes, digest };
+                return Ok((value, Some(seen)));
+            }
         };
         Err(Outcome::Unsupported(reason))
     }
@@ -116,15 +124,23 @@ impl Worker<'_> {
         Ok(())
     }
 
+    /// The later one of both clocks.
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.source.facts.now_ms().max(self.target.facts.now_ms())
+    }
+
     fn compare(&self, values: &mut [Checked], copies: Vec<Parsed<Value>>) {
-        let now_ms = self.source.facts.now_ms().max(self.target.facts.now_ms());
+        let now_ms = self.now_ms();
         let absent = Digest::default();
         for (value, copy) in values.iter_mut().zip(copies) {
             let Ok((_, seen)) = value else { continue };
             let original = seen.as_ref().map_or(&absent, |seen| &seen.digest);
-            match copy {
-                Ok(copy) if original.matches(&Digest::of(&copy), now_ms) => {}
-                Ok(_) => *value = Err(Outcome::Failed(DIFFERS.to_owned())),
+            match copy.map(|copy| Digest::of(&copy)) {
+                Ok(copy) if original.matches(&copy, now_ms) => {}
+                Ok(copy) => {
+                    let difference = Difference { original: original.clone(), copy, now_ms };
+                    *value = Err(Outcome::Differs(Box::new(difference)));
+                }
                 Err(said) => *value = Err(failed_at_target(&said)),
             }
         }

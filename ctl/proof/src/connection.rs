@@ -1,4 +1,4 @@
-//! One TCP connection to one node. Every wait has a timeout, and no command is sent twice.
+//! One connection to one node. Every wait has a timeout, and no command is sent twice.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv, sockopt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
 use crate::resp::{self, Garbled, Reply};
@@ -82,7 +82,7 @@ impl Connection {
     }
 
     /// Connects to `route`, which leads to the node at `address`. Its certificate must be for `address`.
-    pub(crate) async fn open_through(
+    pub async fn open_through(
         route: &str,
         address: &str,
         tls: Option<&Tls>,
@@ -101,8 +101,19 @@ impl Connection {
                 .map_err(Lost::Handshake)?,
             None => Stream::Plain(stream),
         };
+        Ok(Connection::of(stream, patience))
+    }
+
+    /// Like [`Connection::open`], for the path of a Unix socket.
+    pub async fn open_unix(path: &str, patience: Duration) -> Result<Connection, Lost> {
+        let refused = |source| Lost::Connect { address: path.to_owned(), source };
+        let socket = UnixStream::connect(path).await.map_err(refused)?;
+        Ok(Connection::of(Stream::Unix(socket), patience))
+    }
+
+    fn of(stream: Stream, patience: Duration) -> Connection {
         let input = BytesMut::with_capacity(4096);
-        Ok(Connection { stream, input, patience, reply_bytes_max: resp::REPLY_BYTES_MAX })
+        Connection { stream, input, patience, reply_bytes_max: resp::REPLY_BYTES_MAX }
     }
 
     /// Sets the timeout for each send and each reply.

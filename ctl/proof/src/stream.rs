@@ -1,11 +1,12 @@
-//! A TCP connection, with or without TLS.
+//! A TCP connection with or without TLS, or a Unix socket.
 
 use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::ClientConfig;
@@ -18,6 +19,7 @@ pub type Tls = Arc<ClientConfig>;
 pub(crate) enum Stream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
+    Unix(UnixStream),
 }
 
 impl Stream {
@@ -30,16 +32,18 @@ impl Stream {
         Ok(Stream::Tls(Box::new(stream)))
     }
 
-    pub(crate) fn socket(&self) -> &TcpStream {
+    pub(crate) fn socket(&self) -> BorrowedFd<'_> {
         match self {
-            Stream::Plain(socket) => socket,
-            Stream::Tls(stream) => stream.get_ref().0,
+            Stream::Plain(socket) => socket.as_fd(),
+            Stream::Tls(stream) => stream.get_ref().0.as_fd(),
+            Stream::Unix(socket) => socket.as_fd(),
         }
     }
 
     pub(crate) async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
             Stream::Plain(socket) => socket.write_all(bytes).await,
+            Stream::Unix(socket) => socket.write_all(bytes).await,
             Stream::Tls(stream) => {
                 stream.write_all(bytes).await?;
                 stream.flush().await
@@ -50,6 +54,7 @@ impl Stream {
     pub(crate) async fn read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         match self {
             Stream::Plain(socket) => socket.read_buf(buffer).await,
+            Stream::Unix(socket) => socket.read_buf(buffer).await,
             Stream::Tls(stream) => stream.read_buf(buffer).await,
         }
     }

@@ -8,7 +8,6 @@ mod operator;
 mod url;
 
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use migration::{Endpoint, Existing, Finding, Level, Plan, Side, Summary};
@@ -16,7 +15,7 @@ use monitoring::format::{counted, harmless_text};
 use serde_json::json;
 
 use self::operator::Terminal;
-use self::url::Url;
+use self::url::{TlsOptions, Url};
 use super::call::Cluster;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
@@ -28,9 +27,10 @@ const HOLD: Duration = Duration::from_secs(45);
 
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// The Redis server: `redis://[USER@]HOST[:PORT][/DATABASE]`. Without DATABASE, all databases keep their
-    /// numbers. With it, this one stands for database 0 of the cluster, and the others stay. The password
-    /// comes from the environment variable REDISCLI_AUTH. For TLS, write `rediss://`.
+    /// The Redis server: `redis://[USER@]HOST[:PORT][/DATABASE]`, or `unix://[USER@]/PATH[?db=DATABASE]`.
+    /// Without DATABASE, all databases keep their numbers. With it, this one stands for database 0 of the
+    /// cluster, and the others stay. The password comes from the environment variable REDISCLI_AUTH. For TLS,
+    /// write `rediss://`.
     #[arg(value_name = "URL")]
     url: String,
     /// Copy while the programs run, and say when to stop them. Then press Enter, or send a line to stdin.
@@ -51,11 +51,10 @@ pub struct Options {
     /// Leave out the keys and functions that cannot be copied, and move the others.
     #[arg(long)]
     skip_unsupported: bool,
-    /// The certificate of the CA of a `rediss://` server, as a PEM file [default: the CAs of this machine].
-    #[arg(long, value_name = "FILE")]
-    redis_ca: Option<PathBuf>,
     #[command(flatten)]
     login: Login,
+    #[command(flatten)]
+    tls: TlsOptions,
 }
 
 fn time_or_zero(text: &str) -> Result<Duration, String> {
@@ -91,9 +90,9 @@ async fn execute(
     context: &Context,
 ) -> Result<()> {
     let Request { cluster: side, options, missing, .. } = request;
-    let url = Url::parse(&options.url, std::env::var_os(url::PASSWORD_VARIABLE).is_some())
+    let url = Url::parse(&options.url, url::password().is_some())
         .map_err(|why| Error::usage("cannot use the URL of the Redis server").because(why))?;
-    let redis = url.endpoint(options.redis_ca.as_deref())?;
+    let redis = url.endpoint(&options.tls)?;
     let (_gateway, cluster) = open_cluster(options, redis.database.map(|_| 0), context).await?;
     let (source, target) = if *side == Side::Target { (redis, cluster) } else { (cluster, redis) };
     let existing = match options {
@@ -147,7 +146,10 @@ async fn open_cluster(
         name: format!("the cluster {}", inventory.cluster.name),
         address: gateway.address().to_string(),
         tls: None,
-        login: target.credentials.map_or(Vec::new(), |(user, password)| vec![user, password]),
+        tls_name: None,
+        login: target
+            .credentials
+            .map_or(Vec::new(), |(user, password)| vec![user.into(), password.into()]),
         database,
     };
     Ok((gateway, endpoint))
@@ -199,6 +201,7 @@ fn show_summary(verb: &str, summary: &Summary, context: &Context) -> Result<()> 
         "expiring": expiring,
         "libraries": libraries,
         "skipped": skipped.count(),
+        "left_behind": summary.left_behind,
         "kept": kept,
         "first_copy_keys": summary.first_copy_keys,
         "first_copy_seconds": summary.first_copy.as_secs_f64(),

@@ -7,7 +7,7 @@ use migration::{Endpoint, Error, Event, Existing, Operator, Plan, Summary};
 use super::servers::{INSTALLED, Redis};
 
 /// Calls its function with the name of each step. `stop` is the last moment at which programs run.
-struct Script<'a>(&'a dyn Fn(&str));
+pub(super) struct Script<'a>(pub(super) &'a dyn Fn(&str));
 
 impl Operator for Script<'_> {
     fn tell(&self, event: Event<'_>) {
@@ -37,14 +37,14 @@ impl Operator for Script<'_> {
     }
 }
 
-struct Pair {
-    source: Redis,
-    target: Redis,
-    plan: Plan,
+pub(super) struct Pair {
+    pub(super) source: Redis,
+    pub(super) target: Redis,
+    pub(super) plan: Plan,
 }
 
 impl Pair {
-    fn start() -> Option<Pair> {
+    pub(super) fn start() -> Option<Pair> {
         Pair::of(INSTALLED)
     }
 
@@ -54,6 +54,7 @@ impl Pair {
             name: redis.url.clone(),
             address: redis.address.to_string(),
             tls: None,
+            tls_name: None,
             login: Vec::new(),
             database: None,
         };
@@ -69,7 +70,12 @@ impl Pair {
     }
 
     /// Sends `lines` to one of the servers when the move reaches `step`.
-    async fn run(&self, step: &str, server: &Redis, lines: &str) -> Result<Summary, Error> {
+    pub(super) async fn run(
+        &self,
+        step: &str,
+        server: &Redis,
+        lines: &str,
+    ) -> Result<Summary, Error> {
         let script = |reached: &str| {
             assert!(!reached.starts_with("a program still writes"), "{lines}: {reached}");
             if reached == step {
@@ -79,7 +85,7 @@ impl Pair {
         migration::run(&self.plan, &Script(&script)).await
     }
 
-    fn fill(&self) {
+    pub(super) fn fill(&self) {
         self.target.call("FLUSHALL\nFUNCTION FLUSH");
         self.source.call(
             "FLUSHALL\nMSET a 1 b 2\nSETRANGE large 100000 x\nXADD s 1 f v\nXGROUP CREATE s g 0\n\
@@ -88,7 +94,7 @@ impl Pair {
     }
 
     #[track_caller]
-    fn assert_equal(&self, case: &str) {
+    pub(super) fn assert_equal(&self, case: &str) {
         let lines = "DEBUG DIGEST\nFUNCTION LIST\n\
                      EVAL \"return redis.call('EXISTS', 's') == 1 and redis.call('XINFO', 'GROUPS', 's')\" 0";
         assert_eq!(self.target.call(lines), self.source.call(lines), "{case}");
@@ -129,10 +135,11 @@ async fn source_without_reports_cannot_be_followed_but_is_compared() {
 #[tokio::test]
 async fn wrong_copy_is_mended_and_one_that_stays_wrong_is_no_success() {
     let Some(pair) = Pair::start() else { return };
-    pair.fill();
-    let damage = "DEL a\nEXPIRE b 1000\nAPPEND large y\nXGROUP SETID s g 1";
-    pair.run("comparing", &pair.target, damage).await.unwrap();
-    pair.assert_equal(damage);
+    for step in ["comparing", "stop"] {
+        pair.fill();
+        pair.run(step, &pair.target, "EXPIRE b 1000").await.unwrap();
+        pair.assert_equal(step);
+    }
 
     pair.fill();
     assert!(matches!(pair.run("stop", &pair.target, "FLUSHALL").await, Err(Error::MarkChanged)));
@@ -142,10 +149,7 @@ async fn wrong_copy_is_mended_and_one_that_stays_wrong_is_no_success() {
     let mut pair = Pair { target: target.unwrap(), ..pair };
     pair.plan.target.address = pair.target.address.to_string();
     let result = pair.run("stop", &pair.source, "RPUSH list a b").await;
-    assert!(
-        matches!(&result, Err(Error::Differs { key, .. }) if key.contains("list")),
-        "{result:?}"
-    );
+    assert!(matches!(&result, Err(Error::TargetIsBusy(key)) if key.contains("list")), "{result:?}");
 }
 
 #[tokio::test]

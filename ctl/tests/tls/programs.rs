@@ -83,7 +83,7 @@ async fn call_and_import_verify_the_certificates() {
     cli.arg("--cacert").arg(&site.ca).args(["-u", &url, "SET", "city", "Gouda"]);
     Said::of(cli.output().unwrap()).says("OK");
 
-    ctl(&site, tls, &["import", &url]).says("not signed by a trusted CA").says("--redis-ca");
+    ctl(&site, tls, &["import", &url]).says("not signed by a trusted CA").says("--cacert");
     let import = ["import", &url, "--redis-ca", "ca.pem"];
     ctl(&site, other, &import).says("the TLS handshake failed");
     ctl(&site, tls, &import).expect(0).says("compared 1 key");

@@ -16,7 +16,7 @@ use rustls::{CertificateError, ClientConfig, RootCertStore};
 use crate::error::{Error, Result};
 
 /// The CAs that a client trusts.
-pub struct Trust(RootCertStore);
+pub struct Trust(pub(super) RootCertStore);
 
 impl Trust {
     /// Trusts the certificates in the file `ca`. Without a file, trusts the CAs of this machine.
@@ -32,6 +32,23 @@ impl Trust {
         roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&text).flatten());
         if roots.is_empty() {
             return Err(error.because("there is no certificate in PEM form"));
+        }
+        Ok(Trust(roots))
+    }
+
+    /// Trusts the certificates in all files of a folder.
+    pub(super) fn of_folder(path: &Path) -> Result<Trust> {
+        let error =
+            Error::usage(format!("cannot read the certificates of CAs in {}", path.display()));
+        let mut roots = RootCertStore::empty();
+        for entry in std::fs::read_dir(path).map_err(|cause| error.clone().because(cause))? {
+            // The folder may also have keys, and files that this account cannot read.
+            if let Some(trust) = entry.ok().and_then(|it| Trust::of(Some(&it.path())).ok()) {
+                roots.extend(trust.0.roots);
+            }
+        }
+        if roots.is_empty() {
+            return Err(error.because("no file has a certificate in PEM form"));
         }
         Ok(Trust(roots))
     }

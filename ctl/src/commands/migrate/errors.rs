@@ -1,5 +1,6 @@
 //! The words and the hints for each way in which a move can fail.
 
+use deploy::certificates::Obstacle;
 use migration::{Error as Failure, Plan, Side};
 use monitoring::format::{counted, harmless_text};
 use proof::connection::Lost;
@@ -8,13 +9,22 @@ use crate::error::{Error, Kind};
 use crate::login;
 
 const STATUS_HINT: &str = "`paxosctl status` shows the state of the cluster";
+const CLIENT_HINT: &str = "Redis demands a client certificate by default; name one that its CA has \
+                           signed with `--cert FILE --key FILE`";
 
 /// `cluster` is the side on which the cluster is.
 pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
     let (source, target) = (&plan.source.name, &plan.target.name);
     let name = |side| if side == Side::Source { source } else { target };
+    let uses_tls = plan.source.tls.is_some() || plan.target.tls.is_some();
     match failure {
         Failure::Lost(side, lost) => lost_connection(name(side), side == cluster, &lost),
+        Failure::Rejected(side, lost) if side == cluster => lost_connection(name(side), true, &lost),
+        Failure::Rejected(side, lost) => {
+            Error::new(Kind::Remote, format!("cannot connect to {}", name(side)))
+                .because(login::explain(&lost))
+                .hint(if uses_tls { CLIENT_HINT } else { "if the server demands TLS, write `rediss://`" })
+        }
         Failure::Refused(side, said) => refusal(name(side), side == cluster, &said),
         Failure::Unfit(side, why) => {
             Error::usage(format!("cannot use {}", name(side))).because(harmless_text(&why))
@@ -45,6 +55,12 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
                 .because(harmless_text(&reason))
                 .hint("make sure that no program writes to the target, and that it evicts no keys")
         }
+        Failure::TargetIsBusy(key) => Error::new(Kind::Remote, "cannot make both sides equal")
+            .because(format!("{} has changed at {target} since its copy", harmless_text(&key)))
+            .hint(
+                "stop the programs that use the target already; `CLIENT LIST` shows them. The next \
+                 run undoes their changes, so a job that they have taken there runs again",
+            ),
         Failure::SourceIsBusy(key) => Error::new(Kind::Partly, "cannot make both sides equal")
             .because(format!("programs write to {source}, for example to {}", harmless_text(&key)))
             .hint("this copy is good enough for a trial. For a move, stop the programs or add --follow"),
@@ -62,10 +78,21 @@ fn lost_connection(name: &str, is_cluster: bool, lost: &Lost) -> Error {
     let error = Error::new(Kind::Remote, doing).because(login::explain(lost));
     match lost {
         _ if is_cluster => Error { kind: Kind::Unavailable, ..error }.hint(STATUS_HINT),
-        Lost::Handshake(_) => error.hint(
-            "use the host name that is in the server's certificate. For a private CA, add \
-             `--redis-ca FILE`. For a server without TLS, write `redis://`",
-        ),
+        Lost::Handshake(cause) => error.hint(match Obstacle::of(cause) {
+            Obstacle::Issuer => {
+                "name the certificate of the server's CA with `--cacert FILE`. `--insecure` accepts \
+                 each certificate"
+            }
+            Obstacle::Name => {
+                "`--sni NAME` expects another name in the certificate. `--any-name` checks only its \
+                 CA, as redis-cli does"
+            }
+            Obstacle::Certificate => {
+                "give the server another certificate. `--insecure` accepts each certificate"
+            }
+            Obstacle::Client => CLIENT_HINT,
+            Obstacle::Other => "for a server without TLS, write `redis://`",
+        }),
         _ => error,
     }
 }

@@ -1,14 +1,48 @@
-//! The URL of the Redis server in a move.
+//! The URL of the Redis server in a move, and its options for TLS.
 
-use std::path::Path;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
 
-use deploy::certificates::Trust;
+use deploy::certificates::Foreign;
 use migration::Endpoint;
 
 use crate::backup_file::RDB_HINT;
 use crate::error::{Error, Result};
 
-pub(super) const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
+/// The options have the names that redis-cli uses.
+#[derive(Debug, Default, PartialEq, clap::Args)]
+#[command(next_help_heading = "TLS of the Redis server")]
+pub(super) struct TlsOptions {
+    /// Use TLS, like `rediss://`.
+    #[arg(long)]
+    tls: bool,
+    /// The certificate of the server's CA, as a PEM file [default: the CAs of this machine].
+    #[arg(long, visible_alias = "redis-ca", value_name = "FILE")]
+    cacert: Option<PathBuf>,
+    /// A folder with such files.
+    #[arg(long, value_name = "FOLDER")]
+    cacertdir: Option<PathBuf>,
+    /// The client certificate, as a PEM file. Redis demands one by default.
+    #[arg(long, value_name = "FILE")]
+    cert: Option<PathBuf>,
+    /// Its private key, as a PEM file without a passphrase [default: the file of --cert].
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+    /// The name to ask the server for, and to expect in its certificate [default: its host].
+    #[arg(long, value_name = "NAME")]
+    sni: Option<String>,
+    /// Accept each certificate of the CA, whatever names it has. redis-cli always does this.
+    #[arg(long)]
+    any_name: bool,
+    /// Accept each certificate. An attacker in the network can then read the password and the data.
+    #[arg(long)]
+    insecure: bool,
+}
+
+pub(super) fn password() -> Option<Vec<u8>> {
+    let value = ["REDISCLI_AUTH", "VALKEYCLI_AUTH"].into_iter().find_map(std::env::var_os);
+    value.map(OsStringExt::into_vec)
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Url {
@@ -21,22 +55,34 @@ pub(super) struct Url {
 
 impl Url {
     pub(super) fn parse(text: &str, has_password: bool) -> std::result::Result<Url, String> {
-        let form = "write redis://HOST:PORT, such as redis://127.0.0.1:6379";
-        let (uses_tls, rest) = match text.split_once("://") {
-            Some(("redis", rest)) => (false, rest),
-            Some(("rediss", rest)) => (true, rest),
+        let form = "write redis://HOST:PORT, such as redis://127.0.0.1:6379, or unix:///PATH";
+        let (scheme, rest) = match text.split_once("://") {
+            Some((scheme, rest)) => (scheme.to_ascii_lowercase(), rest),
             None if text.ends_with(".rdb") => return Err(format!("this is a file; {RDB_HINT}")),
+            None if text.starts_with('/') => ("unix".to_owned(), text),
+            None => return Err(form.to_owned()),
+        };
+        let (uses_tls, is_socket) = match scheme.as_str() {
+            "redis" | "valkey" => (false, false),
+            "rediss" | "valkeys" => (true, false),
+            "unix" => (false, true),
             _ => return Err(form.to_owned()),
         };
-        let (login, place) = rest.rsplit_once('@').unwrap_or(("", rest));
+        let (login, place) = match rest.rsplit_once('@') {
+            Some(parts) if !rest.starts_with('/') => parts,
+            _ => ("", rest),
+        };
+        let separator = if is_socket { "?db=" } else { "/" };
+        let (address, database) = place.split_once(separator).unwrap_or((place, ""));
+        let has_options =
+            login.contains('?') || address.contains('?') || database.contains(['?', '&']);
         // Some client libraries take the password from `?password=`, and redis-cli from `PASSWORD@`.
-        if login.contains(':') || rest.contains('?') || (!login.is_empty() && !has_password) {
+        if login.contains(':') || has_options || (!login.is_empty() && !has_password) {
             let why = "the URL must have no password and no options, because all accounts of this \
                        machine can read the arguments of every program. Write the password into \
                        the environment variable REDISCLI_AUTH";
             return Err(why.to_owned());
         }
-        let (address, database) = place.split_once('/').unwrap_or((place, ""));
         let database = match database {
             "" => None,
             number => Some(
@@ -47,29 +93,46 @@ impl Url {
         };
         let has_port =
             address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-        if address.is_empty() || address.starts_with(':') {
+        if address.is_empty() || address.starts_with(':') || is_socket != address.starts_with('/') {
             return Err(form.to_owned());
         }
         Ok(Url {
-            address: if has_port { address.to_owned() } else { format!("{address}:6379") },
+            address: if has_port || is_socket {
+                address.to_owned()
+            } else {
+                format!("{address}:6379")
+            },
             uses_tls,
             user: (!login.is_empty()).then(|| decode(login)).transpose()?,
             database,
         })
     }
 
-    /// `ca` is the file of `--redis-ca`.
-    pub(super) fn endpoint(self, ca: Option<&Path>) -> Result<Endpoint> {
+    pub(super) fn endpoint(self, options: &TlsOptions) -> Result<Endpoint> {
         let Url { address, uses_tls, user, database } = self;
-        if ca.is_some() && !uses_tls {
-            return Err(Error::usage("--redis-ca needs TLS").hint("begin the URL with `rediss://`"));
+        let uses_tls = uses_tls || options.tls;
+        if address.starts_with('/') && *options != TlsOptions::default() {
+            return Err(Error::usage("a Unix socket has no TLS").hint("leave out its options"));
         }
+        if !uses_tls && *options != TlsOptions::default() {
+            return Err(Error::usage("options such as --cacert need TLS")
+                .hint("begin the URL with `rediss://`"));
+        }
+        let foreign = Foreign {
+            ca: options.cacert.as_deref(),
+            ca_folder: options.cacertdir.as_deref(),
+            certificate: options.cert.as_deref(),
+            key: options.key.as_deref(),
+            checks_name: !options.any_name,
+            checks_issuer: !options.insecure,
+        };
         let ending = database.map(|number| format!("/{number}")).unwrap_or_default();
         Ok(Endpoint {
             name: format!("the Redis server {address}{ending}"),
             address,
-            tls: if uses_tls { Some(Trust::of(ca)?.client_config()) } else { None },
-            login: user.into_iter().chain(std::env::var(PASSWORD_VARIABLE).ok()).collect(),
+            tls: if uses_tls { Some(foreign.client_config()?) } else { None },
+            tls_name: options.sni.clone(),
+            login: user.map(String::into_bytes).into_iter().chain(password()).collect(),
             database,
         })
     }
@@ -113,6 +176,14 @@ mod tests {
         for wrong in ["redis://50%@h", "redis://%+1@h", "redis://%é@h", "redis://%ff@h"] {
             assert!(Url::parse(wrong, true).is_err(), "{wrong}");
         }
-        assert_eq!(parse("rediss://h"), Url { uses_tls: true, ..url("h:6379", None, None) });
+        for text in ["rediss://h", "valkeys://h", "REDISS://h"] {
+            assert_eq!(parse(text), Url { uses_tls: true, ..url("h:6379", None, None) });
+        }
+        assert_eq!(parse("valkey://[::1]/2"), url("[::1]:6379", None, Some(2)));
+        assert_eq!(parse("/run/redis@1.sock"), url("/run/redis@1.sock", None, None));
+        assert_eq!(parse("unix://ann@/run/r?db=3"), url("/run/r", Some("ann"), Some(3)));
+        for wrong in ["unix://r", "unix:///r?db=1&password=secret", "unix:///r?password=secret"] {
+            assert!(!Url::parse(wrong, true).unwrap_err().contains("secret"), "{wrong}");
+        }
     }
 }

@@ -1,0 +1,88 @@
+//! Names what the source has, and what a move does not copy. The dry run and the move show the same list.
+
+use crate::copier::Copier;
+use crate::error::{Result, Unsupported};
+use crate::plan::Plan;
+use crate::worker::Worker;
+use crate::{functions, replies};
+
+pub(crate) struct Omission {
+    pub(crate) topic: &'static str,
+    pub(crate) text: String,
+}
+
+/// Returns the databases that have keys, and that the plan leaves out.
+pub(crate) async fn other_databases(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<String>> {
+    let Some(only) = plan.source.database else { return Ok(Vec::new()) };
+    let used = copier.sides().source.used_databases().await?;
+    Ok(used.iter().filter(|db| **db != only).map(u32::to_string).collect())
+}
+
+pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omission>> {
+    let mut all = Vec::new();
+    let mut add = |topic, text: String| all.push(Omission { topic, text });
+    let databases = other_databases(plan, copier).await?.join(", ");
+    if !databases.is_empty() {
+        let cause = "the URL ends with a number";
+        add("databases", format!("{cause}, so these databases stay behind: {databases}"));
+    }
+    if let Some(pattern) = &plan.pattern {
+        add("keys", format!("the keys that do not match {pattern} stay behind"));
+    }
+    if let Some(key) = &copier.mark_at_source {
+        add("keys", format!("{key} stays behind; it says that the source is an unfinished copy"));
+    }
+    if copier.ledger.streams().next().is_some() {
+        let parts = "the idle times of consumers, and the ids of XADD IDMP";
+        add("streams", format!("these parts of streams stay behind: {parts}"));
+    }
+
+    let Worker { source, target } = copier.sides();
+    if !plan.copies_functions() {
+        let libraries = functions::read_source(source, &mut Unsupported::default()).await?;
+        let names = Vec::from_iter(libraries.into_keys()).join(", ");
+        if !names.is_empty() {
+            add("functions", format!("these libraries of functions stay behind: {names}"));
+        }
+    }
+    let info = source.info("default").await?;
+    if info.has("role", "slave") {
+        let text = "the source is a replica, so the writes that have not reached it stay behind";
+        add("source", text.to_owned());
+    }
+    if info.sum("number_of_cached_scripts") > 0 {
+        let text = "the cached scripts stay behind; programs must load them again after NOSCRIPT";
+        add("scripts", text.to_owned());
+    }
+    let modules = modules(&info).join(", ");
+    if !modules.is_empty() {
+        add("modules", format!("these modules stay behind: {modules}"));
+    }
+
+    // A provider may forbid this command.
+    let users = |reply| replies::strings(reply).unwrap_or_default();
+    let known = users(target.ask(0, &[b"ACL", b"USERS"]).await?);
+    let mut missing = users(source.ask(0, &[b"ACL", b"USERS"]).await?);
+    missing.retain(|name| name != "default" && !known.contains(name));
+    if !missing.is_empty() {
+        let names = Vec::from_iter(missing.iter().map(|it| String::from_utf8_lossy(it))).join(", ");
+        add("users", format!("these users stay behind: {names}"));
+    }
+
+    const EVENTS: &str = "notify-keyspace-events";
+    let flags = source.setting(0, EVENTS).await?.unwrap_or_default();
+    if !flags.is_empty() && target.setting(0, EVENTS).await?.as_ref() != Some(&flags) {
+        let remedy = "set it at the target with CONFIG SET";
+        add("settings", format!("the source has {EVENTS} {flags}; {remedy}"));
+    }
+    Ok(all)
+}
+
+fn modules(info: &replies::Info) -> Vec<&str> {
+    let names = info.values("module").filter_map(|it| it.strip_prefix("name=")?.split(',').next());
+    // These two are a part of each Redis 8 and Valkey 9. Their use shows in the commands and the keys.
+    let mut names: Vec<&str> = names.filter(|name| !["vectorset", "lua"].contains(name)).collect();
+    names.sort_unstable();
+    names.dedup();
+    names
+}

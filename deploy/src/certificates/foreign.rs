@@ -1,0 +1,271 @@
+//! TLS for a Redis server that `paxosctl` has not installed.
+//!
+//! Redis uses OpenSSL, which accepts two kinds of certificates that rustls refuses: those of X.509 version 1,
+//! and that of a CA as a server's own. `openssl` makes both by default, so this module accepts them too.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use certificate::{Invalid, Key, is_marked_as_ca};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::ring::default_provider;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{
+    CertificateDer, ServerName, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime,
+};
+use rustls::server::ParsedCertificate;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
+use yasna::tags::TAG_UTCTIME;
+use yasna::{ASN1Result, BERReader, Tag};
+
+use super::trust::Trust;
+use crate::error::{Error, Result};
+
+/// How to connect to such a server. Without `ca` and `ca_folder`, the CAs of this machine count.
+pub struct Foreign<'a> {
+    pub ca: Option<&'a Path>,
+    pub ca_folder: Option<&'a Path>,
+    /// The certificate of the client.
+    pub certificate: Option<&'a Path>,
+    /// `None` if the key is in the file of the certificate.
+    pub key: Option<&'a Path>,
+    pub checks_name: bool,
+    /// If false, the client accepts each certificate.
+    pub checks_issuer: bool,
+}
+
+impl Foreign<'_> {
+    pub fn client_config(&self) -> Result<Arc<ClientConfig>> {
+        let mut roots = RootCertStore::empty();
+        if self.ca.is_some() || self.ca_folder.is_none() {
+            roots = Trust::of(self.ca)?.0;
+        }
+        if let Some(folder) = self.ca_folder {
+            roots.extend(Trust::of_folder(folder)?.0.roots);
+        }
+        let verifier = Verifier {
+            roots: self.checks_issuer.then_some(roots),
+            checks_name: self.checks_name,
+            algorithms: default_provider().signature_verification_algorithms,
+        };
+        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("ring supports the default versions")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let Some(certificate) = self.certificate else {
+            return Ok(Arc::new(builder.with_no_client_auth()));
+        };
+        let pair = read_pair(certificate, self.key.unwrap_or(certificate))?;
+        Ok(Arc::new(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair)))))
+    }
+}
+
+fn read_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey> {
+    let error = |path: &Path| Error::usage(format!("cannot use {}", path.display()));
+    let read = |path| std::fs::read(path).map_err(|cause| error(path).because(cause));
+    let chain = Vec::from_iter(CertificateDer::pem_slice_iter(&read(certificate)?).flatten());
+    let Some(public_key) = chain.first().and_then(|own| public_key(own).ok()) else {
+        return Err(error(certificate).because("there is no certificate in PEM form"));
+    };
+    let private_key = Key::parse(&String::from_utf8_lossy(&read(key)?)).map_err(|cause| {
+        let hint = "name the key with `--key FILE`. `openssl pkey -in FILE` removes a passphrase";
+        error(key).because(cause).hint(hint)
+    })?;
+    let signer = default_provider().key_provider.load_private_key(private_key.der().clone_key());
+    let signer = signer.map_err(|_| error(key).because(Invalid::KindOfKey))?;
+    if signer.public_key().is_some_and(|it| it != public_key) {
+        return Err(error(key).because(Invalid::OtherKey));
+    }
+    Ok(CertifiedKey::new(chain, signer))
+}
+
+/// Why a handshake has failed.
+pub enum Obstacle {
+    /// No trusted CA has signed the certificate of the server.
+    Issuer,
+    /// The certificate of the server lacks the expected name.
+    Name,
+    /// The certificate of the server has another fault.
+    Certificate,
+    /// The server has refused the client.
+    Client,
+    Other,
+}
+
+impl Obstacle {
+    pub fn of(error: &io::Error) -> Obstacle {
+        use CertificateError as Is;
+        match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+            Some(rustls::Error::InvalidCertificate(fault)) => match fault {
+                Is::UnknownIssuer | Is::BadSignature => Obstacle::Issuer,
+                Is::NotValidForName | Is::NotValidForNameContext { .. } => Obstacle::Name,
+                _ => Obstacle::Certificate,
+            },
+            Some(rustls::Error::AlertReceived(_)) => Obstacle::Client,
+            _ => Obstacle::Other,
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Verifier {
+    /// `None` accepts each certificate.
+    roots: Option<RootCertStore>,
+    checks_name: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Verifier {
+    /// Checks the time of a certificate, and that one of `roots` has signed it directly.
+    fn verify_directly(
+        &self,
+        own: &CertificateDer<'_>,
+        roots: &RootCertStore,
+        now: UnixTime,
+    ) -> Result<(), CertificateError> {
+        let signed = Signed::parse(own).map_err(|_| CertificateError::BadEncoding)?;
+        // This function cannot check the names to which a CA is limited.
+        let mut roots = roots.roots.iter().filter(|root| root.name_constraints.is_none());
+        let all = self.algorithms.all;
+        if !roots
+            .any(|it| verifies(&webpki::spki_for_anchor(it), all, &signed.body, &signed.signature))
+        {
+            return Err(CertificateError::UnknownIssuer);
+        }
+        match now.as_secs() as i64 {
+            now if now < signed.not_before => Err(CertificateError::NotValidYet),
+            now if now > signed.not_after => Err(CertificateError::Expired),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
+        if matches!(
+            webpki::EndEntityCert::try_from(own),
+            Err(webpki::Error::UnsupportedCertVersion)
+        ) {
+            self.verify_directly(own, roots, now)?;
+            // Version 1 has no list of names.
+            if self.checks_name {
+                let (expected, presented) = (name.to_owned(), Vec::new());
+                return Err(CertificateError::NotValidForNameContext { expected, presented }.into());
+            }
+            return Ok(ServerCertVerified::assertion());
+        }
+        let (parsed, all) = (ParsedCertificate::try_from(own)?, self.algorithms.all);
+        match verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all) {
+            Err(rustls::Error::InvalidCertificate(fault)) if is_marked_as_ca(&fault) => {
+                self.verify_directly(own, roots, now)?;
+            }
+            other => other?,
+        }
+        if self.checks_name {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let found = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+        let algorithms = found.map_or(&[][..], |(_, algorithms)| algorithms);
+        if !verifies(&public_key(own)?, algorithms, message, signed.signature()) {
+            return Err(CertificateError::BadSignature.into());
+        }
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        own: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature_with_raw_key(message, &public_key(own)?, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+/// webpki reads a certificate of version 1 only as that of a CA. This call trusts nothing.
+fn public_key(
+    certificate: &CertificateDer<'_>,
+) -> Result<SubjectPublicKeyInfoDer<'static>, CertificateError> {
+    let parts = webpki::anchor_from_trusted_cert(certificate);
+    Ok(webpki::spki_for_anchor(&parts.map_err(|_| CertificateError::BadEncoding)?))
+}
+
+fn verifies(
+    key: &SubjectPublicKeyInfoDer<'_>,
+    algorithms: &[&dyn SignatureVerificationAlgorithm],
+    message: &[u8],
+    signature: &[u8],
+) -> bool {
+    let Ok(key) = webpki::RawPublicKeyEntity::try_from(key) else { return false };
+    algorithms.iter().any(|it| key.verify_signature(*it, message, signature).is_ok())
+}
+
+/// The parts of a certificate that show who has signed it, and for which Unix times (RFC 5280, 4.1).
+struct Signed {
+    body: Vec<u8>,
+    signature: Vec<u8>,
+    not_before: i64,
+    not_after: i64,
+}
+
+impl Signed {
+    fn parse(certificate: &[u8]) -> ASN1Result<Signed> {
+        let (body, signature) = yasna::parse_der(certificate, |all| {
+            all.read_sequence(|parts| {
+                let body = parts.next().read_der()?;
+                let _algorithm = parts.next().read_der()?;
+                Ok((body, parts.next().read_bitvec_bytes()?.0))
+            })
+        })?;
+        let (not_before, not_after) = yasna::parse_der(&body, |all| {
+            all.read_sequence(|parts| {
+                parts.read_optional(|version| {
+                    version.read_tagged(Tag::context(0), |it| it.read_u8())
+                })?;
+                for _serial_algorithm_issuer in 0..3 {
+                    parts.next().read_der()?;
+                }
+                let times =
+                    parts.next().read_sequence(|it| Ok((time(it.next())?, time(it.next())?)))?;
+                while parts.read_optional(|other| other.read_der())?.is_some() {}
+                Ok(times)
+            })
+        })?;
+        Ok(Signed { body, signature, not_before, not_after })
+    }
+}
+
+fn time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
+    if reader.lookahead_tag()? == TAG_UTCTIME {
+        return Ok(reader.read_utctime()?.datetime().unix_timestamp());
+    }
+    Ok(reader.read_generalized_time()?.datetime().unix_timestamp())
+}
