@@ -182,7 +182,7 @@ pub(crate) fn in_redis(key: &[u8], value: &Value) -> usize {
                 own_bytes + deadline.map_or(0, |_| 64)
             };
             let empty_bytes = match kind {
-                _ if elements.iter().any(|it| it.deadline.is_some()) => 1_000,
+                _ if elements.iter().any(|it| it.deadline.is_some()) => 500,
                 _ if is_packed => 32,
                 Scanned::SortedSet => 1_000,
                 Scanned::Hash | Scanned::Set => 200,

@@ -27,7 +27,12 @@ async fn replica_is_a_source_only_while_its_link_is_up_and_without_a_switch() {
     master.call("SET a 1");
     // No program listens on port 1.
     let cut = "REPLICAOF 127.0.0.1 1";
-    for (existing, step) in [(Existing::Replace, "check"), (Existing::Keep, "copying")] {
+    let down = "link to its master is down";
+    for (existing, step, lines, why) in [
+        (Existing::Replace, "check", "REPLICAOF NO ONE", "changed its role"),
+        (Existing::Replace, "check", cut, down),
+        (Existing::Keep, "copying", cut, down),
+    ] {
         pair.source.call(&format!("REPLICAOF {} {}", master.address.ip(), master.address.port()));
         let is_up = || pair.source.call("INFO replication").contains("link_status:up");
         eventually("the link is up", || is_up().then_some(()));
@@ -36,11 +41,11 @@ async fn replica_is_a_source_only_while_its_link_is_up_and_without_a_switch() {
         (pair.plan.existing, pair.plan.follows) = (existing, false);
         let summary = pair.run("", &pair.source, "").await.unwrap();
         assert!(summary.left_behind.concat().contains("the source is a replica"));
-        assert_unfit(pair.run(step, &pair.source, cut).await, "link to its master is down");
+        assert_unfit(pair.run(step, &pair.source, lines).await, why);
     }
     pair.target.call("FLUSHALL");
-    assert!(problems(&pair).await.contains("link to its master is down"));
-    assert_unfit(pair.run("", &pair.source, "").await, "link to its master is down");
+    assert!(problems(&pair).await.contains(down));
+    assert_unfit(pair.run("", &pair.source, "").await, down);
     assert_eq!(pair.target.call("DBSIZE"), "0");
 
     pair.source.call("REPLICAOF NO ONE");

@@ -9,33 +9,34 @@ use migration::Endpoint;
 use crate::backup_file::RDB_HINT;
 use crate::error::{Error, Result};
 
+const HEADING: &str = "TLS of the Redis server";
+
 /// The options have the names that redis-cli uses.
 #[derive(Debug, Default, PartialEq, clap::Args)]
-#[command(next_help_heading = "TLS of the Redis server")]
 pub(super) struct TlsOptions {
     /// Use TLS, like `rediss://`.
-    #[arg(long)]
+    #[arg(long, help_heading = HEADING)]
     tls: bool,
     /// The certificate of the server's CA, as a PEM file [default: the CAs of this machine].
-    #[arg(long, visible_alias = "redis-ca", value_name = "FILE")]
+    #[arg(long, visible_alias = "redis-ca", value_name = "FILE", help_heading = HEADING)]
     cacert: Option<PathBuf>,
     /// A folder with such files.
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "FOLDER", help_heading = HEADING)]
     cacertdir: Option<PathBuf>,
     /// The client certificate, as a PEM file. Redis demands one by default.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = HEADING)]
     cert: Option<PathBuf>,
     /// Its private key, as a PEM file without a passphrase [default: the file of --cert].
-    #[arg(long, value_name = "FILE", requires = "cert")]
+    #[arg(long, value_name = "FILE", requires = "cert", help_heading = HEADING)]
     key: Option<PathBuf>,
     /// The name to ask the server for, and to expect in its certificate [default: its host].
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = HEADING)]
     sni: Option<String>,
     /// Accept each certificate of the CA, whatever names it has. redis-cli always does this.
-    #[arg(long)]
+    #[arg(long, help_heading = HEADING)]
     any_name: bool,
     /// Accept each certificate. An attacker in the network can then read the password and the data.
-    #[arg(long)]
+    #[arg(long, help_heading = HEADING)]
     insecure: bool,
 }
 
