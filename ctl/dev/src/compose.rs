@@ -32,7 +32,7 @@ pub struct Args {
     #[arg(long, value_name = "PRESET", default_value = "default")]
     config: String,
     /// Folder for the project.
-    #[arg(long, value_name = "DIR", default_value = ".run/compose")]
+    #[arg(long, alias = "dir", value_name = "DIR", default_value = ".run/compose")]
     out: PathBuf,
     /// First three numbers of the addresses in the private network.
     #[arg(long, value_name = "A.B.C", default_value = "10.230.0", value_parser = network)]
@@ -67,6 +67,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = compose::inventory(&project)?;
     let out = std::path::absolute(&args.out).map_err(file_error("find", &args.out))?;
     create_folder(&out)?;
+    keep_packets(&project.subnet(), context);
     write_nodes(&inventory, &out, &node)?;
     write_image(&out, &node, &dev)?;
     write_atomically(&out.join("inventory.toml"), &inventory.text)?;
@@ -79,6 +80,18 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     ));
     context.ui.hint(ctl::login::gateway_hint(&inventory));
     Ok(())
+}
+
+/// The network of the containers exists only between `make up` and `make down`. Docker needs no root,
+/// so a failure is only a warning.
+fn keep_packets(subnet: &str, context: &Context) {
+    if ::lab::keep_on_this_machine(subnet).is_err() {
+        context.ui.warn(format!(
+            "before `make up` and after `make down`, packets for the containers can leave this machine. \
+             To prevent this until the next reboot, run \
+             `sudo ip route replace unreachable {subnet} metric 4294967295`"
+        ));
+    }
 }
 
 /// Warns about ports that are in use, because Docker notices them only after it has started some

@@ -47,6 +47,7 @@ pub struct Place {
 pub async fn run(action: Action, context: &Context) -> Result<()> {
     match action {
         Action::Up { hosts, systemd, place } => {
+            ::lab::requirements().map_err(of_lab)?;
             create_folder(&place.dir)?;
             let settings = LabSettings { name: place.name, dir: place.dir, hosts, systemd };
             let lab = blocking(move || Lab::up(&settings)).await?;

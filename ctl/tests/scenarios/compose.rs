@@ -170,6 +170,11 @@ fn containers_elect_another_leader_when_the_leaders_is_killed() {
     project.documented("make down").expect(0);
     assert_eq!(project.left(), "", "a container or network is left");
     project.documented("make show").expect(0).says("no containers here: make up");
+    if rustix::process::geteuid().is_root() {
+        let mut route = Command::new("ip");
+        route.args(["route", "get", &format!("{}.11", project.network)]);
+        Said::of(route.output().unwrap()).says("No route to host");
+    }
 
     project.documented("make up SERVERS=5 CLIENTS=2").expect(0);
     assert_ne!(members(), first, "`make up` after `make down` must create new nodes");

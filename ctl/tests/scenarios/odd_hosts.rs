@@ -107,6 +107,7 @@ fn hosts_move_to_ipv6(site: &Site, inventory: &Path, password: &str) {
     if !Command::new("ip").args(add).status().unwrap().success() {
         return skipped("IPv6, because this machine has none");
     }
+    lab::keep_on_this_machine(&format!("fd77:{lab}::/64")).unwrap();
     let ipv4 = fs::read_to_string(inventory).unwrap();
     let mut ipv6 = ipv4.clone();
     for host in hosts {

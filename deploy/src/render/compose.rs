@@ -47,7 +47,7 @@ impl Project<'_> {
         Ipv4Addr::new(a, b, c, last)
     }
 
-    fn subnet(&self) -> String {
+    pub fn subnet(&self) -> String {
         format!("{}/24", self.address(0))
     }
 }

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::path::{Path, PathBuf};
 
 use crate::tools::{Attempt, LabError};
-use crate::{Lab, Machine};
+use crate::{Lab, Machine, machine, network};
 
 const MARKER: &str = "lab.json";
 
@@ -30,13 +30,42 @@ pub(crate) fn write_marker(lab: &Lab) -> Result<(), LabError> {
     replace(&lab.dir.join(MARKER), &(text + "\n"))
 }
 
+/// Creates the operator's key. [`Lab::identity_file`] leads to it through a link in `/run`, which a restart
+/// of the machine removes. So no inventory of the lab is valid until `up` has created the network again.
+pub(crate) fn write_key(lab: &Lab) -> Result<(), LabError> {
+    let key = lab.dir.join("key");
+    machine::make_key(&key, &format!("lab {}", lab.name))?;
+    link(&link_to_key(lab.index), &key)?;
+    link(&lab.identity_file(), &link_to_key(lab.index))?;
+    link(&lab.identity_file().with_extension("pub"), Path::new("key.pub"))
+}
+
+pub(crate) fn hide_key(index: u8) {
+    // Ignore the error, because an interrupted `up` may not have created the link.
+    let _ = fs::remove_file(link_to_key(index));
+}
+
+fn link_to_key(index: u8) -> PathBuf {
+    PathBuf::from(format!("/run/paxosctl-lab-{index}.key"))
+}
+
+/// Creates or replaces a symbolic link atomically.
+fn link(path: &Path, target: &Path) -> Result<(), LabError> {
+    let doing = || format!("write {}", path.display());
+    let partial = path.with_extension("partial");
+    let _ = fs::remove_file(&partial);
+    symlink(target, &partial).attempt(doing)?;
+    fs::rename(&partial, path).attempt(doing)
+}
+
 pub(crate) fn write_ssh_files(lab: &Lab) -> Result<(), LabError> {
     let mut known_hosts = String::new();
     let mut ssh_config = format!(
         "Host *\n    User root\n    IdentityFile \"{}\"\n    IdentitiesOnly yes\n    \
-         UserKnownHostsFile \"{}\"\n    StrictHostKeyChecking yes\n",
+         UserKnownHostsFile \"{}\"\n    StrictHostKeyChecking yes\n    BindInterface {}\n",
         lab.identity_file().display(),
-        lab.known_hosts().display()
+        lab.known_hosts().display(),
+        network::switch_of(lab.index)
     );
     for Machine { name, address, folder, .. } in lab.machines() {
         let key = read(&folder.join("etc/ssh_host_ed25519_key.pub"))?;
@@ -88,7 +117,8 @@ fn head_of_inventory(lab: &Lab) -> String {
          # `paxos-dev lab down --name {name}` removes them.\n\
          schema = 1\n\n\
          [cluster]\nname = \"{name}\"\nconfig = \"default\"\n\n\
-         [defaults.ssh]\nuser = \"root\"\nidentity_file = \"id_ed25519\"\n\
+         [defaults.ssh]\nuser = \"root\"\n\
+         identity_file = \"id_ed25519\" # missing after a reboot, until the next `make lab_up`\n\
          known_hosts = \"known_hosts\"\n\n\
          # Clients need no password, because only this machine can reach these hosts. To test with\n\
          # passwords, write clients = \"auth\" and run `paxosctl user add app`.\n\

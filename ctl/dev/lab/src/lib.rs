@@ -11,6 +11,10 @@
 //! firewall rules would drop its packets. A virtual cable connects the switch to the real machine:
 //! the device `pxl7` with the address 10.231.7.1.
 //!
+//! *No packet for a lab leaves the machine.* The hosts have no default route. On the real machine, a
+//! route refuses the lab's addresses when its device is gone ([`keep_on_this_machine`]). A restart of the
+//! machine removes this route, but also the way to the lab's ssh key, so `paxosctl` refuses the inventory.
+//!
 //! *The kernel is the only record of existing hosts.* The processes of a host are those in its net
 //! namespace. The alias of a network device (a text that the kernel stores) says which lab the
 //! device belongs to. So `down` finds everything that a killed `up` has created, and no unrelated
@@ -31,6 +35,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub use network::keep_on_this_machine;
 pub use tools::{LabError, requirements, requirements_of_systemd};
 
 use tools::Attempt;
@@ -133,7 +138,7 @@ impl Lab {
         let lab = Lab { name: name.clone(), index, hosts: settings.hosts, systemd, dir };
         files::write_marker(&lab)?;
         network::make_switch(index)?;
-        machine::make_key(&lab.identity_file(), &format!("lab {}", lab.name))?;
+        files::write_key(&lab)?;
         let machines = lab.machines();
         for machine in &machines {
             machine.make(&lab)?;
@@ -158,6 +163,7 @@ impl Lab {
         let mut homes = vec![dir.join(name)];
         for owned in network::labs()?.into_iter().filter(|lab| lab.name == name) {
             let (hosts, processes) = network::remove(owned.index)?;
+            files::hide_key(owned.index);
             removed.hosts += hosts;
             removed.processes += processes;
             removed.network = true;
@@ -172,7 +178,7 @@ impl Lab {
     pub fn list() -> Result<Vec<Summary>, LabError> {
         let summary = |network::Owned { index, name, dir }| {
             let (hosts, running) = network::count_hosts(index)?;
-            Ok(Summary { name, dir, network: format!("10.231.{index}.0/24"), hosts, running })
+            Ok(Summary { name, dir, network: network::addresses_of(index), hosts, running })
         };
         network::labs()?.into_iter().map(summary).collect()
     }

@@ -15,6 +15,9 @@ const ALIAS: &str = "paxos lab";
 const NAMESPACES: &str = "/run/netns";
 const DEVICES: &str = "/sys/class/net";
 
+/// The highest metric, so that every other route to the same network has priority.
+const LAST_RESORT: &str = "4294967295";
+
 pub(crate) struct Owned {
     pub(crate) index: u8,
     pub(crate) name: String,
@@ -62,6 +65,17 @@ pub(crate) fn switch_of(index: u8) -> String {
     format!("pxl{index}")
 }
 
+pub(crate) fn addresses_of(index: u8) -> String {
+    format!("10.231.{index}.0/24")
+}
+
+/// Adds a route that refuses all packets for a test network while no device has this network. Otherwise
+/// they would follow the default route, and reach strangers. The route stays until the machine restarts,
+/// because a program may still poll the addresses long after the test. This needs root.
+pub fn keep_on_this_machine(network: &str) -> Result<(), LabError> {
+    call("ip", &["route", "replace", "unreachable", network, "metric", LAST_RESORT]).map(drop)
+}
+
 fn index_of(switch: &str) -> Option<u8> {
     switch.strip_prefix("pxl")?.parse().ok()
 }
@@ -72,6 +86,7 @@ fn ip_inside(namespace: &str, arguments: &[&str]) -> Result<(), LabError> {
 
 /// Creates the bridge and connects it to the real machine, unless this is done already.
 pub(crate) fn make_switch(index: u8) -> Result<(), LabError> {
+    keep_on_this_machine(&addresses_of(index))?;
     let switch = &switch_of(index);
     if ip_inside(switch, &["link", "show", "dev", "switch"]).is_err() {
         ip_inside(switch, &["link", "add", "switch", "type", "bridge"])?;
@@ -144,6 +159,8 @@ pub(crate) fn count_hosts(index: u8) -> Result<(usize, usize), LabError> {
 
 /// Removes everything of the lab with this index. Returns the number of hosts and of processes.
 pub(crate) fn remove(index: u8) -> Result<(usize, usize), LabError> {
+    // A tool that manages the network may have deleted the route since `up`.
+    keep_on_this_machine(&addresses_of(index))?;
     let hosts = host_namespaces(index)?;
     let mut processes = 0;
     for host in &hosts {
@@ -195,7 +212,8 @@ fn exists(namespace: &str) -> bool {
 fn taken_networks() -> Result<Vec<u8>, LabError> {
     let addresses = call("ip", &["-o", "-4", "address", "show"])?;
     let routes = call("ip", &["-o", "-4", "route", "show", "table", "all"])?;
-    let words = addresses.split_whitespace().chain(routes.split_whitespace());
+    let routes = routes.lines().filter(|route| !route.contains(LAST_RESORT));
+    let words = addresses.lines().chain(routes).flat_map(str::split_whitespace);
     let index = |word: &str| word.strip_prefix("10.231.")?.split('.').next()?.parse().ok();
     let mut taken: Vec<u8> = words.filter_map(index).collect();
     taken.extend(names_in(DEVICES)?.iter().filter_map(|device| index_of(device)));

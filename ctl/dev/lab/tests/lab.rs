@@ -259,6 +259,59 @@ fn a_lab_without_its_folder_is_still_taken_down() {
     assert_eq!(traces(&throwaway.lab), Vec::<String>::new());
 }
 
+/// Gives a process its own network and its own `/run`. Its default route leads into a cable that ends
+/// in the same namespace, so this test can send nothing to a stranger.
+const OWN_MACHINE: &str = "mount -t tmpfs -o mode=755 run /run; mount -t sysfs sys /sys
+    ip link set lo up; ip link add out up type veth peer name world; ip link set world up
+    ip address add 192.0.2.2/24 dev out; ip route add default via 192.0.2.1
+    LAB_TEST_OWN_MACHINE=1 exec \"$@\"";
+
+#[test]
+fn packets_for_a_lab_never_follow_the_default_route() {
+    if let Err(missing) = requirements() {
+        return eprintln!("skipped: {missing}");
+    }
+    if std::env::var_os("LAB_TEST_OWN_MACHINE").is_none() {
+        let mut again = Command::new("unshare");
+        again.args(["--net", "--mount", "sh", "-ec", OWN_MACHINE, "sh"]);
+        again.arg(std::env::current_exe().unwrap());
+        again.args(["--exact", "packets_for_a_lab_never_follow_the_default_route"]);
+        return assert!(again.status().unwrap().success());
+    }
+    let run = |script: &str| {
+        let output = Command::new("sh").args(["-c", script]).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let route_to = |address: &str| run(&format!("ip route get {address}"));
+    let throwaway = Throwaway::up("packets", 1).unwrap();
+    let (lab, dir) = (&throwaway.lab, throwaway.dir.path());
+    assert!(route_to("10.231.1.200").contains("dev pxl1"), "an address without a host");
+    assert!(lab.output("n1", "ip route get 192.0.2.1").is_err(), "a host reaches only its lab");
+    run("ip link set pxl1 down");
+    assert!(route_to("10.231.1.11").contains("No route to host"));
+
+    // A restart of the machine leaves only the folder of the lab.
+    lab.switch_off("n1").unwrap();
+    run(
+        "ip link delete pxl1; ip -all netns delete; ip route flush type unreachable; rm /run/*.key",
+    );
+    let refusal = hosts::load(lab.inventory()).unwrap_err().to_string();
+    assert!(refusal.contains("make lab_up"), "{refusal}");
+    assert!(String::from_utf8_lossy(&ssh(lab, "n1", "true").stderr).contains("pxl1"));
+    Lab::up(&settings("packets", dir, 1)).unwrap();
+    hosts::load(lab.inventory()).unwrap();
+    assert_eq!(ssh_output(lab, "n1", "uname -n"), "n1");
+
+    Lab::down(dir, lab.name()).unwrap();
+    assert!(route_to("10.231.1.11").contains("No route to host"));
+    assert!(route_to("10.231.2.11").contains("dev out"), "other networks stay reachable");
+    let next = Lab::up(&settings("packets", dir, 1)).unwrap();
+    assert_eq!(next.address_of("n1").unwrap().to_string(), "10.231.1.11");
+    Lab::down(dir, lab.name()).unwrap();
+    run("ip route add 10.231.1.0/24 via 192.0.2.1");
+    assert!(route_to("10.231.1.11").contains("dev out"), "a real route has priority");
+}
+
 const CRASHING: &str = "LAB_TEST_CRASHING_UP";
 
 /// Creates a lab. The next test runs this function in a separate process, and kills the process
