@@ -95,6 +95,27 @@ fn run_fits_each_width_follows_resizes_and_leaves_its_last_view() {
     assert!(!screen.contains("Ctrl-C stops"), "{screen}");
 }
 
+/// A terminal that was made narrower reports its former width for a moment. Here, this moment lasts.
+#[test]
+fn view_for_an_outdated_width_leaves_no_line_behind() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some(terminal) = open(dir.path(), 60) else { return };
+    terminal.report_width(200);
+    start_run(&terminal, free_base_port(), "--clients 0");
+    until_next_second(&terminal);
+    terminal.report_width(60);
+    terminal.until("a view for 60 columns", |screen| {
+        screen
+            .lines()
+            .rfind(|line| line.starts_with("NODE "))
+            .is_some_and(|it| it.ends_with(" LAG"))
+    });
+    let history = terminal.history();
+    assert!(fits(&history, 60, &["connect Redis clients", "CLIENTS AT"]), "{history}");
+    terminal.press_ctrl_c();
+    terminal.until_exit(0);
+}
+
 #[test]
 fn nine_nodes_and_their_hints_fit_into_24_rows() {
     let dir = tempfile::tempdir().unwrap();

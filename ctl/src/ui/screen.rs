@@ -3,19 +3,25 @@
 //! By itself, `indicatif` leaves the cursor below its rows, and counts them to get back to the first
 //! one. This count is wrong after a resize, because most terminals then wrap their rows again. So the
 //! cursor waits in the first row here, and each frame replaces everything below it.
+//!
+//! The size that the terminal reports may be outdated, and the terminal may be resized in the middle of
+//! a frame. So the way back to the first row must not depend on the width: see [`codes`].
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::{Duration, Instant};
 
 use console::{Term, measure_text_width, truncate_str};
 use indicatif::TermLike;
 
 use super::view::Space;
 
-/// Nothing is drawn for this long after a resize. While the user drags the window, the terminal
-/// reports its size late, and a row that is too long would wrap.
-const RESIZE_ENDS_AFTER: Duration = Duration::from_millis(300);
+const ERASE_ROW: &str = "\r\x1b[2K";
+const ERASE_BELOW: &str = "\x1b[J";
+/// Moves down, and scrolls if necessary. With `\n`, a frame would arrive in pieces, and flicker.
+const DOWN: &str = "\x1bD";
+const UP: &str = "\x1b[A";
+const WRAP_OFF: &str = "\x1b[?7l";
+const WRAP_ON: &str = "\x1b[?7h";
 
 /// All clones share the state.
 #[derive(Clone, Debug)]
@@ -28,7 +34,6 @@ pub(super) struct Screen {
 struct State {
     /// The rows and columns of the terminal, when `indicatif` last asked for them.
     size: (u16, u16),
-    resized_at: Option<Instant>,
     /// The row that `indicatif` is writing, and the rows of the same frame before it.
     row: String,
     rows: Vec<String>,
@@ -70,30 +75,34 @@ impl Screen {
         let _ = self.term.flush();
     }
 
-    /// Replaces everything from the cursor on by `rows`, and returns the cursor to its place.
     fn draw(&self, rows: &[String], columns: usize) -> io::Result<()> {
-        // Always erase the first row by itself. If one code erases the whole screen, tmux first copies
-        // the screen to its history.
-        let count = rows.len().max(1);
-        for index in 0..count {
-            let row = rows.get(index).map_or("", String::as_str);
-            self.term.clear_line()?;
-            self.term.write_line(&truncate_str(row, columns, "…"))?;
-        }
-        self.term.clear_to_end_of_screen()?;
-        self.term.move_cursor_up(count)?;
-        self.term.flush()
+        let mut term = &self.term;
+        io::Write::write_all(&mut term, codes(rows, columns).as_bytes())?;
+        term.flush()
     }
+}
+
+/// Returns the codes that replace everything from the cursor on by `rows`, and return the cursor to its
+/// place.
+///
+/// The terminal cuts a row that is too long, so each row takes one line. The rows are drawn from the last
+/// to the first. So the cursor moves only across empty lines, which no resize can wrap.
+fn codes(rows: &[String], columns: usize) -> String {
+    // Erase the first row by itself. If one code erases the whole screen, tmux first copies the screen
+    // to its history.
+    let mut codes = format!("{ERASE_ROW}{DOWN}{ERASE_BELOW}{UP}{WRAP_OFF}");
+    codes += &DOWN.repeat(rows.len());
+    for row in rows.iter().rev() {
+        codes += &format!("{UP}{}\r", truncate_str(row, columns, "…"));
+    }
+    codes + WRAP_ON
 }
 
 /// Collects a frame, and draws it in `flush`. So the movements of the cursor need no action.
 impl TermLike for Screen {
     fn width(&self) -> u16 {
-        let (size, mut state) = (self.term.size(), self.state());
-        if state.size != size {
-            state.size = size;
-            state.resized_at = Some(Instant::now());
-        }
+        let size = self.term.size();
+        self.state().size = size;
         size.1
     }
 
@@ -124,10 +133,7 @@ impl TermLike for Screen {
         state.row.clear();
         state.frame = std::mem::take(&mut state.rows);
         let next = (state.frame.clone(), state.size);
-        let is_resizing = state.resized_at.is_some_and(|at| at.elapsed() < RESIZE_ENDS_AFTER);
-        // An empty frame makes room for a message, so it cannot wait.
-        let must_wait = is_resizing && !state.frame.is_empty();
-        if !state.has_ended && !must_wait && next != state.drawn {
+        if !state.has_ended && next != state.drawn {
             let _ = self.draw(&state.frame, state.size.1.into());
             state.drawn = next;
         }

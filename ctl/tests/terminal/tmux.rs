@@ -71,6 +71,13 @@ impl Tmux {
         self.run(&["resize-window", "-x", &columns.to_string(), "-y", &ROWS.to_string()]);
     }
 
+    /// Tells the programs that the terminal has this width, but does not resize it.
+    pub(crate) fn report_width(&self, columns: usize) {
+        let device = self.run(&["display-message", "-p", "#{pane_tty}"]);
+        let stty = ["-F", device.trim(), "cols", &columns.to_string()];
+        assert!(Command::new("stty").args(stty).status().unwrap().success());
+    }
+
     /// Returns the visible lines. A line that the terminal has wrapped is returned as one long line.
     pub(crate) fn screen(&self) -> String {
         self.run(&["capture-pane", "-p", "-J"])
