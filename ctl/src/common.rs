@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Instant;
@@ -203,10 +204,31 @@ fn check_utf8(path: &Path) -> Result<()> {
     }
 }
 
-/// Creates a folder for the files of a command, unless it exists.
+/// Creates a folder for the files of a command, unless it exists. Checks that this account can write to it.
 pub fn create_folder(dir: &Path) -> Result<()> {
     check_utf8(dir)?;
-    fs::create_dir_all(dir).map_err(file_error("create the folder", dir))
+    let check = |()| Ok(rustix::fs::access(dir, rustix::fs::Access::WRITE_OK)?);
+    fs::create_dir_all(dir).and_then(check).map_err(folder_error(dir))
+}
+
+/// Converts the error of a write below the folder of a command. The usual cause is an earlier `sudo`.
+pub fn folder_error(dir: &Path) -> impl Fn(io::Error) -> Error {
+    move |cause| {
+        let is_denied = cause.kind() == io::ErrorKind::PermissionDenied;
+        let error = file_error("write to the folder", dir)(cause);
+        let error = error.hint("choose another folder with `--dir`");
+        // Suggest `chown` only for our own folders, and never for the files of a colleague.
+        let is_ours = |folder: &&Path| folder.ends_with(".run") || folder.ends_with(".monitor");
+        let Some(top) = dir.ancestors().find(is_ours).filter(|top| is_denied && top.exists())
+        else {
+            return error;
+        };
+        let (user, top) = (rustix::process::geteuid().as_raw(), quote_path(top));
+        error.and_hint(&format!(
+            "if root has worked in this folder, `sudo chown -R --from=root {user} {top}` gives its \
+             files to you"
+        ))
+    }
 }
 
 pub fn ssh_address(text: &str) -> Result<SshAddress<'_>> {

@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::common::{create_folder, file_error};
-use crate::error::{Error, Kind, Result};
+use crate::common::{create_folder, file_error, folder_error};
+use crate::error::{Error, Result};
 use crate::local::{Spec, highest_base_port, ports};
 use crate::ui::Ui;
 
@@ -124,10 +124,7 @@ pub fn remove_old_data(dir: &Path, marks: &[&str]) -> Result<bool> {
         ))
         .hint("move the folder away, or choose another one with `--dir`"));
     }
-    fs::remove_dir_all(dir).map_err(|error| {
-        let doing = format!("cannot remove the data of the previous run in {}", dir.display());
-        Error::new(Kind::Internal, doing).because(error)
-    })?;
+    fs::remove_dir_all(dir).map_err(folder_error(dir))?;
     create_folder(dir).map(|()| true)
 }
 

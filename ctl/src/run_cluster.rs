@@ -134,11 +134,15 @@ impl RunCluster {
         LocalNode::new(&self.spec, id)
     }
 
-    /// Returns an error if the `paxosctl run` of this cluster has ended.
+    /// Returns an error if the `paxosctl run` of this cluster has ended, or if this account may not
+    /// change its folder.
     pub fn check_running(&self) -> Result<()> {
         let Spec { dir, servers, base_port, .. } = &self.spec;
         if marks::open_held(&dir.join(MARK)).is_some() {
-            return Ok(());
+            return rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).map_err(|cause| {
+                file_error("use the cluster in", dir)(cause)
+                    .hint("run the command under the account that runs this cluster")
+            });
         }
         let parent = quote_path(dir.parent().unwrap_or(dir));
         Err(Error::usage("the `paxosctl run` of this cluster has ended").hint(format!(

@@ -122,6 +122,28 @@ fn colleagues_run_clusters_one_after_the_other() {
 }
 
 #[test]
+fn user_gets_a_remedy_for_the_folders_of_root() {
+    let Some(shared) = Checkout::new() else { return };
+    let as_root = |script: &str| {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("umask 022; {script}")]).current_dir(&shared.folder);
+        Said::of(shell.output().unwrap()).expect(0);
+    };
+    let run = format!("run --servers 1 --clients 0 --duration 1ms --base-port {}", shared.port);
+    for words in [&run, &format!("-i {INVENTORY} monitor render")] {
+        as_root(&format!("./paxosctl {words}"));
+        let said = shared.ctl(ANN, words).expect(2).says("`--dir`").says("`sudo chown");
+        as_root(said.stderr.split("`sudo ").nth(1).unwrap().split('`').next().unwrap());
+        shared.ctl(ANN, words).expect(0);
+    }
+    shared
+        .ctl(ANN, &format!("{run} --dir /usr/share"))
+        .expect(2)
+        .says("`--dir`")
+        .never_says("chown");
+}
+
+#[test]
 fn colleagues_change_the_same_files() {
     let Some(shared) = Checkout::new() else { return };
     for account in [BOB, ANN] {

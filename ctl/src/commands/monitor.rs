@@ -187,10 +187,7 @@ async fn render(
     inventory.hosts.retain(|host| members.is_none_or(|members| members.member(host.id).is_some()));
     files.extend(monitor::render(dir, &settings, &inventory.cluster.name, &targets));
     files.extend(args.alertmanager.as_ref().map(|named| monitor::alertmanagers_file(&named.0)));
-    let doing = format!("write the files of Prometheus to {}", dir.display());
-    monitor::write(dir, &files)
-        .map_err(common::internal(&doing))
-        .map_err(|error| error.hint("choose another folder with `--dir`"))?;
+    monitor::write(dir, &files).map_err(common::folder_error(dir))?;
     // Prometheus notices a changed list of nodes by itself. It reads changed rules and intervals
     // only after a reload.
     if let Some(prometheus) = Detached::find(dir, "prometheus") {
@@ -269,7 +266,7 @@ pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context
             }
             Err(error) => context.ui.warn(format!(
                 "Prometheus still monitors the former members, because its list of nodes in {} cannot \
-                 be written: {error}",
+                 be written: {error}. Run `paxosctl monitor render` under the account that owns this folder",
                 folder.display()
             )),
         }

@@ -92,6 +92,8 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let mut behaviour = local_setup::behaviour(&args.config)?;
     if args.chaos.chaos {
         behaviour.chaos = true;
+        // The report goes into this folder, and must not fail after the whole run.
+        crate::common::create_folder(&args.dir)?;
         if servers < chaos::SERVERS_MIN {
             let doing = format!("--chaos needs at least {} servers", chaos::SERVERS_MIN);
             return Err(Error::usage(doing).because("fewer servers survive no fault"));

@@ -38,6 +38,8 @@ impl Detached {
         program: &Path,
         args: &[String],
     ) -> io::Result<Child> {
+        // The old log may belong to another account.
+        let _ = std::fs::remove_file(log_file(dir, name));
         let output = File::create(log_file(dir, name))?;
         let mut mark = marks::hold(&dir.join(mark_name(name)))?;
         let child = Command::new(program)
