@@ -8,7 +8,7 @@ use deploy::execute::under_lock;
 use deploy::facts::{self, AllFacts, survey};
 use deploy::fleet::Fleet;
 use deploy::lock::{self, Holder};
-use deploy::plan::{self, Plan};
+use deploy::plan::{self, Plan, Risk};
 use deploy::progress::Progress;
 use deploy::run::Run;
 use hosts::Inventory;
@@ -76,8 +76,8 @@ impl LockWait {
 }
 
 /// Asks the user about the risks of a plan that `--allow` does not name. `--yes` is not sufficient.
-fn confirm_risks(context: &Context, plan: &Plan) -> Result<()> {
-    let open = || plan.risks.iter().filter(|risk| !context.global.allow.contains(&risk.kind));
+pub fn confirm_risks(context: &Context, risks: &BTreeSet<Risk>) -> Result<()> {
+    let open = || risks.iter().filter(|risk| !context.global.allow.contains(&risk.kind));
     let mut kinds = Vec::from_iter(open().map(|risk| risk.kind.to_string()));
     kinds.dedup();
     if kinds.is_empty() {
@@ -174,7 +174,7 @@ pub async fn apply(
             if plan.is_empty() || context.global.dry_run {
                 return Ok(Applied { plan, errors, audit_id: None });
             }
-            confirm_risks(context, &plan)?;
+            confirm_risks(context, &plan.risks)?;
             change.confirm(context, &plan, &facts)?;
             // The hosts may have changed while the user answered. So make the plan again.
             let execute = async |fleet: &Fleet| {

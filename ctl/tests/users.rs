@@ -1,6 +1,8 @@
 //! Tests `paxosctl user` with the cluster of `paxosctl run`.
 
 use std::fs::{self, Permissions};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -26,9 +28,10 @@ fn users_are_added_limited_rotated_and_removed_at_once() {
     let mut run = spawn_child(run).unwrap();
     let mut talk = run.0.stderr.take().unwrap();
     read_until(&mut talk, "in another terminal");
-    let cluster = Cluster(&folder.path().join(port));
+    let cluster = Cluster(&folder.path().join(&port));
     cluster.mistakes_change_nothing();
     cluster.life_of_a_user();
+    cluster.password_in_use_is_removed_only_if_allowed(port.parse().unwrap());
     cluster.password_is_shown_if_the_outcome_is_unknown();
 }
 
@@ -68,13 +71,15 @@ impl Cluster<'_> {
 
     fn life_of_a_user(&self) {
         let added = self.ctl(&["user", "add", "app", "--rules", "~own:* +@all"]).expect(0);
-        let old = &added.says("this cluster is open").stdout;
+        let old = &added.says("this cluster is open").says("with the first user").stdout;
         assert_eq!(old.len(), 65, "one line with 256 bits in hex");
         self.ctl(&["user", "add", "app"]).expect(2).says("exists already");
         self.call_as_app(old, "SET own:k v").expect(0);
         self.call_as_app(old, "SET other v").expect(4).says("NOPERM");
         // No program on the way may take the first rule for its option `-c`.
-        self.ctl(&["user", "rules", "app", "-copy  ~* +get"]).expect(0);
+        self.ctl(&["user", "rules", "app", "-copy  ~* +get"])
+            .expect(0)
+            .says("rules app '~own:* +@all'`");
         self.call_as_app(old, "SET own:k w").expect(4).says("NOPERM");
 
         self.ctl(&["user", "rotate", "app", "--finish"]).expect(2).says("only one password");
@@ -83,7 +88,7 @@ impl Cluster<'_> {
         self.ctl(&["user", "rotate", "app"]).expect(2).says("already has two passwords");
         assert_eq!(
             self.users(),
-            json!([{ "name": "app", "passwords": 2, "rules": "-copy ~* +get" }])
+            json!([{ "name": "app", "passwords": 2, "connections": [0, 0], "rules": "-copy ~* +get" }])
         );
         self.call_as_app(old, "GET own:k").expect(0);
         assert_eq!(self.ctl(&["user", "rotate", "app", "--finish"]).expect(0).stdout, "");
@@ -92,6 +97,33 @@ impl Cluster<'_> {
 
         self.ctl(&["user", "remove", "app"]).expect(0).says("this cluster is open");
         assert_ne!(self.call_as_app(new, "GET own:k").code, 0);
+    }
+
+    fn password_in_use_is_removed_only_if_allowed(&self, base_port: u16) {
+        let log_in = |offset: u16, password: &str| {
+            let mut stream = TcpStream::connect(("127.0.0.1", base_port + offset)).unwrap();
+            write!(stream, "AUTH app {}\r\n", password.trim()).unwrap();
+            assert_eq!(BufReader::new(&stream).lines().next().unwrap().unwrap(), "+OK");
+            stream
+        };
+        let old = self.ctl(&["user", "add", "app"]).expect(0).stdout;
+        let new = self.ctl(&["user", "rotate", "app"]).expect(0).stdout;
+        // Two programs are at different nodes, and two are behind the gateway.
+        let outdated = [0, 20, 3].map(|offset| log_in(offset, &old));
+        let _current = log_in(3, &new);
+        self.ctl(&["user", "list"]).expect(0).says("3 old, 1 new");
+        let finish = ["user", "rotate", "app", "--finish", "--yes"];
+        self.ctl(&finish).expect(2).says("closes 3 connections").says("`--allow lockout`");
+        self.ctl(&["user", "remove", "app", "--dry-run"]).expect(0).says("closes 4 connections");
+        self.ctl(&["user", "remove", "app", "-n", "n2"]).expect(2).says("cannot count");
+
+        drop(outdated);
+        eventually("no old connections", || {
+            (self.users()[0]["connections"] == json!([0, 1])).then_some(())
+        });
+        self.ctl(&finish).expect(0);
+        self.ctl(&["user", "remove", "app", "--yes"]).expect(2).says("closes 1 connection ");
+        self.ctl(&["user", "remove", "app", "--allow", "lockout"]).expect(0);
     }
 
     /// A copy of `paxosctl` gets a node program beside it that makes the change, but never answers.

@@ -1,11 +1,12 @@
 //! Reads and changes the users of a cluster, which are in its replicated log.
 //!
 //! Each request goes to all nodes at once, and counts when two of them give the same answer. So no
-//! command waits for a dead host, and one hostile host can neither block a change nor pretend it.
+//! change waits for a dead host, and one hostile host can neither block a change nor pretend it.
 //! A change takes effect only once, because it names the revision of the list that it is based on.
 //! For the same reason, it needs no operator lock.
 
 mod change;
+mod connections;
 mod on_host;
 
 use std::collections::BTreeMap;
@@ -13,12 +14,13 @@ use std::time::{Duration, Instant};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use monitoring::format::{counted, harmless_text};
-use monitoring::users::UserList;
+use monitoring::users::{UserList, UsersAtNode};
 use paxos_host::protocol::Output;
 
 use crate::admin::Refusal;
 use crate::error::{Error, Kind, Result};
 pub use change::{Change, Edit};
+pub use connections::Connections;
 pub use on_host::HostNode;
 
 /// The number of nodes that must give the same answer.
@@ -30,6 +32,9 @@ pub trait Node {
     fn name(&self) -> &str;
 
     fn cluster_uuid(&self) -> impl Future<Output = Result<String>>;
+
+    /// Whether the node certainly does not run, and so has no connections.
+    fn is_stopped(&self) -> impl Future<Output = bool>;
 
     /// Runs the node's program with these arguments.
     fn run(&self, arguments: Vec<String>) -> impl Future<Output = Result<Output>>;
@@ -162,7 +167,7 @@ async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
     let answer = request(node, change.words(before.revision)).await?;
     // A refusal says little, because the same change may have come first through another node.
     let after = match &answer {
-        Ok(after) => after.clone(),
+        Ok(after) => after.list.clone(),
         Err(_) => list(node).await?,
     };
     match (judge(change, &after), answer) {
@@ -183,11 +188,15 @@ fn judge(change: &Change, list: &UserList) -> Option<Verdict> {
 }
 
 async fn list(node: &impl Node) -> Result<UserList> {
+    Ok(users_at(node).await?.list)
+}
+
+async fn users_at(node: &impl Node) -> Result<UsersAtNode> {
     let answer = request(node, vec!["list".to_owned()]).await?;
     answer.map_err(|refusal| Error::new(Kind::Unavailable, refusal.said))
 }
 
-async fn request(node: &impl Node, words: Vec<String>) -> Result<Result<UserList, Refusal>> {
+async fn request(node: &impl Node, words: Vec<String>) -> Result<Result<UsersAtNode, Refusal>> {
     let output = node.run([vec!["admin".to_owned(), "user".to_owned()], words].concat()).await?;
     if let Some(refusal) = Refusal::of(&output) {
         return Ok(Err(refusal));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use deploy::protocol::Output;
 use deploy::users::{Change, Edit, Node, Nodes};
 use deploy::{Error, Kind, Result};
-use monitoring::users::{User, UserList, fingerprint};
+use monitoring::users::{User, UserList, UsersAtNode, fingerprint};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {
@@ -23,12 +23,17 @@ enum Fault {
     LosesRequest,
     /// The next change takes effect, but the node reports an error.
     LosesAnswer,
+    Stopped,
+    /// The node does not count connections.
+    OldRelease,
 }
 
 struct FakeNode {
     name: String,
     fault: Cell<Fault>,
     list: Rc<RefCell<UserList>>,
+    /// The connections with the first password of the user `app`.
+    connections: Cell<u32>,
 }
 
 impl Node for FakeNode {
@@ -40,9 +45,14 @@ impl Node for FakeNode {
         match self.fault.get() {
             Fault::Hangs => std::future::pending().await,
             Fault::Unreachable => Err(Error::new(Kind::Ssh, "cannot connect")),
+            Fault::Stopped => Err(Error::new(Kind::Remote, "no node runs on this host")),
             Fault::OfAnotherCluster => Ok("other".to_owned()),
             _ => Ok("own".to_owned()),
         }
+    }
+
+    async fn is_stopped(&self) -> bool {
+        self.fault.get() == Fault::Stopped
     }
 
     async fn run(&self, arguments: Vec<String>) -> Result<Output> {
@@ -64,7 +74,11 @@ impl Node for FakeNode {
             _ if apply(&mut list, &words) => (0, ""),
             _ => (1, "wrong revision"),
         };
-        let stdout = serde_json::to_string(&*list).unwrap();
+        let connections = Some([(fingerprint("first"), self.connections.get())].into());
+        let stdout = match self.fault.get() {
+            Fault::OldRelease => serde_json::to_string(&*list).unwrap(),
+            _ => serde_json::to_string(&UsersAtNode { list: list.clone(), connections }).unwrap(),
+        };
         Ok(Output { status, stdout, stderr: stderr.to_owned() })
     }
 }
@@ -98,7 +112,8 @@ fn cluster(faults: &[Fault]) -> Nodes<FakeNode> {
             Fault::Pretends | Fault::OfAnotherCluster => Rc::new(RefCell::new(first.clone())),
             _ => replicated.clone(),
         };
-        all.push(FakeNode { name: format!("n{}", all.len() + 1), fault: Cell::new(fault), list });
+        let name = format!("n{}", all.len() + 1);
+        all.push(FakeNode { name, fault: Cell::new(fault), list, connections: Cell::new(0) });
     }
     Nodes { all, patience: Duration::from_secs(120) }
 }
@@ -178,4 +193,39 @@ async fn error_names_the_cause_at_each_node() {
     assert_eq!(error.kind, Kind::Unavailable);
     assert_eq!(error.causes[1..], ["n1: no leader", "n2: cannot connect", "n3: cannot connect"]);
     assert_eq!(cluster(&[Fault::Unreachable; 3]).read().await.unwrap_err().kind, Kind::Ssh);
+}
+
+/// Returns what the question before the removal of `app` says, in a cluster of three members.
+async fn risk_of_removal(nodes: &Nodes<FakeNode>) -> Option<String> {
+    let users = nodes.read().await.unwrap();
+    let connections = nodes.count_connections(&users, &["n1", "n2", "n3"].map(String::from)).await;
+    let removal = Change::plan("app", Edit::Remove, &users.list).unwrap();
+    connections.risk_of(&removal).map(|risk| risk.effect)
+}
+
+#[tokio::test]
+async fn removal_is_a_risk_if_any_node_has_connections() {
+    let nodes = cluster(&[Fault::None, Fault::None, Fault::Stopped]);
+    assert_eq!(risk_of_removal(&nodes).await, None);
+    nodes.all[0].connections.set(2);
+    nodes.all[1].connections.set(3);
+    assert!(risk_of_removal(&nodes).await.unwrap().starts_with("closes 5 connections"));
+}
+
+#[tokio::test]
+async fn node_that_is_not_counted_does_not_pass_for_unused() {
+    let expected = Some("may lock out programs that use user app at n3".to_owned());
+    for fault in [
+        Fault::Hangs,
+        Fault::Unreachable,
+        Fault::NoQuorum,
+        Fault::OfAnotherCluster,
+        Fault::OldRelease,
+    ] {
+        assert_eq!(
+            risk_of_removal(&impatient_cluster(&[Fault::None, Fault::None, fault])).await,
+            expected
+        );
+    }
+    assert_eq!(risk_of_removal(&cluster(&[Fault::None; 2])).await, expected, "n3 is not selected");
 }

@@ -1,5 +1,7 @@
 //! The answer of `paxos-node admin user …`: the users of a cluster, which are in its replicated log.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::format::read_name;
@@ -10,6 +12,18 @@ pub const ALL_RIGHTS: &str = "~* &* +@all";
 pub const NONE_YET: &str = "no client can log in, because the cluster has no user: \
                             `paxosctl user add app` adds one, and shows its password";
 
+/// The whole answer of one node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct UsersAtNode {
+    #[serde(flatten)]
+    pub list: UserList,
+    /// The number of connections to this node for each [`fingerprint`] that has any. `None` from
+    /// release 0.1.0, which does not count them.
+    #[serde(default)]
+    pub connections: Option<BTreeMap<String, u32>>,
+}
+
+/// The part of the answer that is equal at all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserList {
     /// The number of changes so far. A change must name the current revision. So a repeated or late

@@ -13,6 +13,7 @@
 //!    of a lease before a successor can lead.
 //! 2. The data thread takes [`ToData`] and reads the clock *after* a read has arrived.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use paxos::{NodeId, Slot};
@@ -20,7 +21,7 @@ use paxos::{NodeId, Slot};
 use crate::log::batch::{Batch, BatchBuilder};
 use crate::log::entry::Head;
 use crate::log::time::LogClock;
-use store::{Store, StoreFigures, Users, UsersRefusal};
+use store::{LoginId, Store, StoreFigures, Users, UsersRefusal};
 
 /// A slot, and the hash of a node's state after this slot was applied.
 pub type State = (Slot, u128);
@@ -171,8 +172,8 @@ pub struct Report {
 /// The receiver of the answer to an operator's [`store::UsersRequest`].
 pub struct UsersAnswer(Box<dyn FnOnce(UsersOutcome<'_>) + Send>);
 
-/// The users after the request.
-pub type UsersOutcome<'a> = Result<&'a Users, UsersRefusal>;
+/// The users after the request, and the number of connections to this node for each password.
+pub type UsersOutcome<'a> = Result<(&'a Users, BTreeMap<LoginId, u32>), UsersRefusal>;
 
 impl UsersAnswer {
     pub fn new(receive: impl FnOnce(UsersOutcome<'_>) + Send + 'static) -> UsersAnswer {

@@ -1,17 +1,21 @@
 mod local;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Subcommand;
 use config::validate::word;
 use deploy::fleet::Fleet;
-use deploy::users::{Change, Edit, HostNode, Node, Nodes, Users};
+use deploy::plan::RiskKind;
+use deploy::ssh::quote;
+use deploy::users::{Change, Connections, Edit, HostNode, Node, Nodes, Users};
 use deploy::{audit, cluster_state, digest};
 use hosts::Inventory;
 use monitoring::format::harmless_text;
 use monitoring::users::{ALL_RIGHTS, NONE_YET, User};
 use serde_json::json;
 
+use crate::apply::confirm_risks;
 use crate::common::{self, Context};
 use crate::error::{self, Error, Kind, Result};
 use crate::{login, run_cluster};
@@ -20,6 +24,9 @@ use crate::{login, run_cluster};
 ///
 /// A change holds at once at all nodes, also at those that are down now. A majority of the nodes
 /// must work. Two hosts must confirm the change, unless you select only one with -n.
+///
+/// Before a password is removed, the command asks if programs are connected with it, or if a node
+/// cannot count them. A script answers with `--allow lockout`.
 ///
 /// A new password is printed to stdout, and only once. To keep it in a shell variable, run:
 /// PASSWORD=$(paxosctl user add app)
@@ -61,13 +68,22 @@ pub enum Action {
         #[arg(value_parser = word)]
         name: String,
     },
-    /// Show the users and their rules.
+    /// Show the users, the connections of their passwords, and their rules.
     List,
 }
 
 /// Enough time for several elections.
 const PATIENCE: Duration = Duration::from_secs(15);
 const IS_OPEN: &str = "this cluster is open, so a client without a login has all rights";
+
+/// The cluster before a change.
+struct Found<'a, N> {
+    nodes: &'a Nodes<N>,
+    users: &'a Users,
+    /// The names of all nodes, also of those that are not selected.
+    members: Vec<String>,
+    is_open: bool,
+}
 
 /// A change that is ready to be sent.
 struct Request {
@@ -81,21 +97,25 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     let hosts = common::select(context, &inventory)?;
     if let Some(cluster) = local {
         let nodes = Nodes { all: local::nodes(&cluster, &hosts)?, patience: PATIENCE };
-        let users = read(&nodes, context).await?;
+        let users = unless_interrupted(nodes.read(), context).await??;
         context.ui.warn(IS_OPEN);
-        let Some(request) = prepare(action, &users, context)? else { return Ok(()) };
+        let members = Vec::from_iter(inventory.hosts.iter().map(|host| host.name.clone()));
+        let found = Found { nodes: &nodes, users: &users, members, is_open: true };
+        let Some(request) = prepare(action, &found, context).await? else { return Ok(()) };
         return request.send(&nodes, &users, None, context).await;
     }
     let all = HostNode::all(&inventory, &hosts, common::parallel(context, &inventory));
     let nodes = Nodes { all, patience: PATIENCE };
-    let users = read(&nodes, context).await?;
-    if nodes.is_open(&users) {
+    let users = unless_interrupted(nodes.read(), context).await??;
+    let (members, is_open) = (nodes.members(&users), nodes.is_open(&users));
+    if is_open {
         context.ui.warn(IS_OPEN);
         context
             .ui
             .hint("to close it, set clients = \"auth\" in the inventory, and run `paxosctl up`");
     }
-    let Some(request) = prepare(action, &users, context)? else { return Ok(()) };
+    let found = Found { nodes: &nodes, users: &users, members, is_open };
+    let Some(request) = prepare(action, &found, context).await? else { return Ok(()) };
     let mut entry = audit::Entry::begin(&inventory, &request.change.command())?;
     let outcome = request.send(&nodes, &users, Some(&entry.id), context).await;
     entry.end(&outcome, context.began.elapsed());
@@ -131,17 +151,30 @@ fn rules(text: &str) -> Result<String, &'static str> {
     }
 }
 
-async fn read(nodes: &Nodes<impl Node>, context: &Context) -> Result<Users> {
+async fn unless_interrupted<T>(reading: impl Future<Output = T>, context: &Context) -> Result<T> {
     tokio::select! {
-        users = nodes.read() => users,
+        read = reading => Ok(read),
         () = context.interrupt.requested() => {
             Err(Error::new(Kind::Interrupted, "stopped by Ctrl-C or --timeout; nothing was changed"))
         }
     }
 }
 
+async fn count_connections(found: &Found<'_, impl Node>, context: &Context) -> Result<Connections> {
+    let counting = found.nodes.count_connections(found.users, &found.members);
+    let connections = unless_interrupted(counting, context).await?;
+    let warning = |(node, why)| format!("{node}: cannot count its connections: {why}");
+    context.ui.warn_all(connections.uncounted.iter().map(warning));
+    Ok(connections)
+}
+
 /// Returns the request for a change. For a list or a dry run, prints the result and returns `None`.
-fn prepare(action: Action, users: &Users, context: &Context) -> Result<Option<Request>> {
+async fn prepare(
+    action: Action,
+    found: &Found<'_, impl Node>,
+    context: &Context,
+) -> Result<Option<Request>> {
+    let list = &found.users.list;
     let password = common::random(32)?;
     let digest = digest::of_bytes(password.as_bytes());
     let (name, edit) = match action {
@@ -151,28 +184,57 @@ fn prepare(action: Action, users: &Users, context: &Context) -> Result<Option<Re
         Action::Rotate { name, finish: true } => (name, Edit::DropOldPassword),
         Action::Remove { name } => (name, Edit::Remove),
         Action::List => {
-            show(&users.list.users, context);
+            show(&list.users, &count_connections(found, context).await?, context);
             return Ok(None);
         }
     };
     let password = matches!(edit, Edit::Add { .. } | Edit::AddPassword { .. }).then_some(password);
-    let change = Change::plan(&name, edit, &users.list)?;
+    let change = Change::plan(&name, edit, list)?;
+    if found.is_open && list.users.is_empty() {
+        context.ui.warn(context.ui.complete(&format!(
+            "with the first user, a program that logs in as `default` with any password is refused. \
+             `paxosctl user remove {name}` lets it in again"
+        )));
+    }
+    // An allowed risk needs no count, so an urgent removal waits for no dead host.
+    let is_allowed = context.global.allow.contains(&RiskKind::Lockout) && !context.global.dry_run;
+    let mut risks = BTreeSet::new();
+    if change.removes_password() && !is_allowed {
+        risks.extend(count_connections(found, context).await?.risk_of(&change));
+    }
     if !context.global.dry_run {
+        confirm_risks(context, &risks)?;
         return Ok(Some(Request { change, password }));
     }
-    if !context.print_result(json!({ "result": "ok", "dry_run": true, "user": name })) {
+    let json = json!({ "result": "ok", "dry_run": true, "user": name, "risks": risks });
+    if !context.print_result(json) {
         context.ui.say(format!("dry run: nothing was changed. The command would {change}"));
+        for risk in risks {
+            context.ui.warn(format!("it {} (--allow {})", risk.effect, risk.kind));
+        }
     }
     Ok(None)
 }
 
-fn show(users: &[User], context: &Context) {
-    let item = |User { name, rules, fingerprints }: &User| {
-        let passwords = fingerprints.len();
-        let row = vec![name.into(), passwords.to_string().into(), harmless_text(rules).into()];
-        (json!({ "name": name, "passwords": passwords, "rules": rules }), row)
-    };
-    context.print_list("users", &["USER", "PASSWORDS", "RULES"], users.iter().map(item));
+fn show(users: &[User], connections: &Connections, context: &Context) {
+    let at_least = if connections.uncounted.is_empty() { "" } else { "at least " };
+    let (mut listed, mut rows) = (Vec::new(), Vec::new());
+    for user in users {
+        let (User { name, rules, .. }, counts) = (user, connections.of(user));
+        let passwords = counts.len();
+        let connected = match counts[..] {
+            [old, new] => format!("{at_least}{old} old, {new} new"),
+            _ => format!("{at_least}{}", counts.iter().sum::<u64>()),
+        };
+        let cells = [name.clone(), passwords.to_string(), connected, harmless_text(rules)];
+        rows.push(Vec::from(cells.map(Into::into)));
+        listed.push(
+            json!({ "name": name, "passwords": passwords, "connections": counts, "rules": rules }),
+        );
+    }
+    let json =
+        json!({ "users": listed, "uncounted": Vec::from_iter(connections.uncounted.keys()) });
+    context.print(json, context.ui.table(&["USER", "PASSWORDS", "CONNECTIONS", "RULES"], rows));
 }
 
 impl Request {
@@ -220,10 +282,16 @@ impl Request {
     }
 }
 
-fn success(Change { name, edit, .. }: &Change) -> String {
+fn success(Change { name, edit, before }: &Change) -> String {
     match edit {
         Edit::Add { rules, .. } => format!("added user {name} with the rules {rules}"),
-        Edit::SetRules { rules } => format!("user {name} now has the rules {rules}"),
+        Edit::SetRules { rules } => {
+            let former = before.as_ref().map_or("", |user| &user.rules);
+            format!(
+                "user {name} now has the rules {rules}. To undo this, run `paxosctl user rules {name} {}`",
+                quote(&harmless_text(former))
+            )
+        }
         Edit::AddPassword { .. } => format!(
             "added a second password for user {name}. When all clients use it, run \
              `paxosctl user rotate {name} --finish`"

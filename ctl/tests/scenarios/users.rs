@@ -32,7 +32,9 @@ fn host_that_was_down_never_serves_a_removed_user() {
     assert_eq!(ask(&site, &leader, &app, "SET k secret").unwrap(), "+OK");
 
     site.lab.switch_off(&leader).unwrap();
-    ctl(&["user", "remove", "app"]).expect(0).never_says("warning");
+    ctl(&["user", "list"]).expect(0).says("cannot count its connections").says("at least 0");
+    ctl(&["user", "remove", "app"]).expect(2).says(&format!("use user app at {leader}"));
+    ctl(&["user", "remove", "app", "--allow", "lockout"]).expect(0).never_says("warning");
     let web = add("web");
 
     let is_refused = |host: &str| {

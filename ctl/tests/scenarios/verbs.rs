@@ -83,7 +83,8 @@ impl Cluster {
         assert_eq!(said, "+OK\r\n");
         assert_eq!(ask(&mut removed, "PING"), "+PONG\r\n", "its user has not changed");
 
-        self.ctl(&["user", "remove", "app"]).expect(0);
+        self.ctl(&["user", "remove", "app"]).expect(2).says("closes 1 connection ");
+        self.ctl(&["user", "remove", "app", "--allow", "lockout"]).expect(0);
         assert_eq!(
             removed.read(&mut [0]).unwrap(),
             0,

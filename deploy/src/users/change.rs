@@ -21,7 +21,7 @@ pub struct Change {
     pub name: String,
     pub edit: Edit,
     /// The user when the change was planned. The change is sent only while the user is like this.
-    pub(super) before: Option<User>,
+    pub before: Option<User>,
 }
 
 impl Change {
@@ -50,6 +50,11 @@ impl Change {
             ),
         };
         Err(Error::usage(format!("user {name} {problem}")).hint(hint))
+    }
+
+    /// Whether the change removes a password. It cannot be undone, because nobody can choose a password.
+    pub fn removes_password(&self) -> bool {
+        matches!(self.edit, Edit::Remove | Edit::DropOldPassword)
     }
 
     /// Returns the command for the audit log.

@@ -68,9 +68,13 @@ impl HostNode {
         hosts.iter().map(node).collect()
     }
 
-    async fn read_status(&self) -> Result<Box<NodeStatus>> {
+    async fn report(&self) -> Result<NodeReport> {
         let login = self.login.clone();
-        match in_task(async move { cluster_state::read_one(login.member().await?).await }).await? {
+        in_task(async move { cluster_state::read_one(login.member().await?).await }).await
+    }
+
+    async fn read_status(&self) -> Result<Box<NodeStatus>> {
+        match self.report().await? {
             NodeReport::Running(status) if status.cluster == self.cluster => Ok(status),
             NodeReport::Running(status) => {
                 let (found, wanted) = (harmless(&status.cluster), &self.cluster);
@@ -97,6 +101,10 @@ impl Node for HostNode {
         Ok(self.status.get_or_try_init(|| self.read_status()).await?.cluster_uuid.clone())
     }
 
+    async fn is_stopped(&self) -> bool {
+        matches!(self.report().await, Ok(NodeReport::Stopped))
+    }
+
     async fn run(&self, arguments: Vec<String>) -> Result<Output> {
         let login = self.login.clone();
         let request = AskNode { arguments, seconds: ANSWER_WITHIN.as_secs() };
@@ -108,6 +116,13 @@ impl Nodes<HostNode> {
     /// Whether one of the nodes that have answered serves clients without a login.
     pub fn is_open(&self, users: &Users) -> bool {
         self.all.iter().filter_map(|node| node.status_in(users)).any(NodeStatus::is_open)
+    }
+
+    /// Returns the names of all members that the answering nodes know. The inventory may lack some.
+    pub fn members(&self, users: &Users) -> Vec<String> {
+        let statuses = self.all.iter().filter_map(|node| node.status_in(users));
+        let members = statuses.flat_map(|status| &status.configuration.members);
+        members.map(|member| member.name.clone()).collect()
     }
 
     /// Writes an entry to the audit logs of the hosts that have answered. Returns false if no host

@@ -8,6 +8,7 @@
 //!
 //! Only the account of the node and root can open the socket. No request can be sent over TCP.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
 use std::ops::RangeInclusive;
@@ -21,12 +22,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use config::NodeConfig;
 use hex::FromHex;
-use monitoring::users::{User, UserList, fingerprint};
+use monitoring::users::{User, UserList, UsersAtNode, fingerprint};
 use paxos::{Now, Slot};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use store::{Digest, UserChange, Users, UsersRefusal, UsersRequest, check_rules};
+use store::{Digest, LoginId, UserChange, Users, UsersRefusal, UsersRequest, check_rules};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
@@ -280,7 +281,7 @@ fn users_order(words: &[&str], reply: Reply) -> Result<Order> {
     let answer = UsersAnswer::new(move |outcome| {
         // Ignore an error, because it only means that the administrator has disconnected.
         let _ = reply.send(match outcome {
-            Ok(users) => Ok(json!(user_list(users))),
+            Ok((users, counts)) => Ok(json!(users_at_node(users, &counts))),
             Err(UsersRefusal::TryAgain(why)) => Err(try_again(why)),
             Err(UsersRefusal::Invalid(why)) => Err(anyhow!(why)),
         });
@@ -312,6 +313,16 @@ fn digest(hex: &str) -> Result<Digest> {
 
 fn rules(text: &str) -> Result<String> {
     check_rules(text).map_err(|why| anyhow!(why))
+}
+
+fn users_at_node(users: &Users, counts: &BTreeMap<LoginId, u32>) -> UsersAtNode {
+    let mut connections = BTreeMap::new();
+    for (login, digest) in users.iter().flat_map(|user| &user.passwords) {
+        if let Some(count) = counts.get(login) {
+            connections.insert(fingerprint(&hex::encode(digest)), *count);
+        }
+    }
+    UsersAtNode { list: user_list(users), connections: Some(connections) }
 }
 
 fn user_list(users: &Users) -> UserList {

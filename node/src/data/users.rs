@@ -7,6 +7,7 @@
 //! - The node checks logins and rights when a command arrives, but its users may be old. So it *defers* a
 //!   command that it would refuse. A *barrier* is confirmed like a read, and then the node decides again.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rules::rule;
@@ -55,8 +56,19 @@ impl Data {
         let outcome = self.store.apply_users_request(applying, command);
         self.adopt_users();
         if let Some(BatchedRequest { kind: RequestKind::Users(answer), .. }) = request {
-            answer.send(outcome.map(|()| &*self.users));
+            answer.send(outcome.map(|()| (&*self.users, self.connections_by_login())));
         }
+    }
+
+    /// Counts for each password the connections that its removal would close.
+    fn connections_by_login(&self) -> BTreeMap<LoginId, u32> {
+        let mut counts = BTreeMap::new();
+        for (_, client) in self.clients.iter() {
+            for login in client.logins() {
+                *counts.entry(login).or_default() += 1;
+            }
+        }
+        counts
     }
 
     /// Call this when the users of the store may have changed.

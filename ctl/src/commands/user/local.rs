@@ -34,6 +34,10 @@ impl Node for RunNode {
         Ok(String::new())
     }
 
+    async fn is_stopped(&self) -> bool {
+        tokio::net::TcpStream::connect(self.node.listen.http).await.is_err()
+    }
+
     async fn run(&self, arguments: Vec<String>) -> Result<Output> {
         let mut command = tokio::process::Command::new(&self.program);
         command.arg("--config").arg(self.node.config_path()).args(arguments);

@@ -1,0 +1,118 @@
+//! Counts the connections of each password, and finds the changes that would lock their programs out.
+//!
+//! Each node knows only its own connections, so all nodes are asked. A hostile host can add a question,
+//! but cannot hide the connections of other nodes.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use monitoring::format::counted;
+use monitoring::users::User;
+
+use super::{BETWEEN_ATTEMPTS, Change, Edit, Node, Nodes, Users, users_at};
+use crate::error::{Error, Kind, Result};
+use crate::plan::{Risk, RiskKind};
+
+/// The longest wait for a dead host.
+const COUNT_WITHIN: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub struct Connections {
+    /// The sum over all nodes that were counted, for each fingerprint of a password.
+    counts: BTreeMap<String, u64>,
+    /// The reason for each node that may have more connections, by its name.
+    pub uncounted: BTreeMap<String, String>,
+}
+
+impl<N: Node> Nodes<N> {
+    /// `members` has the names of all nodes of the cluster, also of those that are not selected.
+    pub async fn count_connections(&self, users: &Users, members: &[String]) -> Connections {
+        let mut all = Connections::default();
+        for name in members {
+            if self.all.iter().all(|node| node.name() != name) {
+                all.uncounted.insert(name.clone(), "the node was not asked".to_owned());
+            }
+        }
+        let count = async |node: &N| {
+            let asking = count_at(node, users, self.patience.min(COUNT_WITHIN / 2));
+            let answer = tokio::time::timeout(COUNT_WITHIN, asking).await;
+            answer
+                .unwrap_or_else(|_| Err(Error::new(Kind::Unavailable, "the host does not answer")))
+        };
+        let answers = join_all(self.all.iter().map(&count)).await;
+        for (node, answer) in self.all.iter().zip(answers) {
+            match answer {
+                Ok(counts) => {
+                    for (fingerprint, count) in counts {
+                        *all.counts.entry(fingerprint).or_default() += u64::from(count);
+                    }
+                }
+                Err(error) => {
+                    let why = Error { host: None, ..error }.to_string();
+                    all.uncounted.insert(node.name().to_owned(), why);
+                }
+            }
+        }
+        all
+    }
+}
+
+/// Asks again while the node has no leader, for example during an election.
+async fn count_at(
+    node: &impl Node,
+    users: &Users,
+    patience: Duration,
+) -> Result<BTreeMap<String, u32>> {
+    let began = Instant::now();
+    loop {
+        match count_once(node, users).await {
+            Err(_) if node.is_stopped().await => return Ok(BTreeMap::new()),
+            Err(error) if error.kind == Kind::Unavailable && began.elapsed() < patience => {}
+            answer => return answer,
+        }
+        tokio::time::sleep(BETWEEN_ATTEMPTS).await;
+    }
+}
+
+async fn count_once(node: &impl Node, users: &Users) -> Result<BTreeMap<String, u32>> {
+    if node.cluster_uuid().await? != users.cluster_uuid {
+        return Err(Error::new(Kind::Guard, "the node belongs to another cluster"));
+    }
+    let is_old = || Error::new(Kind::Remote, "its release is too old; `paxosctl up` updates it");
+    users_at(node).await?.connections.ok_or_else(is_old)
+}
+
+impl Connections {
+    /// Returns one number for each password of the user. The old password is first.
+    pub fn of(&self, user: &User) -> Vec<u64> {
+        let count = |fingerprint| self.counts.get(fingerprint).copied().unwrap_or(0);
+        user.fingerprints.iter().map(count).collect()
+    }
+
+    /// Returns the risk that a change locks programs out. A node that was not counted is such a risk too.
+    pub fn risk_of(&self, change: &Change) -> Option<Risk> {
+        let (name, counts) = (&change.name, self.of(change.before.as_ref()?));
+        let (count, login, remedy) = match change.edit {
+            Edit::Remove => (counts.iter().sum(), format!("user {name}"), "another user"),
+            Edit::DropOldPassword => {
+                (*counts.first()?, format!("the old password of user {name}"), "the new password")
+            }
+            _ => return None,
+        };
+        let effect = if count > 0 {
+            let connections = counted(count as usize, "connection");
+            format!("closes {connections} with {login}, and locks their programs out")
+        } else if !self.uncounted.is_empty() {
+            let nodes = Vec::from_iter(self.uncounted.keys().map(String::as_str)).join(", ");
+            format!("may lock out programs that use {login} at {nodes}")
+        } else {
+            return None;
+        };
+        let remedy = format!(
+            "a removed password cannot be restored, so first give the programs {remedy}. \
+             `paxosctl user list` counts the connections"
+        );
+        Some(Risk { kind: RiskKind::Lockout, effect, remedy })
+    }
+}
