@@ -7,7 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::{Path, PathBuf};
 
 use crate::tools::{Attempt, LabError};
-use crate::{Lab, Machine, machine, network};
+use crate::{Lab, Machine, network};
 
 const MARKER: &str = "lab.json";
 
@@ -30,14 +30,12 @@ pub(crate) fn write_marker(lab: &Lab) -> Result<(), LabError> {
     replace(&lab.dir.join(MARKER), &(text + "\n"))
 }
 
-/// Creates the operator's key. [`Lab::identity_file`] leads to it through a link in `/run`, which a restart
-/// of the machine removes. So no inventory of the lab is valid until `up` has created the network again.
-pub(crate) fn write_key(lab: &Lab) -> Result<(), LabError> {
-    let key = lab.dir.join("key");
-    machine::make_key(&key, &format!("lab {}", lab.name))?;
-    link(&link_to_key(lab.index), &key)?;
+/// Lets [`Lab::identity_file`] lead to `key` through a link in `/run`, which a restart of the machine
+/// removes. So no inventory of the lab is valid until `up` has created the network again.
+pub(crate) fn show_key(lab: &Lab, key: &Path) -> Result<(), LabError> {
+    link(&link_to_key(lab.index), key)?;
     link(&lab.identity_file(), &link_to_key(lab.index))?;
-    link(&lab.identity_file().with_extension("pub"), Path::new("key.pub"))
+    link(&lab.identity_file().with_extension("pub"), &key.with_extension("pub"))
 }
 
 pub(crate) fn hide_key(index: u8) {

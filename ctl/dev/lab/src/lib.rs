@@ -138,7 +138,9 @@ impl Lab {
         let lab = Lab { name: name.clone(), index, hosts: settings.hosts, systemd, dir };
         files::write_marker(&lab)?;
         network::make_switch(index)?;
-        files::write_key(&lab)?;
+        let key = lab.dir.join("key");
+        machine::make_key(&key, &format!("lab {}", lab.name))?;
+        files::show_key(&lab, &key)?;
         let machines = lab.machines();
         for machine in &machines {
             machine.make(&lab)?;
