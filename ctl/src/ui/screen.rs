@@ -6,6 +6,8 @@
 //!
 //! The size that the terminal reports may be outdated, and the terminal may be resized in the middle of
 //! a frame. So the way back to the first row must not depend on the width: see [`codes`].
+//!
+//! No code reaches the history of a terminal. So rows stay there if a resize has pushed them off the top.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
