@@ -8,13 +8,14 @@ use deploy::execute::under_lock;
 use deploy::facts::{self, AllFacts, survey};
 use deploy::fleet::Fleet;
 use deploy::lock::{self, Holder};
-use deploy::plan::{self, Plan, Risk};
+use deploy::plan::{self, Plan, Risk, lost_cluster};
 use deploy::progress::Progress;
 use deploy::run::Run;
 use hosts::Inventory;
 use serde_json::{Value, json};
 
 use crate::common::{self, Context, merge};
+use crate::created;
 use crate::error::{self, Error, Kind, Result};
 use crate::ui::{Style, Ui};
 
@@ -216,6 +217,8 @@ fn make_plan(
     plan.refuse_troubles(inventory, facts)?;
     plan.refuse_half_skipped(facts)?;
     plan.find_risks(inventory, facts, &context.global.node);
+    let empty_cluster = lost_cluster::risk(&plan, facts, created::is_recorded(context, inventory));
+    plan.risks.extend(empty_cluster);
     if facts.is_empty() {
         // Without any answer, an empty plan does not mean that nothing is left to do.
         Error::merge(unasked.to_vec())?;

@@ -6,6 +6,7 @@
 mod apply;
 mod backup_file;
 mod commands;
+mod created;
 mod help;
 mod marks;
 mod run_cluster;

@@ -48,7 +48,7 @@ impl Site {
             skipped(&reason.to_string());
             return None;
         }
-        let folder = tempfile::tempdir().unwrap();
+        let folder = folder_on_a_disk();
         let name = format!("{purpose}-{}", std::process::id());
         let dir = folder.path().join("labs");
         let settings = LabSettings { name: name.clone(), dir, hosts, systemd };
@@ -314,6 +314,14 @@ impl Site {
         }
         inventory
     }
+}
+
+/// `up` asks before it uses a host whose disk is in memory, and `/tmp` is in memory on some systems.
+fn folder_on_a_disk() -> tempfile::TempDir {
+    const TMPFS: rustix::fs::FsWord = 0x0102_1994;
+    let usual = std::env::temp_dir();
+    let is_in_memory = rustix::fs::statfs(&usual).unwrap().f_type == TMPFS;
+    tempfile::tempdir_in(if is_in_memory { "/var/tmp".into() } else { usual }).unwrap()
 }
 
 /// How a test breaks off a command of `paxosctl`.

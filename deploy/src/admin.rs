@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::cluster_state;
 use crate::error::{Kind, Result};
 use crate::fleet::{Fleet, Member};
-use crate::ssh::last_lines;
+use crate::ssh::excerpt;
 
 /// Time limit for an answer. It is longer than the node's own limit of ten seconds, so that the
 /// node can still report its error.
@@ -37,7 +37,7 @@ impl Refusal {
         if output.status == 0 {
             return None;
         }
-        let said = last_lines(&output.stderr, 8).replace('\n', " ");
+        let said = excerpt(&output.stderr, 8).replace('\n', " ");
         let said = said.strip_prefix("error: ").unwrap_or(&said).to_owned();
         Some(Refusal { said, is_final: output.status == EXIT_REFUSED })
     }

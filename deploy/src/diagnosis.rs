@@ -115,6 +115,9 @@ pub(crate) fn prevents_start(trouble: &Trouble) -> bool {
     matches!(trouble.cause, Unmounted | ReadOnly | NoExec | Closed)
 }
 
+/// The remedy for a folder that does not survive a reboot.
+pub(crate) const CHOOSE_A_DISK: &str = "choose a folder on a disk in the inventory";
+
 /// Returns the login account for a suggested command. The name does not come from the host, because
 /// a host must not choose the words of a command for root.
 pub(crate) fn login_in_hints(host: &Host) -> &str {

@@ -8,7 +8,7 @@ use monitoring::format::{harmless, harmless_text, parse_harmless};
 use monitoring::health::Finding;
 use monitoring::status::{self, NodeStatus};
 use paxos_host::protocol::{
-    BackupDigests, Deployment, Disk, Machine, ReadSurvey, Service, Survey, Trouble,
+    BackupDigests, Deployment, Disk, Machine, ReadSurvey, Service, Survey, Trouble, Volatile,
 };
 pub use paxos_host::protocol::{Data, Identity, Process};
 use serde::Serialize;
@@ -88,6 +88,10 @@ pub struct Facts {
     pub enrolled: Vec<u32>,
     pub data_disk: Option<Disk>,
     pub troubles: Vec<Trouble>,
+    pub volatile_deploy_dir: Option<Volatile>,
+    pub volatile_data_dir: Option<Volatile>,
+    /// True if the host had a node, and has lost its deploy folder: only the boot entry is left.
+    pub has_orphaned_boot_entry: bool,
     /// The inventory that the last `up` has saved on the host, with the last known addresses of the
     /// members. Empty if a node runs, because the node reports these addresses.
     #[serde(skip)]
@@ -176,6 +180,27 @@ impl Facts {
     pub fn damage(&self, host_name: &str) -> Option<Finding> {
         let boot_entry = self.service.has_lost_boot_entry.then_some("boot entry (unit or crontab)");
         Some(Finding::changed(host_name, self.changed_part().or(boot_entry)?))
+    }
+
+    /// Describes each folder of the host that can lose its files although no disk fails.
+    pub(crate) fn volatile_folders(&self, host: &hosts::Host) -> Vec<String> {
+        let folders = [
+            ("data_dir", &host.data_dir, self.volatile_data_dir),
+            ("deploy_dir", &host.deploy_dir, self.volatile_deploy_dir),
+        ];
+        let mut found = Vec::new();
+        for (key, path, volatile) in folders {
+            let why = match volatile {
+                Some(Volatile::InMemory) => "is in memory, so a reboot deletes its files",
+                Some(Volatile::NeverSynced) => "ignores syncs, so a power cut damages its files",
+                Some(Volatile::Temporary) => {
+                    "is temporary, so the system may delete its files at boot or when they are old"
+                }
+                None => continue,
+            };
+            found.push(format!("{key} {} {why}", path.display()));
+        }
+        found
     }
 
     pub fn report(&self) -> NodeReport {
@@ -270,6 +295,9 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         data_disk: survey.data_disk,
         // An honest host names one trouble for each of its two folders.
         troubles: survey.troubles.into_iter().take(2).collect(),
+        volatile_deploy_dir: survey.volatile_deploy_dir,
+        volatile_data_dir: survey.volatile_data_dir,
+        has_orphaned_boot_entry: survey.has_orphaned_boot_entry,
         former_inventory: survey.inventory.unwrap_or_default(),
         status: survey.status.and_then(|page| serde_json::from_str(&page).ok()),
         crashes: survey.crashes.and_then(|json| parse_harmless(&json).ok()),

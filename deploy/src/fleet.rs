@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use crate::error::{Error, Kind, Result};
-use crate::ssh::{Destination, Session, last_lines};
+use crate::ssh::{Destination, Session, excerpt};
 
 #[derive(Clone, Debug)]
 pub struct Member {
@@ -33,7 +33,7 @@ impl Member {
         let Output { status, stdout, stderr } =
             self.ask(doing, AskNode { arguments, seconds }).await?;
         if status != 0 {
-            let error = self.session.error(Kind::Remote, doing).because(last_lines(&stderr, 8));
+            let error = self.session.error(Kind::Remote, doing).because(excerpt(&stderr, 8));
             return Err(error.because(format!("exit status {status}")));
         }
         self.parse(doing, &stdout)

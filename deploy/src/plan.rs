@@ -12,6 +12,7 @@ mod backups;
 pub mod cluster_settings;
 mod drift;
 mod installed;
+pub mod lost_cluster;
 pub mod member;
 mod membership;
 mod new_settings;
@@ -194,6 +195,7 @@ pub fn stop(
         }
         let traces = found.data != Data::Blank
             || !found.files.is_empty()
+            || found.has_orphaned_boot_entry
             || !found.old_data.is_empty()
             || found.backup.as_deref().is_some_and(layout::is_of_restore);
         if wipe && traces {
@@ -274,10 +276,11 @@ impl Plan {
         let is_selected = |plan: &HostPlan| hosts.iter().any(|host| host.id == plan.id);
         let mut others = self.hosts.iter().filter(|plan| !is_selected(plan));
         if let Some(other) = others.find(|p| p.steps.contains(&Step::WriteInitialMembers)) {
+            let hint = lost_cluster::advice(self.hosts.len(), facts);
             return Err(Error::new(Kind::Guard, "cannot start a new cluster")
                 .on(&*other.name)
                 .because("a new cluster starts with all its nodes, but this node is not selected")
-                .hint("run the command again without -n and -l"));
+                .hint(hint.unwrap_or_else(|| "run the command again without -n and -l".into())));
         }
         self.hosts.retain(|plan| is_selected(plan) || !plan.steps.contains(&Step::Start));
         for plan in self.hosts.iter_mut().filter(|plan| !is_selected(plan)) {

@@ -55,8 +55,8 @@ async fn examine(member: Member) -> Result<Examined> {
         clock = clock.min(read_clock(&member).await?);
     }
     let (clock_doubt_ms, clock_offset_ms) = clock;
-    let request =
-        RunProbe { ports: member.host.ports().map(|(_, port)| port).to_vec(), syncs: SYNCS };
+    let ports = member.host.ports().map(|(_, port)| port).to_vec();
+    let request = RunProbe { listen: member.host.listen, ports, syncs: SYNCS };
     let probe = member.ask("check whether the host can run a node", request).await?;
     Ok(Examined { facts: facts::read(&member).await?, probe, clock_offset_ms, clock_doubt_ms })
 }
@@ -72,17 +72,18 @@ async fn read_clock(member: &Member) -> Result<(i64, i64)> {
 }
 
 /// Checks all hosts that have a connection. The caller must report the other hosts. Also returns the
-/// facts of the hosts.
+/// facts of the hosts. With `allows_volatile`, a folder that does not survive a reboot is only a warning.
 pub async fn check(
     inventory: &hosts::Inventory,
     architectures: &[String],
+    allows_volatile: bool,
     fleet: &Fleet,
 ) -> (Vec<Finding>, AllFacts) {
     let (mut findings, mut probes) = (Vec::new(), Vec::new());
     for (member, outcome) in fleet.each(|_| true, examine).await {
         match outcome {
             Ok(probe) => {
-                findings.extend(judge::host(&member.host, architectures, &probe));
+                findings.extend(judge::host(&member.host, architectures, allows_volatile, &probe));
                 probes.push((member.host.clone(), probe));
             }
             Err(error) => findings.push(Finding {

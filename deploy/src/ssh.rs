@@ -26,5 +26,5 @@ pub use hosts::{HostKeys, Ssh};
 pub use paxos_host::site::Rights;
 pub(crate) use session::Absence;
 pub use session::{OnProgress, Session};
-pub(crate) use text::last_lines;
+pub(crate) use text::{excerpt, last_lines};
 pub use text::{quote, quote_path};

@@ -4,8 +4,10 @@ use crate::operators::{admit_n4, allow, record, up, use_release};
 use crate::world::{UUID, World, configure, select_release, steps_of, text};
 use config::{ClientSecurity, PeerSecurity};
 use deploy::backup::BackupFile;
-use deploy::plan::RiskKind::{LessSecurity, Lockout, UndoRollback, UndoStop};
-use deploy::plan::{self, DesiredState, Plan, RiskKind, Step};
+use deploy::facts::Data;
+use deploy::plan::RiskKind::{LessSecurity, Lockout, UndoRollback, UndoStop, VolatileStorage};
+use deploy::plan::{self, DesiredState, Plan, RiskKind, Step, lost_cluster};
+use deploy::protocol::{Boot, Machine, Volatile};
 use deploy::render;
 use hosts::ConfigChoice;
 
@@ -147,4 +149,80 @@ fn held_node_starts_unasked_only_if_the_operator_names_it_or_runs_start() {
     let all = Vec::from_iter(&inventory.hosts);
     assert_eq!(kinds(&world, plan::restart(inventory, &all, facts).unwrap()), [UndoStop]);
     assert_eq!(kinds(&world, plan::start(inventory, &all, facts).unwrap()), []);
+}
+
+fn restore(world: &World) -> Plan {
+    let World { inventory, releases, facts } = world;
+    let file = BackupFile { digest: "0".repeat(64), ..BackupFile::default() };
+    plan::restore(&DesiredState { inventory, releases, fresh_uuid: "ff" }, facts, &file, true)
+        .unwrap()
+}
+
+#[test]
+fn volatile_storage_is_a_risk_for_each_new_node_and_for_a_reboot() {
+    let mut new = World::new();
+    new.of(2).volatile_deploy_dir = Some(Volatile::Temporary);
+    assert_eq!(risks_of_up(&new), [VolatileStorage]);
+    assert_eq!(kinds(&new, restore(&new)), [VolatileStorage]);
+
+    let mut grown = World::running();
+    let plans = admit_n4(&mut grown);
+    let n4 = hosts::Host { id: 4, ..grown.inventory.hosts[0].clone() };
+    grown.inventory.hosts.push(n4);
+    grown.of(4).volatile_data_dir = Some(Volatile::InMemory);
+    for plan in plans {
+        assert_eq!(kinds(&grown, plan.unwrap()), [VolatileStorage]);
+    }
+
+    let mut running = World::running();
+    running.of(2).volatile_data_dir = Some(Volatile::InMemory);
+    use_release(&mut running, "b");
+    assert_eq!(risks_of_up(&running), [], "an update");
+    let n2 = running.of(2);
+    n2.machine.boot_id = "n2".to_owned();
+    n2.service.offered = Boot::Cron;
+    n2.service.boot = Boot::Cron;
+    let World { inventory, facts, .. } = &running;
+    let n2 = [&inventory.hosts[1]];
+    let stop = plan::stop(inventory, &n2, facts, plan::Quorum::Keep, false);
+    assert_eq!(kinds(&running, stop.unwrap()), []);
+    let reboot = plan::reboot(inventory, &n2, facts, &Machine::default());
+    assert_eq!(kinds(&running, reboot.unwrap()), [VolatileStorage]);
+
+    running.of(2).process = None;
+    running.inventory.hosts[1].data_dir = "/run/paxos".into();
+    assert_eq!(risks_of_up(&running), [VolatileStorage], "the data was moved");
+}
+
+#[test]
+fn empty_cluster_is_a_risk_only_where_a_cluster_has_been() {
+    let asks = |world: &World, is_recorded| {
+        lost_cluster::risk(&world.plan().unwrap(), &world.facts, is_recorded).is_some()
+    };
+    let mut world = World::new();
+    assert!(!asks(&world, false) && asks(&world, true));
+    for found in world.facts.values_mut() {
+        found.releases.push("a".repeat(12));
+    }
+    assert!(!asks(&world, true), "another operator has run `destroy`");
+    world.of(3).has_orphaned_boot_entry = true;
+    assert!(asks(&world, false));
+    assert_eq!(lost_cluster::risk(&restore(&world), &world.facts, true), None);
+    assert!(!asks(&World::running(), true));
+}
+
+#[test]
+fn restore_is_advised_only_if_most_hosts_were_read_and_none_has_data() {
+    let mut world = World::running();
+    let advice = |world: &World| lost_cluster::advice(3, &world.facts).unwrap_or_default();
+    for id in 1..=3 {
+        assert_eq!(advice(&world), "");
+        world.of(id).process = None;
+        world.of(id).data = Data::Blank;
+    }
+    assert!(advice(&world).contains("`paxosctl restore --set-aside FILE`"));
+    world.facts.remove(&3);
+    assert!(advice(&world).contains("repair the other hosts, and run `paxosctl recover`"));
+    world.facts.remove(&2);
+    assert_eq!(advice(&world), "");
 }

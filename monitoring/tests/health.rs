@@ -355,6 +355,10 @@ golden! {
         status(s, 1).restarts_ago_ms = vec![2_000, 1_000];
         status(s, 3).restarts_ago_ms = vec![48_000, 39_000, 30_000];
     };
+    a_majority_without_data_folders: 3, |s| {
+        status(s, 1).has_lost_data = true;
+        status(s, LEADER).has_lost_data = true;
+    };
     a_leader_without_its_data_folder: 3, |s| status(s, LEADER).has_lost_data = true;
     a_frozen_node: 3, |s| failed(s, 3, Failure::Frozen);
     another_version_is_drift: 3, |s| status(s, 3).version = "0.4.0".into();

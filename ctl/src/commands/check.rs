@@ -1,7 +1,7 @@
 mod trust;
 
 use deploy::facts::AllFacts;
-use deploy::plan::DesiredState;
+use deploy::plan::{DesiredState, Risk, RiskKind, lost_cluster};
 use deploy::preflight::{self, Finding, Outcome};
 use deploy::ssh::Destination;
 use hosts::Host;
@@ -11,8 +11,8 @@ use serde_json::json;
 use super::up;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
-use crate::repeats;
 use crate::ui::Style;
+use crate::{created, repeats};
 
 /// Check the hosts; with --trust, record their ssh keys.
 ///
@@ -59,13 +59,15 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let architectures: Vec<String> = releases.keys().cloned().collect();
     let fleet = common::connect_selected(context, &inventory).await?;
     let unreached = fleet.unasked.iter().any(|error| error.kind == Kind::Ssh);
-    let (found, facts) = preflight::check(&inventory, &architectures, &fleet).await;
+    let allows_volatile = context.global.allow.contains(&RiskKind::VolatileStorage);
+    let (found, facts) =
+        preflight::check(&inventory, &architectures, allows_volatile, &fleet).await;
     findings.extend(found);
     findings.extend(deploy::certificate_findings::findings(&inventory, &facts));
     if facts.len() == inventory.hosts.len() && findings.iter().all(|it| it.result != Outcome::Fail)
     {
         let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
-        findings.extend(refusal_of_up(&desired, &facts));
+        findings.extend(refusal_of_up(context, &desired, &facts));
     }
     findings.extend(fleet.unasked.iter().map(|error| Finding {
         node: error.host.as_deref().unwrap_or("?").to_owned(),
@@ -94,8 +96,20 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 }
 
 /// Makes the plan of `up`, so that `check` passes nothing that `up` would refuse.
-fn refusal_of_up(desired: &DesiredState<'_>, facts: &AllFacts) -> Option<Finding> {
-    let error = up::authority::plan(desired, facts, true).err()?;
+fn refusal_of_up(
+    context: &Context,
+    desired: &DesiredState<'_>,
+    facts: &AllFacts,
+) -> Option<Finding> {
+    let error = match up::authority::plan(desired, facts, true) {
+        Ok(plan) => {
+            let is_recorded = created::is_recorded(context, desired.inventory);
+            let Risk { effect, remedy, .. } = lost_cluster::risk(&plan, facts, is_recorded)?;
+            let (node, message) = ("cluster".to_owned(), format!("`up` {effect}: {remedy}"));
+            return Some(Finding { node, check: "plan", result: Outcome::Warn, message });
+        }
+        Err(error) => error,
+    };
     let node = error.host.as_deref().unwrap_or("cluster").to_owned();
     let hint = error.hint.unwrap_or_default();
     let message =

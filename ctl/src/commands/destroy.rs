@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::stop::describe;
 use crate::apply::{Change, LockWait, apply};
 use crate::common::{self, Context};
+use crate::created;
 use crate::error::{Error, Kind, Result};
 
 /// Stop the cluster, and remove all its data permanently.
@@ -44,6 +45,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let fleet = common::connect_to_change(context, &inventory).await;
     let destroy = Destroy { args: &args, inventory: &inventory, hosts };
     let applied = apply(context, &inventory, &fleet, &args.lock, "destroy", &destroy).await?;
+    created::forget(context);
     if applied.report(context, "destroy", Value::Null) {
         let paxosctl = &context.ui.paxosctl;
         context.ui.say(format!("next: {paxosctl} up   (starts a new, empty cluster)"));

@@ -18,6 +18,7 @@ use crate::backup_file;
 use crate::cli;
 use crate::commands::{monitor, user};
 use crate::common::{self, Context};
+use crate::created;
 use crate::error::{Error, Result};
 
 /// Start a new cluster from a backup.
@@ -170,6 +171,7 @@ impl Restore<'_> {
             // Ignore the error, because only `recover` writes this file.
             let _ = std::fs::remove_file(backup_file::unfinished_mark(&self.file.path));
         }
+        created::record(context, inventory);
         monitor::follow_members(inventory, fleet, context).await;
         if applied.report(context, self.command, json!({ "file": self.file })) {
             context.say_next("");

@@ -328,6 +328,7 @@ impl StatusReader {
             self.diagnose(&samples, status.verdict, end),
             timeout_at(end.into(), self.unfinished(&status.rows))
         );
+        let lost = deploy::plan::lost_cluster::advice(self.hosts.len(), &facts);
         if let Some(advice) = crashes::mark(&self.logins.inventory, &mut samples, facts) {
             status = health::judge(&samples, &self.expectations);
             if advice.is_skip && status.leader.is_none() {
@@ -342,7 +343,7 @@ impl StatusReader {
             status.hints.push(Hint::with_up_or_start(what, "`paxosctl up` sets them up"));
         }
         status.hints.extend(changed);
-        if let Ok(Some(hint)) = unfinished {
+        if let Some(hint) = unfinished.ok().flatten().or(lost.filter(|_| status.leader.is_none())) {
             status.hints.iter_mut().for_each(Hint::remove_up_or_start);
             status.hints.insert(usize::from(status.verdict == Health::Divergent), hint.into());
         }

@@ -16,6 +16,7 @@ use hosts::Host;
 use crate::apply::{Change, apply, confirm_restarts};
 use crate::commands::{monitor, start, user};
 use crate::common::{self, Context};
+use crate::created;
 use crate::error::{Error, Kind, Result};
 use saved::Saved;
 
@@ -32,7 +33,8 @@ use saved::Saved;
 ///
 /// The plan names each change of settings. The command asks, even with --yes, before it locks
 /// clients out, lowers security, switches backups off, or undoes a `rollback`, a `stop -n` or the
-/// last change of another operator. Scripts answer with --allow.
+/// last change of another operator. It also asks before it uses storage that a reboot empties, or
+/// creates an empty cluster in the place of a lost one. Scripts answer with --allow.
 ///
 /// With --dry-run, the command only shows its plan. If some hosts cannot be reached or read, this
 /// plan does not contain them, and the exit code is 9.
@@ -121,6 +123,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let verb = if args.no_restart { "up --no-restart" } else { "up" };
     let command = verb.to_owned() + &context.selection_flags();
     let applied = apply(context, &inventory, &fleet, &args.options.lock, &command, &up).await?;
+    created::record(context, &inventory);
     monitor::follow_members(&inventory, &fleet, context).await;
     if let Some(path) = &args.out {
         saved::write(&applied.plan, path)?;

@@ -57,11 +57,17 @@ fn cluster_works_on_unusual_hosts() {
     site.ctl(&twice, &["up"]).expect(7).says("lead to the same machine");
     site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n3").says("`ro`");
     on("n3", "mount -o remount,rw /var/lib/paxos");
+    let in_memory = "data_dir /var/lib/paxos is in memory";
+    site.ctl(inventory, &["check", "-n", "n3"]).expect(4).says(in_memory);
+    site.ctl(inventory, &["check", "-n", "n3", "--allow=volatile-storage"])
+        .expect(0)
+        .says(in_memory);
+    site.ctl(inventory, &["up", "--yes"]).expect(2).says(in_memory);
     for (host, expect) in [("n1", ""), ("n2", ""), ("n3", "lost+found\n")] {
         assert_eq!(on(host, "ls -A /opt; ls -A /var/lib/paxos 2>/dev/null || true"), expect);
     }
 
-    site.ctl(inventory, &["up"]).expect(0);
+    site.ctl(inventory, &["up", "--allow=volatile-storage"]).expect(0);
     site.ctl(inventory, &["call", "SET", "k", "kept"]).expect(0);
     site.ctl(inventory, &["logs", "--lines", "3"]).expect(0).says("n1");
 

@@ -130,13 +130,20 @@ impl<'a> Operator<'a> {
         let name = self.site.lab.name();
         let newest = eventually("a status", || self.backups()["file"].as_str().map(str::to_owned));
         let tag = newest.rsplitn(3, '-').last().unwrap();
+        let record = self.inventory.with_extension("toml.created");
+        let recorded = fs::read(&record).unwrap();
         self.sh(&format!("paxosctl destroy --yes-destroy {name}")).expect(0);
+        assert!(!record.exists());
         for host in HOSTS {
             let wipe =
                 format!("! grep -r '{PASSWORD}' /opt/paxos && rm -rf /opt/paxos /var/lib/paxos");
             self.site.lab.output(host, &wipe).unwrap();
         }
         self.write_table(&block_of_guide("[backup]"));
+        // The hosts are like new ones now. Without `destroy`, the record would still exist.
+        self.sh("paxosctl up --dry-run").expect(0).never_says("empty-cluster");
+        fs::write(&record, recorded).unwrap();
+        self.sh("paxosctl up --yes").expect(2).says("--allow empty-cluster").says(" restore FILE`");
         let script = block_of_guide("restic restore").replace("shop-1a2b3c4d", tag);
         let lines: Vec<&str> = script.lines().filter_map(|line| line.split(" #").next()).collect();
         let [fetch @ .., open, restore] = &lines[..] else { panic!("{script}") };

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::lab_site::{HEALTHY, Site};
+use rustix::process::{Pid, Signal, kill_process};
 use wait::blocking::eventually;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
@@ -46,6 +47,63 @@ fn node(site: &Site, host: &str) -> Option<i32> {
     site.lab.processes(host, "paxos-node").unwrap().first().copied()
 }
 
+fn node_returns_after_sigterm(site: &Site) {
+    for whom in ["paxos-node", "paxos-host"] {
+        let before = eventually("the node runs", || node(site, "n1"));
+        let status = fs::read_to_string(format!("/proc/{before}/status")).unwrap();
+        let watcher = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap();
+        let pid = if whom == "paxos-node" { before } else { watcher.trim().parse().unwrap() };
+        kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
+        eventually("it runs again", || node(site, "n1").filter(|new| *new != before));
+    }
+}
+
+/// All hosts lose their data folders, and then their deploy folders too.
+fn lost_cluster_needs_a_restore(site: &Site, inventory: &Path) {
+    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
+    for (folder, restore, exit_of_up) in
+        [("/var/lib/paxos", "restore --set-aside FILE", 7), ("/opt/paxos", "restore FILE", 2)]
+    {
+        for host in HOSTS {
+            site.lab.output(host, &format!("rm -r {folder}")).unwrap();
+        }
+        let commands: [(&[&str], i32); 4] = [
+            (&["status"], 5),
+            (&["start"], 7),
+            (&["up", "-n", "n1"], 7),
+            (&["up", "--yes"], exit_of_up),
+        ];
+        for (command, code) in commands {
+            let said = site.ctl(inventory, command).expect(code);
+            assert_eq!(said.suggested(), [restore, "destroy"], "{said:?}");
+        }
+    }
+}
+
+/// The command fails like restic: the cause comes first, and a long stack trace follows.
+fn local_repository_gets_a_cause_and_a_remedy(site: &Site, inventory: &Path, unit: &str) {
+    site.ctl(inventory, &HEALTHY).expect(0);
+    site.lab.output("n1", "mkdir -m 777 /var/lib/repository").unwrap();
+    let send = "cat > /var/lib/repository/backup || { seq 1000; exit 2; }";
+    let table = format!("[backup]\nevery = '744h'\nsend = ['sh', '-c', '{send}']\n");
+    let with_backups = &site.lab.dir().join("backups.toml");
+    fs::write(with_backups, fs::read_to_string(inventory).unwrap() + &table).unwrap();
+    let said = site.ctl(with_backups, &["up", "-n", "n1"]).says("Read-only file system");
+    said.says(&format!("`systemctl edit {unit}`")).says("ReadWritePaths=");
+    site.ctl(inventory, &["logs", "-n", "n1"]).says("Read-only file system");
+
+    let edit = format!(
+        "cd /etc/systemd/system; mkdir {unit}.d; printf '[Service]\\nReadWritePaths=/var/lib/repository' \
+         > {unit}.d/override.conf; systemctl daemon-reload"
+    );
+    site.lab.output("n1", &edit).unwrap();
+    site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
+    site.ctl(inventory, &["start", "-n", "n1"]).expect(0);
+    site.ctl(with_backups, &["up", "-n", "n1"]).expect(0).says("-n1.paxos");
+    site.lab.output("n1", &format!("rm -r /etc/systemd/system/{unit}.d")).unwrap();
+    site.ctl(inventory, &["up", "--allow=no-backups"]).expect(0);
+}
+
 #[test]
 fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     let Some(site) = Site::with_systemd("systemd", 3) else { return };
@@ -70,6 +128,11 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     assert_eq!(shown.unwrap(), "MemoryMax=734003200\nActiveState=active\n");
 
     show("systemd", power_failure(&site, inventory));
+    node_returns_after_sigterm(&site);
+    let stop =
+        format!("systemctl stop {unit}; systemctl show -p Result {unit}; systemctl start {unit}");
+    assert_eq!(site.lab.output("n1", &stop).unwrap(), "Result=success\n");
+    local_repository_gets_a_cause_and_a_remedy(&site, inventory, &unit);
 
     // Kill a node ten times, each time on the next host. A host waits longer after each crash of
     // its node, so ten crashes on one host would take too long.
@@ -121,6 +184,7 @@ fn systemd_starts_the_nodes_at_boot_and_after_crashes() {
     assert_eq!(node(&site, "n3"), None);
     site.ctl(inventory, &["up", "--allow=undo-stop"]).expect(0).says("n3  start the node");
 
+    lost_cluster_needs_a_restore(&site, inventory);
     let name = site.lab.name();
     site.ctl(inventory, &["destroy", "--yes-destroy", name]).expect(0);
     let left = site.lab.output("n1", "ls /etc/systemd/system /opt/paxos").unwrap();
@@ -164,6 +228,7 @@ fn cron_starts_the_nodes_where_there_is_no_systemd() {
     site.ctl(inventory, &["check", "-v"]).says("cron starts the node at boot");
     site.ctl(inventory, &["up"]).expect(0);
     show("cron", power_failure(&site, inventory));
+    node_returns_after_sigterm(&site);
     let pid = node(&site, "n1").unwrap();
     assert_eq!(site.lab.kill_processes("n1", "paxos-node").unwrap(), 1);
     eventually("it runs again", || node(&site, "n1").filter(|new| *new != pid));
@@ -184,7 +249,9 @@ fn cron_starts_the_nodes_where_there_is_no_systemd() {
     fs::write(limited, text.replacen("[[host]]", limits, 1)).unwrap();
     site.ctl(limited, &["up", "--dry-run"]).expect(2).says("memory_max needs a systemd");
 
+    lost_cluster_needs_a_restore(&site, inventory);
     let name = site.lab.name();
     site.ctl(inventory, &["destroy", "--yes-destroy", name]).expect(0);
     assert_eq!(site.lab.output("n1", "cat /mnt/cron/paxos").unwrap(), "");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).never_says("--allow");
 }

@@ -105,7 +105,7 @@ fn status_is_correct_and_suggests_the_next_step() {
         "n3",
         "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=600m,mode=755 none /var/lib/paxos",
     );
-    cluster.ctl(&["up"]).expect(0);
+    cluster.ctl(&["up", "--allow=volatile-storage"]).expect(0);
     cluster.ctl(&HEALTHY).expect(0).says("3/3 up").says("can lose 1 more");
 
     builds_differ_in_the_version(&cluster);

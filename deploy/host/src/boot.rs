@@ -15,6 +15,8 @@ use crate::watcher::FINAL_EXITS;
 
 const UNIT: &str = include_str!("paxos-node.service");
 const NOFILE_DEFAULT: u64 = 1_000_000;
+/// What the `crontab` of Debian, cronie, fcron and BusyBox says to an account that may not use it.
+const CRONTAB_REFUSALS: [&str; 3] = ["not allowed", "must be suid", "Permission denied"];
 
 pub(crate) fn has_systemd() -> bool {
     Path::new("/run/systemd/system").is_dir()
@@ -30,12 +32,30 @@ pub(crate) fn offered(site: &Site, allows_systemd: bool) -> Boot {
             return Boot::User;
         }
     }
+    if has_cron() && may_have_crontab(site) { Boot::Cron } else { Boot::None }
+}
+
+pub(crate) fn has_cron() -> bool {
     let is_cron =
         |pid| matches!(system_text(format!("/proc/{pid}/comm")).trim(), "cron" | "crond" | "fcron");
-    match process::is_installed("crontab") && process::all_pids().any(is_cron) {
-        true => Boot::Cron,
-        false => Boot::None,
-    }
+    process::is_installed("crontab") && process::all_pids().any(is_cron)
+}
+
+/// Asks `crontab` if the account of the node exists, because only root may read the lists of cron.
+pub(crate) fn may_have_crontab(site: &Site) -> bool {
+    let Some(node) = &site.node else {
+        let list = |path| std::fs::read_to_string(path).ok();
+        return lists_admit_node(list("/etc/cron.allow"), list("/etc/cron.deny"));
+    };
+    // A missing crontab has the same exit code as a refusal.
+    let is_refusal = |said: String| CRONTAB_REFUSALS.iter().any(|words| said.contains(words));
+    !node.tool(&["crontab", "-l"], "").is_err_and(|failure| is_refusal(failure.to_string()))
+}
+
+/// The arguments are the texts of `cron.allow` and `cron.deny`, if these files exist.
+fn lists_admit_node(allow: Option<String>, deny: Option<String>) -> bool {
+    let names_node = |list: String| list.lines().any(|line| line.trim() == NODE_ACCOUNT);
+    allow.map_or_else(|| !deny.is_some_and(names_node), names_node)
 }
 
 /// Returns whether the `systemd --user` of the account runs without a login.
@@ -96,20 +116,32 @@ pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
         change_crontab(site, false)?;
     }
     let boot = systemd_of(site);
-    let (units, own_line) = (units(site, boot), format!("ExecStart={}", watch_command(site)));
-    for name in units.list("").unwrap_or_default() {
-        let is_own = |text: String| text.lines().any(|line| line == own_line);
-        if name.starts_with("paxos-")
-            && kept != Some((boot, &name))
-            && units.read(&name).ok().flatten().is_some_and(is_own)
-        {
+    for name in own_units(site) {
+        if kept != Some((boot, &name)) {
             // systemd may not run. Without the unit, its link starts nothing.
             let _ = systemctl(site, boot, &["disable", &name]);
-            units.remove(&name)?;
+            units(site, boot).remove(&name)?;
             let _ = systemctl(site, boot, &["daemon-reload"]);
         }
     }
     Ok(())
+}
+
+/// Returns whether a unit or a line of the crontab starts the watcher of this deploy folder.
+pub(crate) fn has_entry(site: &Site) -> bool {
+    !own_units(site).is_empty() || crontab(site).lines().any(|line| line == cron_line(site))
+}
+
+/// Returns the names of the units that start this watcher.
+fn own_units(site: &Site) -> Vec<String> {
+    let units = units(site, systemd_of(site));
+    let own_line = format!("ExecStart={}", watch_command(site));
+    let is_own = |text: String| text.lines().any(|line| line == own_line);
+    let mut names = units.list("").unwrap_or_default();
+    names.retain(|name| {
+        name.starts_with("paxos-") && units.read(name).ok().flatten().is_some_and(is_own)
+    });
+    names
 }
 
 /// Starts the confirmed watcher. It is no error if one runs already.
@@ -278,6 +310,15 @@ mod tests {
         assert!(unit(Path::new("/home/a/paxos"), &setup, Boot::System).contains("ProtectHome=no"));
         let user = unit(Path::new("/opt/paxos"), &setup, Boot::User);
         assert!(!user.contains("User=") && user.ends_with("WantedBy=default.target\n"), "{user}");
+    }
+
+    #[test]
+    fn cron_allow_counts_before_cron_deny() {
+        let list = |text: &str| Some(text.to_owned());
+        assert!(lists_admit_node(None, None) && lists_admit_node(None, list("paxos2\n")));
+        assert!(lists_admit_node(list("root\npaxos\n"), list("paxos\n")));
+        assert!(!lists_admit_node(list("root\n"), None) && !lists_admit_node(list(""), None));
+        assert!(!lists_admit_node(None, list("paxos\n")));
     }
 
     #[test]

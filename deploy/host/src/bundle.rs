@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::failure::{Context, Result, fail};
-use crate::files::{last_lines, system_text};
+use crate::files::system_text;
 use crate::layout::{self, FORMER_OUTPUT, OUTPUT};
 use crate::protocol::Output;
 use crate::site::Site;
@@ -104,7 +104,7 @@ pub(crate) fn read(site: &Site, name: &str) -> Result<Output> {
     }
     let surplus = item.stdout.len().saturating_sub(ITEM_BYTES_MAX as usize);
     item.stdout = String::from_utf8_lossy(&item.stdout.as_bytes()[surplus..]).into_owned();
-    item.stderr = last_lines(&item.stderr, 8);
+    item.stderr = crate::process::excerpt(&item.stderr, 8);
     Ok(item)
 }
 

@@ -11,6 +11,7 @@ use crate::failure::Result;
 use crate::files::{nearest, real_path, system_text};
 use crate::protocol::{Cause, Disk, Failure, Folder, Trouble};
 use crate::site::Site;
+use crate::storage::{self, Mount};
 
 /// Returns the first trouble of each folder. Writes nothing.
 pub(crate) fn troubles(site: &Site) -> Vec<Trouble> {
@@ -34,14 +35,14 @@ fn of_mounts(site: &Site, folder: Folder) -> Option<Trouble> {
 }
 
 fn judge_mounts(folder: Folder, path: &Path, mounts: &str, fstab: &str) -> Option<Trouble> {
-    let mounted = mounts_above(path, mounts);
-    for (place, options) in mounts_above(path, fstab) {
-        if !options.contains(&"noauto") && mounted.iter().all(|(other, _)| *other != place) {
+    let mounted = storage::mounts(mounts);
+    for Mount { place, options, .. } in storage::mounts(fstab) {
+        let is_expected = path.starts_with(place) && !options.contains(&"noauto");
+        if is_expected && mounted.iter().all(|other| other.place != place) {
             return at(folder, place, Cause::Unmounted);
         }
     }
-    // Of several mounts at the same place, the last one is visible.
-    let (place, options) = mounted.iter().max_by_key(|(place, _)| place.components().count())?;
+    let Mount { place, options, .. } = storage::holder(path, &mounted)?;
     if options.contains(&"ro") {
         return at(folder, place, Cause::ReadOnly);
     }
@@ -49,20 +50,6 @@ fn judge_mounts(folder: Folder, path: &Path, mounts: &str, fstab: &str) -> Optio
         return at(folder, place, Cause::NoExec);
     }
     None
-}
-
-/// Returns the mount point and the options of each line in `table` whose disk may hold `path`.
-fn mounts_above<'a>(path: &Path, table: &'a str) -> Vec<(&'a Path, Vec<&'a str>)> {
-    let mut found = Vec::new();
-    for line in table.lines().filter(|line| !line.trim_start().starts_with('#')) {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        if let [_, place, _, options, ..] = fields[..]
-            && path.starts_with(place)
-        {
-            found.push((Path::new(place), options.split(',').collect()));
-        }
-    }
-    found
 }
 
 fn of_owners(site: &Site, folder: Folder) -> Option<Trouble> {

@@ -33,5 +33,8 @@ pub mod serve;
 mod service;
 pub mod site;
 mod state;
+mod storage;
 mod survey;
 pub mod watcher;
+
+pub use process::excerpt;

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::net::TcpListener;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -13,24 +14,33 @@ use crate::failure::Result;
 use crate::files::system_text;
 use crate::protocol::{Failure, Folder, PortUse, Probe, RunProbe};
 use crate::site::Site;
-use crate::{diagnosis, network, node, process};
+use crate::{boot, diagnosis, network, node, process, storage};
 
 const BLOCK: [u8; 4096] = [0; 4096];
 /// A very slow disk gets fewer syncs, so that the request ends in time.
 const SYNCS_WITHIN: Duration = Duration::from_secs(20);
 
-pub(crate) fn run(site: &Site, RunProbe { ports, syncs }: &RunProbe) -> Result<Probe> {
+pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> Result<Probe> {
+    let lowest_port = system_text("/proc/sys/net/ipv4/ip_unprivileged_port_start");
     let node_pid = node::running(site)?.map(|node| node.pid);
     let mut probe = Probe {
         machine_id: system_text("/etc/machine-id").trim().to_owned(),
         ports: ports.iter().map(|port| (*port, use_of(*port, node_pid))).collect(),
+        lowest_port: lowest_port.trim().parse().unwrap_or(1024),
+        lacks_listen_address: TcpListener::bind((*listen, 0))
+            .is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable),
         nofile: getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX),
         nofile_of_node: node_pid.and_then(nofile_of),
         kills_user_processes: kills_user_processes(),
+        is_refused_by_cron: boot::has_cron() && !boot::may_have_crontab(site),
+        deploy_disk: diagnosis::disk(&site.deploy.path),
         ..Probe::default()
     };
     let known = diagnosis::troubles(site);
     for (folder, syncs) in [(Folder::Deploy, 0), (Folder::Data, *syncs)] {
+        if storage::is_mounted_by_hand(site.path_of(folder)) {
+            probe.mounted_by_hand.push(folder);
+        }
         if known.iter().any(|trouble| trouble.folder == folder) {
             continue;
         }

@@ -11,7 +11,6 @@ use rustix::fs::{MemfdFlags, OFlags, fcntl_setfl, memfd_create};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::failure::{Context, Result, fail};
-use crate::files::last_lines;
 use crate::protocol::Output;
 
 /// Time limit for the tools of the system, such as `systemctl`.
@@ -63,7 +62,18 @@ pub(crate) fn succeeded(command: &Command, output: Output) -> Result<String> {
     }
     let said = if output.stderr.trim().is_empty() { &output.stdout } else { &output.stderr };
     let (name, status) = (command.get_program().display(), output.status);
-    fail(format!("{}\n{name} has ended with exit status {status}", last_lines(said.trim(), 8)))
+    fail(format!("{}\n{name} has ended with exit status {status}", excerpt(said, 8)))
+}
+
+/// Shortens the output of a failed program to its first lines and its last `count` lines. Some programs
+/// name the cause first, before a stack trace or a usage text.
+pub fn excerpt(output: &str, count: usize) -> String {
+    const FIRST_LINES: usize = 3;
+    let lines = Vec::from_iter(output.trim().lines());
+    if lines.len() <= FIRST_LINES + 1 + count {
+        return lines.join("\n");
+    }
+    [&lines[..FIRST_LINES], &["..."], &lines[lines.len() - count..]].concat().join("\n")
 }
 
 /// Runs a program until it ends. After the time limit, kills it with its children and fails. Does
@@ -125,7 +135,7 @@ fn collect(child: &mut Child, within: Duration) -> Result<Output> {
             });
         }
         if began.elapsed() > within {
-            let said = last_lines(&text(stderr), 4);
+            let said = excerpt(&text(stderr), 4);
             return fail(format!(
                 "the command took longer than {within:?}, so it was stopped\n{said}"
             ));
@@ -152,4 +162,18 @@ pub(crate) fn code_of(status: ExitStatus) -> i32 {
 pub(crate) fn all_pids() -> impl Iterator<Item = u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_of_a_tool_has_the_first_and_the_last_lines_of_its_output() {
+        let failure =
+            tool(command("sh").args(["-c", "echo cause; seq 99; exit 2"]), "").unwrap_err();
+        let said = failure.to_string();
+        assert!(said.starts_with("cause\n1\n2\n...\n92\n") && said.contains("\n99\n"), "{said}");
+        assert!(excerpt(&said, 2).starts_with("cause\n1\n2\n...\n99\n"), "shortened twice");
+    }
 }

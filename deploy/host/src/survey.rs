@@ -15,7 +15,7 @@ use crate::protocol::{
 use crate::site::Site;
 use crate::state::State;
 use crate::watcher::link::{Order, Report, Running};
-use crate::{boot, diagnosis, digest, installation, layout, node};
+use crate::{boot, diagnosis, digest, installation, layout, node, storage};
 
 /// The name of a running program that cannot be read. No release has it.
 const NO_RELEASE: &str = "000000000000";
@@ -54,6 +54,9 @@ pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
         service: service(site, &state, report.as_ref(), allows_systemd),
         data_disk: diagnosis::disk(&site.data.path),
         troubles: diagnosis::troubles(site),
+        volatile_deploy_dir: storage::volatile(&deploy.path),
+        volatile_data_dir: storage::volatile(&site.data.path),
+        has_orphaned_boot_entry: !deploy.has(layout::PROGRAM) && boot::has_entry(site),
         ..Survey::default()
     };
     describe_watcher(site, &state, current, &own_digest, &mut survey.service);

@@ -1,7 +1,9 @@
 //! `paxos-host watch`: runs the node as its child, under the account of the node. systemd or cron
 //! starts it at boot. No other code starts or stops a node.
 //!
-//! - After a crash, the watcher starts the confirmed deployment of `state.json` again.
+//! - After a crash or a signal, the watcher starts the confirmed deployment of `state.json` again.
+//! - SIGTERM and SIGHUP to the watcher only restart the node, because cron would start no new
+//!   watcher. The order `Stop` ends both, and so does SIGINT, with which systemd stops the unit.
 //! - A *trial* runs another deployment once. It ends with its process, at its deadline, or with a
 //!   confirmation. So a killed `paxosctl` leaves no node down, and no bad release behind.
 //! - The watcher writes nothing but its log, so it also works on a full disk.
@@ -25,10 +27,10 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::account::own_uid;
 use crate::failure::{Context, fail};
-use crate::files::{Dir, last_lines};
-use crate::layout;
+use crate::files::{Dir, last_lines, system_text};
 use crate::protocol::{Deployment, FailedTrial, Failure, STOP_BOUND};
 use crate::state::{Installation, State, data_dir_in, last_data_dir};
+use crate::{layout, process};
 use backup_job::BackupJobs;
 use link::{Order, Report, Running, TimedTrial};
 
@@ -115,6 +117,7 @@ impl Watcher {
         let listener = UnixListener::from_std(listener)?;
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut hangup = signal(SignalKind::hangup())?;
         loop {
             self.on_time();
             if let (Some(code), None) = (self.exit, &self.node) {
@@ -125,7 +128,8 @@ impl Watcher {
                 // Notice the end of a node first, so that no dead node is confirmed.
                 biased;
                 status = exit_of(&mut self.node) => self.on_exit(status?),
-                _ = terminate.recv() => self.stop(),
+                _ = terminate.recv() => self.on_signal("SIGTERM"),
+                _ = hangup.recv() => self.on_signal("SIGHUP"),
                 _ = interrupt.recv() => self.stop(),
                 accepted = listener.accept() => {
                     // A broken connection concerns only its client.
@@ -292,10 +296,11 @@ impl Watcher {
         match (node.trial, status.code()) {
             _ if node.kill_at.is_some() => {}
             (Some(timed), _) => self.fail_trial(timed, &format!("{what} during its trial")),
-            (None, Some(0)) => {
-                self.tell("the node has stopped in an orderly way");
+            (None, Some(0)) if self.data.as_ref().is_some_and(|it| it.has(layout::TOMBSTONE)) => {
+                self.tell("the node was removed from the cluster, so it stays down");
                 self.exit = Some(0);
             }
+            (None, Some(0)) => self.start_later("the node has stopped without `paxosctl stop`"),
             (None, Some(code)) if FINAL_EXITS.contains(&code) => {
                 self.tell(&format!("{what}, so a restart does not help"));
                 self.exit = u8::try_from(code).ok();
@@ -324,6 +329,17 @@ impl Watcher {
         if let Some(timed) = self.node.as_mut().and_then(|node| node.trial.take()) {
             self.fail_trial(timed, why);
             self.end_node();
+        }
+    }
+
+    /// Ends the node in an orderly way. It starts again, unless the host is shutting down.
+    fn on_signal(&mut self, name: &str) {
+        self.undo(&format!("the watcher got {name}"));
+        self.end_node();
+        if is_shutting_down() {
+            self.stop();
+        } else if self.exit.is_none() {
+            self.tell(&format!("got {name}; restarting the node. `paxosctl stop` keeps it down"));
         }
     }
 
@@ -417,6 +433,18 @@ impl Node {
             let _ = rustix::process::kill_process(pid, signal);
         }
     }
+}
+
+/// Returns whether systemd is shutting the host down. It would wait long for a watcher that stays.
+/// Other init systems soon kill all processes.
+fn is_shutting_down() -> bool {
+    // At the end of a shutdown, another program replaces systemd. The kernel cuts its name.
+    if system_text("/proc/1/comm").starts_with("systemd-shutdow") {
+        return true;
+    }
+    let mut ask = process::command("systemctl");
+    let answer = process::run(ask.arg("is-system-running"), "", Duration::from_secs(2));
+    answer.is_ok_and(|output| output.stdout.trim() == "stopping")
 }
 
 async fn exit_of(node: &mut Option<Node>) -> io::Result<ExitStatus> {

@@ -8,7 +8,8 @@ use monitoring::health;
 
 use super::preconditions::is_prepared;
 use super::{
-    Activation, Goal, HostPlan, Membership, Plan, Step, membership_of, operators, preconditions,
+    Activation, Goal, HostPlan, Membership, Plan, Step, lost_cluster, membership_of, operators,
+    preconditions,
 };
 use crate::cluster_state::NodeReport;
 use crate::error::{Error, Kind, Result};
@@ -240,7 +241,7 @@ pub(super) fn plan(
             preconditions::usable_folders(&[host], facts).map_err(|error| {
                 error.and_hint("to start the other nodes now, select them with `-n`")
             })?;
-            steps(host, found)?
+            steps(host, found).map_err(|error| lost_cluster::explain(error, inventory, facts))?
         } else {
             Vec::new()
         };

@@ -5,6 +5,7 @@ use monitoring::status::NodeStatus;
 use paxos_host::layout::UNFINISHED_BACKUP;
 use paxos_host::protocol::Boot;
 
+use super::lost_cluster;
 use super::membership::{has_members, has_started};
 use crate::error::{Error, Kind, Result};
 use crate::facts::{self, AllFacts, Data, Facts, Identity};
@@ -85,8 +86,9 @@ pub(super) fn all_hosts_for_new_cluster(inventory: &Inventory, facts: &AllFacts)
              hosts are reachable",
         )
         .hint(
-            "start or repair the host, or remove it from the inventory and add it later with \
-             `paxosctl member add`",
+            "start or repair the host. If the cluster has run before, this host may hold its last \
+             data. Only if the cluster is new, you can remove the host from the inventory, and add it \
+             later with `paxosctl member add`",
         ))
 }
 
@@ -322,14 +324,15 @@ pub(super) fn no_lost_disk(
         ));
     }
     let voters = || members.iter().copied().filter(|host| host.role == hosts::Role::Voter);
-    Err(error.hint(match 2 * voters().filter(is_blank).count() < voters().count() {
+    let error = error.hint(match 2 * voters().filter(is_blank).count() < voters().count() {
         true => replace_lost_disk(lost, free_id(inventory, facts)),
         false => {
             "if the data is on disks that are not mounted, mount them and run the command again. If a \
              majority of the disks is lost permanently, `paxosctl recover` saves the remaining data"
                 .to_owned()
         }
-    }))
+    });
+    Err(lost_cluster::explain(error, inventory, facts))
 }
 
 /// Returns an error if the data folder of a running node is gone or damaged, because the node could

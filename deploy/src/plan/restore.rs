@@ -8,7 +8,7 @@ use hosts::{Host, Inventory};
 use super::installed::is_installed;
 use super::preconditions::{is_prepared, move_data_away, unknown_files};
 use super::up::{host_plan, up};
-use super::{Activation, DesiredState, Plan, Quorum, Step, stop};
+use super::{Activation, DesiredState, Plan, Quorum, Step, lost_cluster, stop};
 use crate::backup::BackupFile;
 use crate::differences::Values;
 use crate::error::{Error, Kind, Result};
@@ -241,9 +241,10 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
         )));
     }
     if holders.is_empty() {
+        let restore = lost_cluster::restore_command(facts);
         return Err(Error::new(Kind::Guard, DOING)
             .because("no host of the inventory holds data of the cluster")
-            .hint("`paxosctl restore FILE` starts a new cluster from a backup"));
+            .hint(format!("{restore} starts a new cluster from a backup")));
     }
     Ok(holders)
 }

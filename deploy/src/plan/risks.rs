@@ -10,15 +10,16 @@ use std::net::SocketAddr;
 use hosts::Inventory;
 use serde::Serialize;
 
-use super::{Goal, HostPlan, Membership, Plan, Step, Undone, membership_of};
+use super::{Goal, HostPlan, Membership, Plan, Step, Undone, membership_of, preconditions};
 use crate::differences::{Difference, Key, Values};
 use crate::facts::{AllFacts, Facts};
 use crate::history::Author;
-use crate::{certificates, layout};
+use crate::{certificates, diagnosis, layout};
 
 /// The operator allows each kind separately, so a script that expects one risk takes no other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RiskKind {
+    EmptyCluster,
     Lockout,
     LessSecurity,
     NoBackups,
@@ -26,16 +27,19 @@ pub enum RiskKind {
     UndoOthers,
     UndoRollback,
     UndoStop,
+    VolatileStorage,
 }
 
 config::words!(RiskKind {
+    EmptyCluster = "empty-cluster",
     Lockout = "lockout",
     LessSecurity = "less-security",
     NoBackups = "no-backups",
     OtherCluster = "other-cluster",
     UndoOthers = "undo-others",
     UndoRollback = "undo-rollback",
-    UndoStop = "undo-stop"
+    UndoStop = "undo-stop",
+    VolatileStorage = "volatile-storage"
 });
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -48,7 +52,7 @@ pub struct Risk {
 }
 
 impl RiskKind {
-    fn risk(self, effect: impl Into<String>, remedy: impl Into<String>) -> Risk {
+    pub(super) fn risk(self, effect: impl Into<String>, remedy: impl Into<String>) -> Risk {
         Risk { kind: self, effect: effect.into(), remedy: remedy.into() }
     }
 }
@@ -68,6 +72,9 @@ impl Plan {
         if self.hosts.iter().any(|host| host.steps.contains(&Step::StopBackups)) {
             let remedy = "to keep them, write [backup] into the inventory again";
             risks.push(RiskKind::NoBackups.risk("switches the backups off", remedy));
+        }
+        for host in &self.hosts {
+            risks.extend(of_storage(inventory, host, facts));
         }
         // `start` has no other purpose, and a `member` command names its node.
         if matches!(self.goal, Goal::Inventory | Goal::Restarted) && self.change.is_none() {
@@ -122,6 +129,26 @@ fn of_foreign_node(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> 
         format!("acts on {}, whose node belongs to cluster {other}", host.name),
         "check the name of the cluster and the addresses of the hosts in the inventory",
     ))
+}
+
+/// Returns a risk for each volatile folder that the plan begins to use, or whose host it reboots. A node
+/// that uses such a folder already can be updated, stopped and started without a question.
+fn of_storage(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Vec<Risk> {
+    let (Some(host), Some(found)) = (inventory.host_by_id(plan.id), facts.get(&plan.id)) else {
+        return Vec::new();
+    };
+    let moves = plan.activation().is_some() && !preconditions::has_data_dir_of(host, found);
+    let (does, remedy) = if plan.reboots() {
+        ("reboots", "first move the node to a disk, or select the other hosts with `-n`")
+    } else if moves || plan.steps.contains(&Step::Format) {
+        ("installs", diagnosis::CHOOSE_A_DISK)
+    } else {
+        return Vec::new();
+    };
+    let risk = |folder| {
+        RiskKind::VolatileStorage.risk(format!("{does} {}, whose {folder}", host.name), remedy)
+    };
+    found.volatile_folders(host).into_iter().map(risk).collect()
 }
 
 /// Returns the risks of the release and the settings that the plan gives to one host.

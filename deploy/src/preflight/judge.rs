@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use hosts::Host;
-use monitoring::format::harmless_text;
-use paxos_host::protocol::{Boot, Disk, PortUse, Probe};
+use monitoring::format::{harmless_text, mebibytes};
+use paxos_host::protocol::{Boot, Disk, Folder, NODE_ACCOUNT, PortUse, Probe, Volatile};
 
 use super::{Examined, Finding, Outcome, SAMPLES, SYNCS};
 use crate::diagnosis;
@@ -17,6 +17,8 @@ const DISK_WARN_BYTES: u64 = 2 << 30;
 /// Snapshots and the journal need this many times the size of the data.
 const DISK_PER_DATA: u64 = 6;
 const DISK_FAIL_BYTES: u64 = 256 << 20;
+/// A release and two copies of `paxos-host` need about this much space in `deploy_dir`.
+const DEPLOY_FAIL_BYTES: u64 = 32 << 20;
 const INODES_FAIL: u64 = 1_000;
 const CLOCK_WARN_MS: i64 = 500;
 const CLOCK_FAIL_MS: i64 = 30_000;
@@ -38,7 +40,12 @@ fn fail(message: impl Into<String>) -> Judgement {
     (Outcome::Fail, message.into())
 }
 
-pub(super) fn host(host: &Host, architectures: &[String], examined: &Examined) -> Vec<Finding> {
+pub(super) fn host(
+    host: &Host,
+    architectures: &[String],
+    allows_volatile: bool,
+    examined: &Examined,
+) -> Vec<Finding> {
     let Examined { facts, probe, .. } = examined;
     let checks = [
         ("ssh", vec![login(host, facts)]),
@@ -46,11 +53,13 @@ pub(super) fn host(host: &Host, architectures: &[String], examined: &Examined) -
         ("folders", folders(host, facts, probe)),
         ("ports", ports(host, probe)),
         ("disk", vec![disk(host, facts)]),
-        ("fsync", syncs(host, probe)),
+        ("disk", deploy_disk(host, probe)),
+        ("storage", storage(host, examined, allows_volatile)),
+        ("fsync", syncs(host, facts, probe)),
         ("nofile", vec![nofile(host, facts, probe)]),
         ("clock", vec![clock(examined)]),
         ("logind", logind(host, facts, probe)),
-        ("boot", vec![boot(host, facts)]),
+        ("boot", vec![boot(host, facts, probe)]),
     ];
     let finding =
         |check, (result, message)| Finding { node: host.name.clone(), check, result, message };
@@ -139,7 +148,38 @@ fn folders(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     troubles
 }
 
-fn boot(host: &Host, facts: &Facts) -> Judgement {
+fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judgement> {
+    let remedy = diagnosis::CHOOSE_A_DISK;
+    let mut found = Vec::new();
+    for folder in examined.facts.volatile_folders(host) {
+        found.push(match allows_volatile {
+            true => warn(folder),
+            false => {
+                fail(format!("{folder}: {remedy}, or accept this with `--allow volatile-storage`"))
+            }
+        });
+    }
+    for (folder, path) in [(Folder::Data, &host.data_dir), (Folder::Deploy, &host.deploy_dir)] {
+        if examined.probe.mounted_by_hand.contains(&folder) {
+            found.push(warn(format!(
+                "the disk of {} is not in /etc/fstab, so the node may not start after a reboot: add \
+                 the disk there",
+                path.display()
+            )));
+        }
+    }
+    found
+}
+
+fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
+    if facts.service.offered == Boot::None && probe.is_refused_by_cron {
+        let account = if facts.user == "root" { NODE_ACCOUNT } else { &facts.user };
+        return fail(format!(
+            "nothing can start the node when this host starts, because cron refuses the account \
+             {account}: add it to /etc/cron.allow if this file exists, or remove it from \
+             /etc/cron.deny"
+        ));
+    }
     if let Some(damage) = facts.damage(&host.name) {
         return warn(damage.hint().to_string());
     }
@@ -161,7 +201,19 @@ fn boot(host: &Host, facts: &Facts) -> Judgement {
 
 fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
     let (mut held, mut fine) = (Vec::new(), Vec::new());
+    if probe.lacks_listen_address {
+        held.push(fail(format!(
+            "the host has no address {}: correct or remove `listen` in the inventory",
+            host.listen
+        )));
+    }
     for ((key, port), (_, found)) in host.ports().into_iter().zip(&probe.ports) {
+        if port < probe.lowest_port {
+            held.push(fail(format!(
+                "only root may listen on port {port}: choose a {key} from {} in the inventory",
+                probe.lowest_port
+            )));
+        }
         let holder = match found {
             PortUse::Free => {
                 fine.push(format!("{port} is free"));
@@ -199,7 +251,21 @@ fn disk(host: &Host, facts: &Facts) -> Judgement {
     }
 }
 
-fn syncs(host: &Host, probe: &Probe) -> Vec<Judgement> {
+fn deploy_disk(host: &Host, probe: &Probe) -> Vec<Judgement> {
+    let Some(disk) = probe.deploy_disk.filter(|disk| disk.free_bytes < DEPLOY_FAIL_BYTES) else {
+        return Vec::new();
+    };
+    let (free, deploy_dir) = (mebibytes(disk.free_bytes), host.deploy_dir.display());
+    vec![fail(format!(
+        "only {free} are free for the programs in {deploy_dir}: delete files on that disk"
+    ))]
+}
+
+fn syncs(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
+    // These syncs reach no disk. The check `storage` reports this.
+    if matches!(facts.volatile_data_dir, Some(Volatile::InMemory | Volatile::NeverSynced)) {
+        return Vec::new();
+    }
     let mut syncs = Vec::from_iter(probe.syncs_us.iter().map(|us| *us as f64 / 1e6));
     // Nothing was measured if the folder is not writable. The check `folders` reports this already.
     if syncs.is_empty() {
@@ -279,7 +345,7 @@ pub(super) fn together(probes: &[(Arc<Host>, Examined)]) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use paxos_host::protocol::{Cause, Folder, Machine, Trouble};
+    use paxos_host::protocol::{Cause, Machine, Trouble};
 
     use super::*;
 
@@ -305,7 +371,7 @@ mod tests {
     fn check(change: impl FnOnce(&mut Examined), expect: &[(&str, Outcome, &str)]) {
         let mut examined = sound();
         change(&mut examined);
-        let findings = super::host(&host(), &["x86_64".to_owned()], &examined);
+        let findings = super::host(&host(), &["x86_64".to_owned()], false, &examined);
         let odd: Vec<&Finding> =
             findings.iter().filter(|finding| finding.result != Outcome::Pass).collect();
         assert_eq!(odd.len(), expect.len(), "{odd:?}");
@@ -324,6 +390,8 @@ mod tests {
         check(|it| it.probe.ports[0].1 = held("redis"), &[("ports", Fail, "redis (pid 812)")]);
         check(|it| it.probe.ports[1].1 = held("etcd"), &[("ports", Fail, "peer_port")]);
         check(|it| it.probe.ports[0].1 = PortUse::Unknown, &[("ports", Fail, "another user")]);
+        check(|it| it.probe.lowest_port = 6380, &[("ports", Fail, "client_port from 6380")]);
+        check(|it| it.probe.lacks_listen_address = true, &[("ports", Fail, "`listen`")]);
         let disk = |free_bytes, free_inodes| Some(Disk { free_bytes, free_inodes });
         check(|it| it.facts.data_disk = disk(1 << 30, 9_999), &[("disk", Warn, "that disk soon")]);
         check(|it| it.facts.data_disk = disk(9 << 30, 5), &[("disk", Fail, "5 inodes")]);
@@ -350,6 +418,28 @@ mod tests {
             let trouble = || Trouble { folder: Folder::Deploy, place: "/opt".to_owned(), cause };
             check(|it| it.facts.troubles.push(trouble()), &[("folders", Fail, words)]);
             check(|it| it.probe.troubles.push(trouble()), &[("folders", Fail, words)]);
+        }
+    }
+
+    #[test]
+    fn host_whose_node_would_not_return_after_a_reboot_does_not_pass() {
+        use Outcome::{Fail, Warn};
+        let in_memory = |it: &mut Examined| it.facts.volatile_data_dir = Some(Volatile::InMemory);
+        check(in_memory, &[("storage", Fail, "data_dir /var/lib/paxos is in memory")]);
+        let temporary = Some(Volatile::Temporary);
+        check(|it| it.facts.volatile_deploy_dir = temporary, &[("storage", Fail, "/opt/paxos is")]);
+        check(|it| it.probe.mounted_by_hand = vec![Folder::Data], &[("storage", Warn, "fstab")]);
+        let small = Some(Disk { free_bytes: 1 << 20, free_inodes: 9_999 });
+        check(|it| it.probe.deploy_disk = small, &[("disk", Fail, "programs in /opt/paxos")]);
+        for (offered, expect) in [
+            (Boot::None, &[("boot", Fail, "account ops: add it to /etc/cron.allow")][..]),
+            (Boot::User, &[]),
+        ] {
+            let refused = |it: &mut Examined| {
+                it.probe.is_refused_by_cron = true;
+                it.facts.service.offered = offered;
+            };
+            check(refused, expect);
         }
     }
 

@@ -20,7 +20,7 @@ use super::configuration::Options;
 use super::destination::Destination;
 use super::known_hosts;
 use super::login::Connection;
-use super::text::last_lines;
+use super::text::excerpt;
 use crate::error::{Error, Kind, LoginFailure, Result};
 use crate::{diagnosis, digest};
 
@@ -228,12 +228,12 @@ impl Session {
             Failure::LockLost => error(Kind::Lock)
                 .because("another operator removed the lock that this command was holding, or it has expired"),
             Failure::Disk(text) => error(Kind::Remote)
-                .because(last_lines(&text, 8))
+                .because(excerpt(&text, 8))
                 .hint(format!("`paxosctl check -n {name}` shows what is wrong with the folders")),
-            Failure::BadBackup(text) => error(Kind::Usage).because(last_lines(&text, 8)).hint(
+            Failure::BadBackup(text) => error(Kind::Usage).because(excerpt(&text, 8)).hint(
                 "the file is damaged, is not a backup, or was written by a newer release: use another backup",
             ),
-            Failure::Other(text) => error(Kind::Remote).because(last_lines(&text, 12)),
+            Failure::Other(text) => error(Kind::Remote).because(excerpt(&text, 12)),
         }
     }
 

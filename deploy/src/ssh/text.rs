@@ -18,7 +18,12 @@ pub fn quote_path(path: &Path) -> String {
     quote(&path.display().to_string())
 }
 
-/// Returns the last lines of a text from a host, for a message.
+/// Returns the first lines and the last `count` lines of an error from a host, for a message.
+pub(crate) fn excerpt(text: &str, count: usize) -> String {
+    Vec::from_iter(paxos_host::excerpt(text, count).lines().map(harmless_text)).join("\n")
+}
+
+/// Returns the last lines of a log from a host, for a message.
 pub(crate) fn last_lines(text: &str, count: usize) -> String {
     let lines: Vec<&str> = text.trim().lines().collect();
     let last = lines[lines.len().saturating_sub(count)..].iter();

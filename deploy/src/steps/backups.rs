@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use monitoring::backup_job::Report;
-use paxos_host::protocol::{BackupEnvironment, WriteBackupJob};
+use monitoring::backup_job::{FailureKind, Report};
+use paxos_host::protocol::{BackupEnvironment, Boot, WriteBackupJob};
 
 use crate::error::{Kind, Result};
 use crate::fleet::Member;
 use crate::plan::HostPlan;
 use crate::run::Run;
-use crate::{backup_job, cluster_state, digest};
+use crate::{backup_job, cluster_state, digest, facts, render};
 
 const DOING: &str = "send a backup with the new settings";
 const ASK_EVERY: Duration = Duration::from_millis(500);
@@ -40,14 +40,30 @@ pub(crate) async fn try_once(run: &Run<'_>, member: &Member, plan: &HostPlan) ->
     run.progress.step(&plan.name, "sending a backup");
     let report = await_end(run, member, &trial).await?;
     if let Some(failure) = report.failure {
-        return Err(error().because(failure.reason).hint(format!(
+        let error = error().because(failure.reason).hint(format!(
             "correct [backup], its variables or the storage. Only {} has got the new settings",
             plan.name
-        )));
+        ));
+        let has_sandbox = facts::read(member).await.is_ok_and(|it| it.service.boot == Boot::System);
+        if failure.kind == FailureKind::CommandFailed && has_sandbox {
+            return Err(error.and_hint(&sandbox_hint(run, member)));
+        }
+        return Err(error);
     }
     let file = report.newest.map(|newest| newest.file).unwrap_or_default();
     run.progress.step(&plan.name, format!("sent {file}"));
     Ok(())
+}
+
+fn sandbox_hint(run: &Run<'_>, member: &Member) -> String {
+    let (name, unit) = (&member.host.name, render::setup(run.inventory, &member.host).unit);
+    format!(
+        "if the storage is a folder of the host: the sandbox of systemd hides /home and /tmp, and \
+         makes all other folders read-only, except data_dir. Prefer storage on another machine. To \
+         allow a folder, run `systemctl edit {unit}` as root on {name}, and add the lines [Service] \
+         and ReadWritePaths=FOLDER. Then run `paxosctl stop -n {name}` and `paxosctl start -n \
+         {name}`. Repeat this for each voter"
+    )
 }
 
 async fn await_end(run: &Run<'_>, member: &Member, trial: &str) -> Result<Report> {

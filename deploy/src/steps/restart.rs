@@ -25,7 +25,7 @@ use crate::error::{Error, Kind, Result};
 use crate::fleet::Member;
 use crate::plan::{HostPlan, Step};
 use crate::run::Run;
-use crate::ssh::last_lines;
+use crate::ssh::excerpt;
 use crate::steps::wait_healthy::{self, TRIAL_WATCHED_FOR};
 use crate::steps::{change, connect_members, start_stop};
 
@@ -229,7 +229,7 @@ fn returned(run: &Run<'_>, plan: &HostPlan, failed: &FailedTrial) -> Error {
     run.progress.step(name, format!("went back to release {former} and its former settings"));
     Error::new(Kind::Remote, "the node does not work with its new release and settings")
         .on(&**name)
-        .because(last_lines(&failed.why, 13))
+        .because(excerpt(&failed.why, 13))
         .because(format!("{name} runs release {former} and its former settings again"))
         .hint(
             "correct this release or its settings, then run the command again. If the node only needs \

@@ -103,12 +103,12 @@ impl Cluster {
     }
 }
 
-/// The watcher ends if its node stops in an orderly way.
+/// After this signal, the simulated node has a final exit code. So its watcher ends too.
 impl Drop for Cluster {
     fn drop(&mut self) {
         let starts = fs::read_to_string(self.sshd.folder.path().join("n1-data/starts"));
         if let Some(pid) = starts.unwrap_or_default().lines().last() {
-            let _ = Command::new("kill").arg(pid).output();
+            let _ = Command::new("kill").args(["-USR2", pid]).output();
         }
     }
 }

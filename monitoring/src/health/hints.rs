@@ -33,7 +33,7 @@ impl View<'_> {
         }
         let urgent = findings.partition_point(|finding| finding.severity < Severity::Advice);
         let (urgent, advice) = findings.split_at(urgent);
-        hints.extend(urgent.iter().map(Finding::hint));
+        hints.extend(self.urgent_hints(urgent));
         let hint = |(sample, row)| {
             self.isolation_hint(sample)
                 .map(Hint::from)
@@ -61,6 +61,28 @@ impl View<'_> {
         if rows.iter().any(Row::is_marked) {
             hints.push("`!` marks a node that does not count towards the quorum".to_owned().into());
         }
+        hints
+    }
+
+    /// If too many voters have lost their data folders, none of them can be replaced, and their memory
+    /// may hold the last copy of the data. Then one hint replaces the next steps of these nodes.
+    fn urgent_hints(&self, urgent: &[Finding]) -> Vec<Hint> {
+        let is_lost = |it: &&&NodeStatus| it.has_lost_data && self.configuration.is_voter(it.id);
+        let lost = Vec::from_iter(self.statuses.iter().filter(is_lost));
+        if lost.is_empty() || self.configuration.voters().count() >= self.quorum + lost.len() {
+            return urgent.iter().map(Finding::hint).collect();
+        }
+        let names = Vec::from_iter(lost.iter().map(|status| status.name.as_str())).join(", ");
+        let mut hints = vec![Hint::from(format!(
+            "the data folder is gone on {names}, so too few voters could start again: do not stop \
+             them yet. If the folders were only moved or unmounted, put them back. Otherwise save \
+             the data now, with `paxosctl export redis://HOST` into an empty Redis. After `paxosctl \
+             stop --all`, `paxosctl recover` starts a new cluster from the remaining disks, or \
+             `paxosctl restore --set-aside FILE` from a backup"
+        ))];
+        let replaced = Vec::from_iter(lost.iter().filter_map(|it| findings::unreliable(it)));
+        let others = urgent.iter().filter(|it| replaced.iter().all(|lost| lost.what != it.what));
+        hints.extend(others.map(Finding::hint));
         hints
     }
 

@@ -18,9 +18,10 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use crate::status::backup_files::Environment;
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// The job keeps this much of the newest output. A report has only its last characters.
-const OUTPUT_BYTES_MAX: usize = 256 << 10;
-const REPORTED_CHARACTERS_MAX: usize = 600;
+/// The job keeps this much of the beginning of the output, and as much of its end.
+const KEPT_BYTES: usize = 128 << 10;
+/// A report has this much of both. A program may name the cause first, before a stack trace.
+const REPORTED_CHARACTERS: usize = 300;
 /// A shorter value, such as `1` or `s3`, is no secret, and hiding it would damage other words.
 const SECRET_BYTES_MIN: usize = 4;
 
@@ -62,7 +63,7 @@ impl Sender {
             ),
             Some(_) => return Ok(()),
         };
-        let said = self.end_without_secrets(&output);
+        let said = self.excerpt_without_secrets(&output);
         let colon = if said.is_empty() { "" } else { ": " };
         Err(kind.because(format!("{program} {what}{colon}{said}")))
     }
@@ -92,8 +93,10 @@ impl Sender {
         loop {
             let status = child.try_wait()?;
             // An error means that the pipe is empty now.
-            let _ = pipe.take(OUTPUT_BYTES_MAX as u64).read_to_end(&mut output);
-            output.drain(..output.len().saturating_sub(OUTPUT_BYTES_MAX));
+            let _ = pipe.take(2 * KEPT_BYTES as u64).read_to_end(&mut output);
+            if output.len() > 2 * KEPT_BYTES {
+                output.drain(KEPT_BYTES..output.len() - KEPT_BYTES);
+            }
             if status.is_some() || began.elapsed() > self.within {
                 return Ok((status, output));
             }
@@ -101,8 +104,9 @@ impl Sender {
         }
     }
 
-    /// Returns the end of the output as one line, with `$NAME` in place of the value of each variable.
-    fn end_without_secrets(&self, output: &[u8]) -> String {
+    /// Returns the beginning and the end of the output as one line, with `$NAME` in place of the value
+    /// of each variable.
+    fn excerpt_without_secrets(&self, output: &[u8]) -> String {
         let mut text = String::from_utf8_lossy(output).into_owned();
         let mut secrets = Vec::new();
         for (name, value) in &self.environment {
@@ -116,7 +120,13 @@ impl Sender {
             text = text.replace(secret, &format!("${name}"));
         }
         let line = Vec::from_iter(text.split_whitespace()).join(" ");
-        line.chars().skip(line.chars().count().saturating_sub(REPORTED_CHARACTERS_MAX)).collect()
+        let length = line.chars().count();
+        if length <= 2 * REPORTED_CHARACTERS {
+            return line;
+        }
+        let beginning = String::from_iter(line.chars().take(REPORTED_CHARACTERS));
+        let end = String::from_iter(line.chars().skip(length - REPORTED_CHARACTERS));
+        format!("{beginning} ... {end}")
     }
 }
 
@@ -162,10 +172,11 @@ mod tests {
     }
 
     #[test]
-    fn failure_has_the_end_of_the_output_without_secrets() {
-        let line = "seq 99999; cat; echo no $KEY $LONG http://a:sesame@b/c >&2; exit 3";
+    fn failure_has_the_beginning_and_the_end_of_the_output_without_secrets() {
+        let line =
+            "echo cause $KEY; seq 99999; cat; echo no $KEY $LONG http://a:sesame@b/c >&2; exit 3";
         let reason = script(line).unwrap_err();
-        assert!(reason.starts_with("sh has ended with exit status: 3: "), "{reason}");
+        assert!(reason.starts_with("sh has ended with exit status: 3: cause $KEY 1 2"), "{reason}");
         assert!(
             reason.ends_with("no $KEY $LONG http://a:$URL@b/c") && reason.len() < 700,
             "{reason}"

@@ -73,7 +73,8 @@ class Cluster(Store):
         node = self._node_pid(host)
         watcher = int(Path(f"/proc/{node}/stat").read_text().split()[3])
         ends = [os.pidfd_open(node), os.pidfd_open(watcher)]
-        os.kill(watcher, how)
+        # After SIGTERM, a watcher would start its node again.
+        os.kill(watcher, signal.SIGINT if how == signal.SIGTERM else how)
         for end in ends:
             wait_until(f"the node of {host.name} ends", lambda: select.select([end], [], [], 1)[0])
             os.close(end)

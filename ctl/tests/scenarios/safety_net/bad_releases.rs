@@ -57,7 +57,7 @@ impl Trials {
                 "mount -t tmpfs -o size=4g,mode=755 disk /opt; cp -a /mnt/disk/opt/. /opt",
             );
         }
-        hosts.ctl(&["up"]).expect(0);
+        hosts.ctl(&["up", "--allow=volatile-storage"]).expect(0);
         let good = hosts.release_of("n1");
         Some(Trials { net, good })
     }

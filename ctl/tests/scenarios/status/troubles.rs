@@ -27,7 +27,7 @@ fn status_names_troubles_of_running_nodes_and_its_next_step_helps() {
     let cluster = Cluster { inventory: site.open_inventory_with(SMALL_FILES), site };
     let disk = "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=64m,nr_inodes=500,mode=755 none /var/lib/paxos";
     cluster.on_all(disk);
-    cluster.ctl(&["up"]).expect(0);
+    cluster.ctl(&["up", "--allow=volatile-storage"]).expect(0);
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
 
     one_small_memory_limit_refuses_all_writes(&cluster);
@@ -229,6 +229,6 @@ fn node_without_its_data_folder_is_replaced(cluster: &Cluster) {
     let text = fs::read_to_string(&cluster.inventory).unwrap();
     let text = text.replace("name = \"n3\"", "name = \"n4\"").replace("id = 3", "id = 4");
     fs::write(&cluster.inventory, text).unwrap();
-    cluster.ctl(&["member", "replace", "n3", "n4", "--yes"]).expect(0);
+    cluster.ctl(&["member", "replace", "n3", "n4", "--yes", "--allow=volatile-storage"]).expect(0);
     cluster.is_healthy_again();
 }

@@ -1,5 +1,7 @@
 //! What `paxosctl` can ask of a host. The table in [`super`] has the type of each answer.
 
+use std::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 
 use super::values::{Deployment, Holder, Setup, Trial};
@@ -69,6 +71,7 @@ pub struct ReadClock;
 /// Tests whether the host can run a node, and measures its disk. Leaves no file.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct RunProbe {
+    pub listen: IpAddr,
     pub ports: Vec<u16>,
     pub syncs: usize,
 }

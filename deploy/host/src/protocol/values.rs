@@ -119,6 +119,11 @@ pub struct Survey {
     pub data: DataFolder,
     pub data_disk: Option<Disk>,
     pub troubles: Vec<Trouble>,
+    pub volatile_deploy_dir: Option<Volatile>,
+    pub volatile_data_dir: Option<Volatile>,
+    /// True if a unit or a line of the crontab starts a watcher that is gone. So the host had a node,
+    /// and has lost its deploy folder.
+    pub has_orphaned_boot_entry: bool,
 }
 
 /// The digests of the files with which a host sends backups. `None` for a missing file.
@@ -231,6 +236,17 @@ pub struct Disk {
     pub free_inodes: u64,
 }
 
+/// Why the files in a folder can get lost, although no disk fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Volatile {
+    InMemory,
+    /// The file system ignores syncs.
+    NeverSynced,
+    /// The folder is in `/tmp` or `/var/tmp`.
+    Temporary,
+}
+
 /// Something is wrong with a folder of the node. `paxosctl` has the text and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
@@ -305,12 +321,21 @@ pub struct Probe {
     /// The troubles that only a write shows, such as a quota.
     pub troubles: Vec<Trouble>,
     pub ports: Vec<(u16, PortUse)>,
+    /// Only root may listen on a lower port.
+    pub lowest_port: u16,
+    /// True if the host does not have the address on which the node would listen.
+    pub lacks_listen_address: bool,
     /// The hard limit of open files for a login, and for the running node.
     pub nofile: u64,
     pub nofile_of_node: Option<u64>,
     pub syncs_us: Vec<u64>,
     /// True if systemd ends the processes of an account when it logs out.
     pub kills_user_processes: bool,
+    /// True if cron runs, but the account of the node may have no crontab.
+    pub is_refused_by_cron: bool,
+    /// The folders on disks that the host would not mount at its next boot.
+    pub mounted_by_hand: Vec<Folder>,
+    pub deploy_disk: Option<Disk>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

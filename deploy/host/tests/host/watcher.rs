@@ -4,7 +4,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use paxos_host::protocol::{
-    Boot, Format, KeepStopped, Page, ReadStatus, Select, SetUp, Stop, Wipe,
+    Boot, Format, KeepStopped, Page, ReadStatus, RunProbe, Select, SetUp, Stop, Wipe,
 };
 use rustix::process::Signal;
 
@@ -27,15 +27,51 @@ fn crashed_node_is_started_again_and_a_running_one_is_left_alone() {
 }
 
 #[test]
-fn watcher_ends_after_a_final_exit_code_and_after_an_orderly_stop() {
+fn watcher_ends_after_a_final_exit_code_and_after_the_removal_of_its_node() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
     host.kill_watcher();
+    host.sh("touch disk/data/tombstone");
     for (cause, code) in [(Signal::USR1, 74), (Signal::USR2, 4), (Signal::TERM, 0)] {
         let mut watcher = host.boot();
         signal(host.await_node(&mut serve, &first).pid, cause);
         assert_eq!(watcher.wait().unwrap().code(), Some(code));
     }
+}
+
+#[test]
+fn node_starts_again_after_sigterm_to_it_or_to_its_watcher() {
+    let host = Host::plain();
+    let (mut serve, first) = host.up();
+    let watchers = host.watchers();
+    for (is_watcher, cause) in [(false, Signal::TERM), (true, Signal::TERM), (true, Signal::HUP)] {
+        let node = host.await_node(&mut serve, &first).pid;
+        signal(if is_watcher { watchers[0] } else { node }, cause);
+        await_end(node);
+    }
+    let node = host.await_node(&mut serve, &first).pid;
+    assert_eq!(host.watchers(), watchers);
+    // systemd stops the unit in this way.
+    signal(watchers[0], Signal::INT);
+    await_end(watchers[0]);
+    await_end(node);
+}
+
+#[test]
+fn host_is_set_up_without_cron_if_cron_refuses_the_account() {
+    let host = Host::plain();
+    let mut cron = Command::new(host.add_tool("cron", "read line"));
+    let mut cron = cron.stdin(Stdio::piped()).spawn().unwrap();
+    host.add_tool("crontab", "echo 'no crontab for ops' >&2; exit 1");
+    let mut serve = host.locked();
+    eventually("cron", || (serve.ask(SURVEY).service.offered == Boot::Cron).then_some(()));
+    let refusal = "You (ops) are not allowed to use this program (crontab)";
+    host.add_tool("crontab", &format!("echo '{refusal}' >&2; exit 1"));
+    // No machine has this address, which is reserved for documents.
+    let probe = serve.ask(RunProbe { listen: [192, 0, 2, 77].into(), ports: Vec::new(), syncs: 0 });
+    assert!(probe.is_refused_by_cron && probe.lacks_listen_address, "{probe:?}");
+    assert_eq!(serve.ask(SetUp(host.setup())), Boot::None);
+    cron.wait().unwrap();
 }
 
 #[test]

@@ -1,0 +1,43 @@
+//! The file `INVENTORY.created`, which says that the cluster of an inventory with `[backup]` exists. If
+//! all hosts are replaced, nothing else shows this. `up` then asks before it creates an empty cluster.
+
+use std::fs;
+use std::path::PathBuf;
+
+use hosts::Inventory;
+
+use crate::common::{self, Context};
+
+pub fn is_recorded(context: &Context, inventory: &Inventory) -> bool {
+    let found = path(context).and_then(|path| fs::read_to_string(path).ok());
+    found.is_some_and(|text| text.lines().next() == Some(&inventory.cluster.name))
+}
+
+/// An error is ignored, because the folder of the inventory may be read-only.
+pub fn record(context: &Context, inventory: &Inventory) {
+    if context.global.dry_run || inventory.backup.is_none() || is_recorded(context, inventory) {
+        return;
+    }
+    let text = format!(
+        "{}\n# This cluster was created. If its hosts are blank, `paxosctl up` asks before it creates \
+         an empty one.\n# Keep this file with the inventory. `paxosctl destroy` removes it.\n",
+        inventory.cluster.name
+    );
+    if let Some(path) = path(context) {
+        let _ = common::write_atomically(&path, text);
+    }
+}
+
+pub fn forget(context: &Context) {
+    if let Some(path) = path(context).filter(|_| !context.global.dry_run) {
+        let _ = fs::remove_file(path);
+    }
+}
+
+/// Returns `None` if the inventory is not a file, such as stdin.
+fn path(context: &Context) -> Option<PathBuf> {
+    let inventory = context.global.inventory.canonicalize().ok().filter(|it| it.is_file())?;
+    let mut path = inventory.into_os_string();
+    path.push(".created");
+    Some(path.into())
+}

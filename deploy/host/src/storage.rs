@@ -1,0 +1,134 @@
+//! Finds out whether the folders of the node will still have their files after a reboot.
+
+use std::fs;
+use std::path::Path;
+
+use crate::files::{real_path, system_text};
+use crate::protocol::Volatile;
+
+/// The system deletes the files in these folders at boot, or when they are old.
+const TEMPORARY_FOLDERS: [&str; 2] = ["/tmp", "/var/tmp"];
+const TYPES_IN_MEMORY: [&str; 3] = ["tmpfs", "ramfs", "devtmpfs"];
+/// The name of a block device in memory is one of these texts, and a number.
+const DEVICES_IN_MEMORY: [&str; 2] = ["/dev/ram", "/dev/zram"];
+
+/// A line of `/proc/self/mounts` or `/etc/fstab`.
+#[derive(Debug)]
+pub(crate) struct Mount<'a> {
+    source: &'a str,
+    pub(crate) place: &'a Path,
+    kind: &'a str,
+    pub(crate) options: Vec<&'a str>,
+}
+
+pub(crate) fn mounts(table: &str) -> Vec<Mount<'_>> {
+    let mut found = Vec::new();
+    for line in table.lines().filter(|line| !line.trim_start().starts_with('#')) {
+        if let [source, place, kind, options, ..] = Vec::from_iter(line.split_whitespace())[..] {
+            let options = options.split(',').collect();
+            found.push(Mount { source, place: Path::new(place), kind, options });
+        }
+    }
+    found
+}
+
+/// Returns the mount that holds `path`. Of several mounts at the same place, the last one is visible.
+pub(crate) fn holder<'a>(path: &Path, mounts: &'a [Mount<'a>]) -> Option<&'a Mount<'a>> {
+    let above = mounts.iter().filter(|mount| path.starts_with(mount.place));
+    above.max_by_key(|mount| mount.place.components().count())
+}
+
+/// Returns why the files in `folder` can get lost on a sound host.
+pub(crate) fn volatile(folder: &Path) -> Option<Volatile> {
+    let table = system_text("/proc/self/mounts");
+    let mounts = mounts(&table);
+    // A link that leads to a disk can get lost too.
+    let links = folder.ancestors().filter(|place| place.is_symlink()).filter_map(Path::parent);
+    links.chain([folder]).find_map(|place| judge(&real_path(place), &mounts))
+}
+
+fn judge(path: &Path, mounts: &[Mount<'_>]) -> Option<Volatile> {
+    let mount = holder(path, mounts)?;
+    // An overlay writes to its upper folder. A container does not see this folder.
+    let upper = mount.options.iter().find_map(|option| option.strip_prefix("upperdir="));
+    let upper = upper.map(Path::new).filter(|upper| upper.exists());
+    if is_in_memory(mount) || upper.and_then(|it| holder(it, mounts)).is_some_and(is_in_memory) {
+        return Some(Volatile::InMemory);
+    }
+    if mount.options.iter().any(|option| ["volatile", "fsync=volatile"].contains(option)) {
+        return Some(Volatile::NeverSynced);
+    }
+    TEMPORARY_FOLDERS.iter().any(|folder| path.starts_with(folder)).then_some(Volatile::Temporary)
+}
+
+fn is_in_memory(mount: &Mount<'_>) -> bool {
+    let device = mount.source.trim_end_matches(|c: char| c.is_ascii_digit());
+    TYPES_IN_MEMORY.contains(&mount.kind) || DEVICES_IN_MEMORY.contains(&device)
+}
+
+/// Returns whether `folder` is on a disk that neither `/etc/fstab` nor a mount unit names.
+pub(crate) fn is_mounted_by_hand(folder: &Path) -> bool {
+    let files = fs::read_dir("/etc/systemd/system").into_iter().flatten().flatten();
+    let units = files.map(|file| file.path()).filter(|it| it.extension() == Some("mount".as_ref()));
+    let units = String::from_iter(units.map(|unit| system_text(unit) + "\n"));
+    let (table, fstab) = (system_text("/proc/self/mounts"), system_text("/etc/fstab"));
+    let mut at_boot = Vec::from_iter(mounts(&fstab).iter().map(|mount| mount.place));
+    at_boot.extend(units.lines().filter_map(|line| line.strip_prefix("Where=")).map(Path::new));
+    is_unlisted(&real_path(folder), &mounts(&table), &at_boot)
+}
+
+/// `at_boot` has the places at which the host mounts something when it boots.
+fn is_unlisted(path: &Path, mounts: &[Mount<'_>], at_boot: &[&Path]) -> bool {
+    // A container lists no disks, and gets them from outside.
+    if !at_boot.contains(&Path::new("/")) {
+        return false;
+    }
+    let Some(disk) = holder(path, mounts).filter(|it| it.source.starts_with("/dev/")) else {
+        return false;
+    };
+    !mounts.iter().any(|mount| mount.source == disk.source && at_boot.contains(&mount.place))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TABLE: &str = "run /run tmpfs rw\n/dev/vda / ext4 rw\n/dev/vdb /run/media/b xfs rw\n\
+        none /ram ramfs rw\n/dev/zram0 /zram ext4 rw\n/dev/ram12 /brd ext4 rw\n\
+        none /covered tmpfs rw\n/dev/vdc /covered ext4 rw\n/dev/vda /bound ext4 rw\n\
+        shm /proc tmpfs rw\no /live overlay rw,upperdir=/proc/self\n\
+        o /container overlay rw,upperdir=/run/outside/upper\no /fast overlay rw,fsync=volatile";
+
+    #[test]
+    fn storage_that_loses_its_files_is_told_from_a_disk() {
+        let judged = |path: &str| judge(Path::new(path), &mounts(TABLE));
+        for path in ["/run/paxos", "/ram", "/zram/a", "/brd/a", "/live/a"] {
+            assert_eq!(judged(path), Some(Volatile::InMemory), "{path}");
+        }
+        assert_eq!(judged("/fast/a"), Some(Volatile::NeverSynced));
+        assert_eq!(judged("/tmp/a"), Some(Volatile::Temporary));
+        assert_eq!(judged("/var/tmp/a"), Some(Volatile::Temporary));
+        for path in ["/var/lib/a", "/tmpdata", "/run/media/b/a", "/covered/a", "/container/a"] {
+            assert_eq!(judged(path), None, "{path}");
+        }
+    }
+
+    #[test]
+    fn link_in_a_temporary_folder_is_volatile_too() {
+        let folder = tempfile::tempdir_in("/tmp").unwrap();
+        std::os::unix::fs::symlink("/usr", folder.path().join("link")).unwrap();
+        assert!(volatile(&folder.path().join("link/paxos")).is_some());
+    }
+
+    #[test]
+    fn disk_that_no_boot_mounts_is_found() {
+        let is_unlisted = |path: &str, at_boot: &[&str]| {
+            let at_boot = Vec::from_iter(at_boot.iter().map(Path::new));
+            is_unlisted(Path::new(path), &mounts(TABLE), &at_boot)
+        };
+        assert!(is_unlisted("/covered/a", &["/"]));
+        assert!(!is_unlisted("/covered/a", &["/", "/covered/"]));
+        assert!(!is_unlisted("/covered/a", &[]), "a container");
+        assert!(!is_unlisted("/bound/a", &["/"]), "a folder of the first disk");
+    }
+}

@@ -1,0 +1,96 @@
+//! Tells a cluster that has lost all its data from one that was never created. The first one needs
+//! `restore`, because `up` would give its clients an empty cluster.
+//!
+//! | what is lost | what shows the former cluster | `up` |
+//! |---|---|---|
+//! | the data folders | `members.toml` in a deploy folder | refuses |
+//! | the deploy folders too | a unit or a line of a crontab | asks |
+//! | the whole hosts | a file beside an inventory with `[backup]` | asks |
+//!
+//! `destroy` removes all three. An interrupted first `up` leaves none of them.
+
+use hosts::Inventory;
+use paxos_host::protocol::Cause;
+
+use super::membership::has_members;
+use super::{Plan, Risk, RiskKind, Step};
+use crate::error::Error;
+use crate::facts::{AllFacts, Data, Facts};
+use crate::layout;
+
+/// Returns the next step, if most of the `host_count` hosts were read and none of them holds data.
+pub fn advice(host_count: usize, facts: &AllFacts) -> Option<String> {
+    if 2 * facts.len() <= host_count || !facts.values().all(is_empty) {
+        return None;
+    }
+    if facts.len() < host_count {
+        return Some(
+            "no host that was read holds data of a cluster. If the cluster has run before, repair the \
+             other hosts, and run `paxosctl recover`. If their data is lost too, `paxosctl restore \
+             FILE` starts the cluster from a backup"
+                .to_owned(),
+        );
+    }
+    if has_members(facts) || has_orphaned_boot_entry(facts) {
+        let remedy = remedy(facts);
+        return Some(format!("the cluster has run on these hosts, but its data is gone: {remedy}"));
+    }
+    Some(
+        "no host holds data of a cluster. If the cluster has run before, `paxosctl restore FILE` \
+         brings its data back from a backup. Only for a new, empty cluster, run `paxosctl up`"
+            .to_owned(),
+    )
+}
+
+/// Replaces the hint of `error` by the [`advice`], if there is one.
+pub(super) fn explain(error: Error, inventory: &Inventory, facts: &AllFacts) -> Error {
+    match advice(inventory.hosts.len(), facts) {
+        Some(advice) => error.hint(advice),
+        None => error,
+    }
+}
+
+/// Returns a risk if `plan` creates an empty cluster where one has been. `is_recorded` is true if the
+/// operator's machine knows that the cluster of this inventory was created.
+pub fn risk(plan: &Plan, facts: &AllFacts, is_recorded: bool) -> Option<Risk> {
+    let has = |which: fn(&Step) -> bool| plan.hosts.iter().any(|it| it.steps.iter().any(which));
+    let is_empty_cluster = has(|step| *step == Step::WriteInitialMembers)
+        && !has(|step| matches!(step, Step::CopyBackup(_)))
+        && facts.values().all(is_empty);
+    // `destroy` keeps the releases. So the record is outdated if another operator has run it.
+    let has_new_host = facts.values().any(|found| found.releases.is_empty());
+    let has_existed = has_orphaned_boot_entry(facts) || is_recorded && has_new_host;
+    let effect = "creates an empty cluster in the place of one whose data is gone";
+    (is_empty_cluster && has_existed).then(|| RiskKind::EmptyCluster.risk(effect, remedy(facts)))
+}
+
+/// Returns whether the host has no data, and shows no other reason for this than a loss.
+fn is_empty(found: &Facts) -> bool {
+    found.data == Data::Blank
+        && found.process.is_none()
+        && found.data_left_in.is_none()
+        && found.backup.is_none()
+        && !found.files.contains_key(layout::WIPING)
+        && found.troubles.iter().all(|trouble| trouble.cause != Cause::Unmounted)
+}
+
+fn has_orphaned_boot_entry(facts: &AllFacts) -> bool {
+    facts.values().any(|found| found.has_orphaned_boot_entry)
+}
+
+fn remedy(facts: &AllFacts) -> String {
+    format!(
+        "if the data is on disks that are not mounted, mount them. Otherwise {} brings it back from a \
+         backup: see \"Back up and restore\" in deploy/OPERATIONS.md. Without a backup, `paxosctl \
+         destroy` gives the cluster up",
+        restore_command(facts)
+    )
+}
+
+/// `restore` needs `--set-aside` on a host that still belongs to a cluster.
+pub(super) fn restore_command(facts: &AllFacts) -> &'static str {
+    match has_members(facts) {
+        true => "`paxosctl restore --set-aside FILE`",
+        false => "`paxosctl restore FILE`",
+    }
+}
