@@ -18,13 +18,9 @@ const NOFILE_DEFAULT: u64 = 1_000_000;
 /// What the `crontab` of Debian, cronie, fcron and BusyBox says to an account that may not use it.
 const CRONTAB_REFUSALS: [&str; 3] = ["not allowed", "must be suid", "Permission denied"];
 
-pub(crate) fn has_systemd() -> bool {
-    Path::new("/run/systemd/system").is_dir()
-}
-
 /// Returns the best way to start the watcher at boot.
 pub(crate) fn offered(site: &Site, allows_systemd: bool) -> Boot {
-    if allows_systemd && has_systemd() {
+    if allows_systemd && process::has_systemd() {
         if site.is_root() {
             return Boot::System;
         }

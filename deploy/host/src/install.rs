@@ -92,7 +92,7 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
         })?;
     }
     account.run(|| authorize(&account, keys))?;
-    if boot::has_systemd() {
+    if process::has_systemd() {
         // Without logind this fails. Then cron starts the node, and `paxosctl check` says so.
         let _ = site.owner.tool(&["loginctl", "enable-linger", name], "");
     }
@@ -157,7 +157,7 @@ fn prepare(site: &mut Site) -> Result<()> {
 
 pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     prepare(site)?;
-    if !site.is_root() && setup.allows_systemd && boot::has_systemd() && !boot::lingers(site) {
+    if !site.is_root() && setup.allows_systemd && process::has_systemd() && !boot::lingers(site) {
         // polkit may allow this. Then `systemd --user` needs a moment to start.
         if site.owner.tool(&["loginctl", "enable-linger"], "").is_ok() {
             std::thread::sleep(Duration::from_secs(1));

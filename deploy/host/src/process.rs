@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{Read, Seek, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
@@ -44,6 +45,10 @@ pub(crate) fn search_path() -> String {
     let inherited = std::env::var("PATH").unwrap_or_default();
     let folders = inherited.split(':').filter(|folder| folder.starts_with('/'));
     folders.chain([SYSTEM_PATH]).collect::<Vec<_>>().join(":")
+}
+
+pub(crate) fn has_systemd() -> bool {
+    Path::new("/run/systemd/system").is_dir()
 }
 
 pub(crate) fn is_installed(program: &str) -> bool {

@@ -27,8 +27,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::account::own_uid;
 use crate::failure::{Context, fail};
-use crate::files::{Dir, last_lines, system_text};
-use crate::protocol::{Deployment, FailedTrial, Failure, STOP_BOUND};
+use crate::files::{Dir, last_lines};
+use crate::protocol::{Boot, Deployment, FailedTrial, Failure, Output, STOP_BOUND};
 use crate::state::{Installation, State, data_dir_in, last_data_dir};
 use crate::{layout, process};
 use backup_job::BackupJobs;
@@ -336,7 +336,9 @@ impl Watcher {
     fn on_signal(&mut self, name: &str) {
         self.undo(&format!("the watcher got {name}"));
         self.end_node();
-        if is_shutting_down() {
+        // systemd sends SIGINT to its own unit, also at a shutdown.
+        let is_unit = matches!(self.state.boot, Boot::System | Boot::User);
+        if !is_unit && is_shutting_down() {
             self.stop();
         } else if self.exit.is_none() {
             self.tell(&format!("got {name}; restarting the node. `paxosctl stop` keeps it down"));
@@ -438,13 +440,12 @@ impl Node {
 /// Returns whether systemd is shutting the host down. It would wait long for a watcher that stays.
 /// Other init systems soon kill all processes.
 fn is_shutting_down() -> bool {
-    // At the end of a shutdown, another program replaces systemd. The kernel cuts its name.
-    if system_text("/proc/1/comm").starts_with("systemd-shutdow") {
-        return true;
-    }
+    // During a shutdown, systemd may not answer at all.
+    let is_up =
+        |answer: Output| ["starting", "running", "degraded"].contains(&answer.stdout.trim());
     let mut ask = process::command("systemctl");
-    let answer = process::run(ask.arg("is-system-running"), "", Duration::from_secs(2));
-    answer.is_ok_and(|output| output.stdout.trim() == "stopping")
+    ask.arg("is-system-running");
+    process::has_systemd() && !process::run(&mut ask, "", ORDER_WITHIN).is_ok_and(is_up)
 }
 
 async fn exit_of(node: &mut Option<Node>) -> io::Result<ExitStatus> {

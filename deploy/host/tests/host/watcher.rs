@@ -42,6 +42,8 @@ fn watcher_ends_after_a_final_exit_code_and_after_the_removal_of_its_node() {
 #[test]
 fn node_starts_again_after_sigterm_to_it_or_to_its_watcher() {
     let host = Host::plain();
+    // The watcher asks systemd, if this machine has one, whether it is shutting down.
+    host.add_tool("systemctl", "echo running");
     let (mut serve, first) = host.up();
     let watchers = host.watchers();
     for (is_watcher, cause) in [(false, Signal::TERM), (true, Signal::TERM), (true, Signal::HUP)] {
