@@ -193,9 +193,7 @@ impl Facts {
             let why = match volatile {
                 Some(Volatile::InMemory) => "is in memory, so a reboot deletes its files",
                 Some(Volatile::NeverSynced) => "ignores syncs, so a power cut damages its files",
-                Some(Volatile::Temporary) => {
-                    "is temporary, so the system may delete its files at boot or when they are old"
-                }
+                Some(Volatile::Temporary) => "is temporary, so a reboot may delete its files",
                 None => continue,
             };
             found.push(format!("{key} {} {why}", path.display()));

@@ -6,8 +6,6 @@ use std::path::Path;
 use crate::files::{real_path, system_text};
 use crate::protocol::Volatile;
 
-/// The system deletes the files in these folders at boot, or when they are old.
-const TEMPORARY_FOLDERS: [&str; 2] = ["/tmp", "/var/tmp"];
 const TYPES_IN_MEMORY: [&str; 3] = ["tmpfs", "ramfs", "devtmpfs"];
 /// The name of a block device in memory is one of these texts, and a number.
 const DEVICES_IN_MEMORY: [&str; 2] = ["/dev/ram", "/dev/zram"];
@@ -58,7 +56,7 @@ fn judge(path: &Path, mounts: &[Mount<'_>]) -> Option<Volatile> {
     if mount.options.iter().any(|option| ["volatile", "fsync=volatile"].contains(option)) {
         return Some(Volatile::NeverSynced);
     }
-    TEMPORARY_FOLDERS.iter().any(|folder| path.starts_with(folder)).then_some(Volatile::Temporary)
+    path.starts_with("/tmp").then_some(Volatile::Temporary)
 }
 
 fn is_in_memory(mount: &Mount<'_>) -> bool {
@@ -107,8 +105,7 @@ mod tests {
         }
         assert_eq!(judged("/fast/a"), Some(Volatile::NeverSynced));
         assert_eq!(judged("/tmp/a"), Some(Volatile::Temporary));
-        assert_eq!(judged("/var/tmp/a"), Some(Volatile::Temporary));
-        for path in ["/var/lib/a", "/tmpdata", "/run/media/b/a", "/covered/a", "/container/a"] {
+        for path in ["/var/tmp/a", "/tmpdata", "/run/media/b/a", "/covered/a", "/container/a"] {
             assert_eq!(judged(path), None, "{path}");
         }
     }

@@ -160,6 +160,12 @@ fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judge
         });
     }
     for (folder, path) in [(Folder::Data, &host.data_dir), (Folder::Deploy, &host.deploy_dir)] {
+        if path.starts_with("/var/tmp") {
+            let path = path.display();
+            found.push(warn(format!(
+                "the system may delete old files in {path}: use it only for tests"
+            )));
+        }
         if examined.probe.mounted_by_hand.contains(&folder) {
             found.push(warn(format!(
                 "the disk of {} is not in /etc/fstab, so the node may not start after a reboot: add \

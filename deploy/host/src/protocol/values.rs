@@ -243,7 +243,7 @@ pub enum Volatile {
     InMemory,
     /// The file system ignores syncs.
     NeverSynced,
-    /// The folder is in `/tmp` or `/var/tmp`.
+    /// The folder is in `/tmp`, which a boot empties.
     Temporary,
 }
 
