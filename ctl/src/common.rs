@@ -218,7 +218,8 @@ pub fn folder_error(dir: &Path) -> impl Fn(io::Error) -> Error {
         let error = file_error("write to the folder", dir)(cause);
         let error = error.hint("choose another folder with `--dir`");
         // Suggest `chown` only for our own folders, and never for the files of a colleague.
-        let is_ours = |folder: &&Path| folder.ends_with(".run") || folder.ends_with(".monitor");
+        let is_ours =
+            |folder: &&Path| [".run", ".monitor"].iter().any(|name| folder.ends_with(name));
         let Some(top) = dir.ancestors().find(is_ours).filter(|top| is_denied && top.exists())
         else {
             return error;
