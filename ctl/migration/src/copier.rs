@@ -176,8 +176,13 @@ impl<'a> Copier<'a> {
                 foreign.push(key);
             }
         }
+        self.look_at_target(foreign).await
+    }
+
+    /// Reads these keys at the target, and notes what programs have done to them.
+    async fn look_at_target(&mut self, mut keys: Vec<Key>) -> Result<()> {
         let worker = &mut self.workers[0];
-        for batch in batches(&mut foreign) {
+        for batch in batches(&mut keys) {
             let names: Vec<&[u8]> = batch.iter().map(|key| &*key.name).collect();
             worker.target.select(batch[0].db).await?;
             for (key, copy) in batch.iter().zip(reading::read(&mut worker.target, &names).await?) {
@@ -224,6 +229,9 @@ impl<'a> Copier<'a> {
 
     /// Does all tasks that are due, and returns their number. With `doing`, it shows the progress.
     pub(crate) async fn round(&mut self, doing: Option<&'static str>) -> Result<usize> {
+        // The target reports our own writes too. So only a look shows a pop right behind a copy.
+        let uncompared = self.ledger.take_uncompared();
+        self.look_at_target(uncompared).await?;
         let mut tasks = self.ledger.take_tasks(Instant::now());
         let kind = |(task, key): &(Task, Key)| (key.db, *task);
         tasks.sort_by_key(kind);

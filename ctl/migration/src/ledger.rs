@@ -55,6 +55,8 @@ pub(crate) struct Seen {
     /// What it will take at the target. Only [`Task::Inspect`] estimates this.
     pub(crate) memory_bytes: usize,
     pub(crate) digest: Digest,
+    /// Whether a copy of this value must have `digest`, even if the source has changed during the read.
+    pub(crate) is_consistent: bool,
 }
 
 /// The result of a task.
@@ -93,6 +95,10 @@ impl Entry {
     fn expected(&self) -> Option<Digest> {
         self.is_at_target.then(|| self.seen.clone().unwrap_or_default().digest)
     }
+
+    fn is_consistent(&self) -> bool {
+        self.seen.as_ref().is_some_and(|seen| seen.is_consistent)
+    }
 }
 
 #[derive(Default)]
@@ -109,6 +115,8 @@ pub(crate) struct Ledger {
     failed: HashMap<Key, String>,
     /// A key that a program has changed at the target. Another copy would let a popped job run twice.
     changed_at_target: Option<Key>,
+    /// Keys that need another copy before the last one was compared.
+    uncompared: Vec<Key>,
 }
 
 impl Ledger {
@@ -118,6 +126,9 @@ impl Ledger {
         self.failed.remove(&key);
         let entry = self.entries.entry(key.clone()).or_default();
         entry.failure_count = 0;
+        if entry.task == Some(Task::Compare) && task == Task::Copy && entry.is_consistent() {
+            self.uncompared.push(key.clone());
+        }
         if entry.task.replace(task).is_none() {
             self.queue.push(key);
         }
@@ -158,7 +169,7 @@ impl Ledger {
         }
     }
 
-    /// Takes the value of a key for which the target has reported a change that the move has not made.
+    /// Takes the value of a key at the target, which a program may have changed.
     pub(crate) fn note_copy(&mut self, key: &Key, copy: &Digest, now_ms: i64) {
         let Some(expected) = self.entries.get(key).and_then(Entry::expected) else { return };
         if copy.shows_write_since(&expected, now_ms) {
@@ -166,6 +177,11 @@ impl Ledger {
         } else if !copy.matches(&expected, now_ms) {
             self.doubt(key.clone());
         }
+    }
+
+    /// Returns the keys whose copies must go to [`Ledger::note_copy`] before the next round replaces them.
+    pub(crate) fn take_uncompared(&mut self) -> Vec<Key> {
+        std::mem::take(&mut self.uncompared)
     }
 
     pub(crate) fn changed_at_target(&self) -> Option<&Key> {
@@ -214,10 +230,11 @@ impl Ledger {
     fn record(&mut self, task: Task, key: &Key, outcome: Outcome, took: Duration) {
         let entry = self.entries.get_mut(key).expect("a key with a task has an entry");
         self.unsupported.remove(key);
-        // If the source has changed too, the last read may have mixed two values. Then it proves nothing.
+        // If the source has changed too, the last read may have mixed two values. Only a consistent
+        // value then proves a change at the target.
         if let Outcome::Differs(found) = &outcome
             && let Some(expected) = entry.expected()
-            && found.original.has_content_of(&expected)
+            && (entry.is_consistent() || found.original.has_content_of(&expected))
             && found.copy.shows_write_since(&expected, found.now_ms)
         {
             self.changed_at_target = Some(key.clone());

@@ -1,5 +1,7 @@
 //! The content of one key in memory, and the commands that create it.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 
 use crate::pipeline::{Pipeline, word};
@@ -70,6 +72,19 @@ impl Value {
             size.element_bytes_max = size.element_bytes_max.max(length);
         }
         size
+    }
+
+    /// Whether a server holds exactly this value after [`Value::write`]. If a key changes between its
+    /// pages, a scan can return a name with two values, and the parts of a stream may not fit together.
+    pub(crate) fn is_consistent(&self) -> bool {
+        match &self.content {
+            Content::Scanned(Scanned::Hash | Scanned::SortedSet, elements) => {
+                let mut names = HashSet::with_capacity(elements.len());
+                elements.iter().all(|element| names.insert(&element.name))
+            }
+            Content::Stream(_) => false,
+            _ => true,
+        }
     }
 
     /// Adds the commands that give `key` this value, whatever it holds now.

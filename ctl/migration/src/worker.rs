@@ -96,7 +96,8 @@ impl Worker<'_> {
                     Task::Inspect => memory::in_redis(key, &value),
                     _ => 0,
                 };
-                let seen = Seen { weight_bytes: size.weight_bytes, memory_bytes, digest };
+                let (weight_bytes, is_consistent) = (size.weight_bytes, value.is_consistent());
+                let seen = Seen { weight_bytes, memory_bytes, digest, is_consistent };
                 return Ok((value, Some(seen)));
             }
         };

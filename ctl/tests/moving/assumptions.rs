@@ -131,6 +131,25 @@ async fn job_that_is_taken_at_the_target_ends_the_move_with_the_name_of_its_key(
     }
 }
 
+/// The worker takes its job in the moment of the first copy. The next copy of the busy queue would put it back.
+#[tokio::test]
+async fn worker_that_waits_at_the_target_is_noticed_although_the_source_changes_too() {
+    let Some(pair) = Pair::start() else { return };
+    pair.fill();
+    pair.source.call("RPUSH jobs a b");
+    let mut worker = std::net::TcpStream::connect(&pair.plan.target.address).unwrap();
+    std::io::Write::write_all(&mut worker, b"BLPOP jobs 0\r\n").unwrap();
+    let is_blocked = || pair.target.call("INFO clients").contains("blocked_clients:1");
+    wait::blocking::until("the worker waits", is_blocked);
+    let script = |step: &str| {
+        if step == "copying" {
+            pair.source.call("RPUSH jobs c");
+        }
+    };
+    let result = migration::run(&pair.plan, &Script(&script)).await;
+    assert!(matches!(&result, Err(Error::TargetIsBusy(key)) if key.contains("jobs")), "{result:?}");
+}
+
 #[tokio::test]
 async fn all_that_stays_behind_is_named_even_if_it_appears_during_the_move() {
     let Some(mut pair) = Pair::start() else { return };
