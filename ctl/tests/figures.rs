@@ -2,6 +2,7 @@
 
 use ctl::local::{LocalCluster, metric};
 use proof::client::{Client, CommandResult, Target};
+use serde_json::Value;
 use wait::until;
 
 use crate::local_cluster::{SOON, TestCluster, admin, as_by_default, call, start, status_of};
@@ -112,4 +113,7 @@ async fn lag_of_a_dead_follower_equals_the_slots_since_its_death_or_is_unknown()
     let http = if new_leader == leader { of_leader } else { of_other };
     assert_eq!(metric(http, "paxos_is_leader").await, Some(1.0));
     assert_eq!(metric(http, &lag).await, None, "the whole log is not its lag");
+    let page = monitoring::http::get(&http.to_string(), "/cluster", SOON).await.unwrap();
+    let graph = &serde_json::from_str::<Value>(&page.text).unwrap()["graphs"][2];
+    assert!(graph["text"] == "unknown" && graph["values"][0].is_null(), "{graph}");
 }

@@ -178,7 +178,11 @@ fn graphs_of(judged: &ClusterStatus, points: &[Point]) -> Vec<Graph> {
         begins_at_zero: false,
     };
     let lags = judged.rows.iter().filter_map(|row| Some((row.lag_slots?, &row.node)));
+    let follows = |row: &&Row| !matches!(row.state, State::Leader | State::NonMember);
     let lag = match lags.max() {
+        _ if judged.rows.iter().filter(follows).any(|row| row.lag_slots.is_none()) => {
+            "unknown".to_owned()
+        }
         None => "-".to_owned(),
         Some((0, _)) => "0".to_owned(),
         Some((slots, node)) => format!("{} ({node})", grouped(slots)),

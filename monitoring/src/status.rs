@@ -86,7 +86,7 @@ pub struct NodeStatus {
     /// Remaining time of the lease that allows this node to serve reads alone.
     pub lease_remaining_us: u64,
     pub peers: Vec<Peer>,
-    /// The largest lag of a follower, as the leader reports it. `None` without such a report.
+    /// The largest lag of a follower, as the leader reports it. `None` if the leader or any lag is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub largest_lag_slots: Option<u64>,
     /// Why new clients should not use this node. `None` if it serves them. `/readyz` shows the same.

@@ -40,9 +40,10 @@ impl ClusterFigures {
 
     pub(super) fn receive(&mut self, from: NodeId, figures: Figures) {
         self.set_leader_changes(self.leader_changes.merge(figures.leader_changes));
-        if let Some(slots) = figures.lag_slots {
-            self.lag_slots = Some((from, slots));
-        }
+        self.lag_slots = match figures.lag_slots {
+            Some(slots) => Some((from, slots)),
+            None => self.lag_slots.filter(|(leader, _)| *leader != from),
+        };
     }
 
     /// Returns the figures if the peers should get them now. Only a leader has a `lag_slots`.

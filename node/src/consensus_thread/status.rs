@@ -162,8 +162,8 @@ impl ConsensusThread {
         if leader != self.setup.identity.id {
             return self.figures.lag_slots(leader);
         }
-        let known = peers.iter().filter(|peer| !peer.lag_is_unknown);
-        Some(known.map(|peer| peer.lag_slots).max().unwrap_or(0))
+        let is_known = peers.iter().all(|peer| !peer.lag_is_unknown);
+        is_known.then(|| peers.iter().map(|peer| peer.lag_slots).max().unwrap_or(0))
     }
 
     /// Returns the status of each peer. The lag is 0 if this node does not lead, because only a

@@ -8,7 +8,7 @@ use paxos::Ballot;
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Figures {
     pub leader_changes: LeaderChanges,
-    /// The largest lag of a follower, if the sender leads.
+    /// The largest lag of a follower, if the sender leads and knows the lag of all followers.
     pub lag_slots: Option<u64>,
 }
 
