@@ -1,5 +1,6 @@
-//! The file `INVENTORY.created`, which says that the cluster of an inventory with `[backup]` exists. If
-//! all hosts are replaced, nothing else shows this. `up` then asks before it creates an empty cluster.
+//! The file `INVENTORY.created`, which says that the cluster of an inventory has data worth restoring.
+//! `restore` writes it, and so does `up` if the inventory has `[backup]`. If all hosts are replaced, nothing
+//! else shows the former cluster. `up` then asks before it creates an empty one.
 
 use std::fs;
 use std::path::PathBuf;
@@ -15,7 +16,7 @@ pub fn is_recorded(context: &Context, inventory: &Inventory) -> bool {
 
 /// An error is ignored, because the folder of the inventory may be read-only.
 pub fn record(context: &Context, inventory: &Inventory) {
-    if context.global.dry_run || inventory.backup.is_none() || is_recorded(context, inventory) {
+    if context.global.dry_run || is_recorded(context, inventory) {
         return;
     }
     let text = format!(

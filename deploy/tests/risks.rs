@@ -204,7 +204,7 @@ fn empty_cluster_is_a_risk_only_where_a_cluster_has_been() {
     for found in world.facts.values_mut() {
         found.releases.push("a".repeat(12));
     }
-    assert!(!asks(&world, true), "another operator has run `destroy`");
+    assert!(asks(&world, true), "an interrupted `restore` has copied the release");
     world.of(3).has_orphaned_boot_entry = true;
     assert!(asks(&world, false));
     assert_eq!(lost_cluster::risk(&restore(&world), &world.facts, true), None);

@@ -171,7 +171,6 @@ impl Restore<'_> {
             // Ignore the error, because only `recover` writes this file.
             let _ = std::fs::remove_file(backup_file::unfinished_mark(&self.file.path));
         }
-        created::record(context, inventory);
         monitor::follow_members(inventory, fleet, context).await;
         if applied.report(context, self.command, json!({ "file": self.file })) {
             context.say_next("");
@@ -207,8 +206,11 @@ impl Change for Restore<'_> {
         plan::restore(self.desired, facts, &self.file, self.set_aside)
     }
 
-    fn confirm(&self, _: &Context, _: &Plan, _: &AllFacts) -> Result<()> {
-        (self.confirm)()
+    fn confirm(&self, context: &Context, _: &Plan, _: &AllFacts) -> Result<()> {
+        (self.confirm)()?;
+        // If this command is interrupted, `up` must not create an empty cluster in silence.
+        created::record(context, self.desired.inventory);
+        Ok(())
     }
 
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {

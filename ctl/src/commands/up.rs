@@ -123,7 +123,9 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let verb = if args.no_restart { "up --no-restart" } else { "up" };
     let command = verb.to_owned() + &context.selection_flags();
     let applied = apply(context, &inventory, &fleet, &args.options.lock, &command, &up).await?;
-    created::record(context, &inventory);
+    if inventory.backup.is_some() {
+        created::record(context, &inventory);
+    }
     monitor::follow_members(&inventory, &fleet, context).await;
     if let Some(path) = &args.out {
         saved::write(&applied.plan, path)?;

@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | the data folders | `members.toml` in a deploy folder | refuses |
 //! | the deploy folders too | a unit or a line of a crontab | asks |
-//! | the whole hosts | a file beside an inventory with `[backup]` | asks |
+//! | the whole hosts | a file beside the inventory, after `[backup]` or `restore` | asks |
 //!
 //! `destroy` removes all three. An interrupted first `up` leaves none of them.
 
@@ -57,9 +57,7 @@ pub fn risk(plan: &Plan, facts: &AllFacts, is_recorded: bool) -> Option<Risk> {
     let is_empty_cluster = has(|step| *step == Step::WriteInitialMembers)
         && !has(|step| matches!(step, Step::CopyBackup(_)))
         && facts.values().all(is_empty);
-    // `destroy` keeps the releases. So the record is outdated if another operator has run it.
-    let has_new_host = facts.values().any(|found| found.releases.is_empty());
-    let has_existed = has_orphaned_boot_entry(facts) || is_recorded && has_new_host;
+    let has_existed = is_recorded || has_orphaned_boot_entry(facts);
     let effect = "creates an empty cluster in the place of one whose data is gone";
     (is_empty_cluster && has_existed).then(|| RiskKind::EmptyCluster.risk(effect, remedy(facts)))
 }
