@@ -114,7 +114,9 @@ impl Digest {
         /// More than two clocks may differ, because this answer ends a move.
         const MARGIN_MS: i64 = 5_000;
         let may_have_expired = before.deadline.is_some_and(|ms| is_due(ms, now_ms + MARGIN_MS));
-        !self.has_content_of(before) && !may_have_expired
+        // Two values that are about to expire have passed as equal, so `before` may never have been copied.
+        let are_both_gone = [self, before].iter().all(|it| it.is_gone(now_ms + MARGIN_MS));
+        !self.has_content_of(before) && !may_have_expired && !are_both_gone
     }
 
     pub(crate) fn is_gone(&self, now_ms: i64) -> bool {
@@ -199,6 +201,16 @@ mod tests {
                 assert_eq!(matches, group == other_group, "{one:?} {other:?}");
             }
         }
+    }
+
+    #[test]
+    fn older_copy_that_has_passed_as_equal_is_no_write_at_the_target() {
+        let soon = Some(NOW_MS + 10);
+        let original = Digest::of(&scanned(Scanned::Hash, &[("a", "2", soon)]));
+        let copy =
+            Digest::of(&Value { deadline: soon, ..scanned(Scanned::Hash, &[("a", "1", None)]) });
+        assert!(copy.matches(&original, NOW_MS) && !copy.shows_write_since(&original, NOW_MS));
+        assert!(Digest::of(&string("new", None)).shows_write_since(&original, NOW_MS));
     }
 
     #[test]
