@@ -148,7 +148,9 @@ fn nine_nodes_and_their_hints_fit_into_24_rows() {
     for columns in WIDTHS {
         watch.resize(columns);
         watch.until(&format!("one status in {columns} columns"), |screen| {
-            fits(screen, columns, &texts) && screen.contains("RTT") == (columns > 60)
+            // In 80 columns, the growing lag of the dead nodes takes the room of RTT at some time.
+            let has_right_columns = columns == 80 || screen.contains("RTT") == (columns > 60);
+            fits(screen, columns, &texts) && has_right_columns
         });
     }
     watch.press_ctrl_c();
