@@ -26,8 +26,8 @@ ARCH   := x86_64 aarch64
 export CARGO_INCREMENTAL := 0
 
 .PHONY: help compile compile-dev compile-dist dist-setup dist clean run soak up gen down kill show ssh_up ssh_down ssh_show test bench greedy sim \
-        lab_up lab_down monitor_up monitor_down check style docs test-setup mutants model measures fuzz nemesis \
-        compat failover move upgrade test-hosts test-dist test-fresh test-long
+        lab_up lab_down monitor_up monitor_down check style docs lints quick-setup test-setup mutants model measures fuzz nemesis \
+        compat failover move upgrade test-full test-dist test-fresh test-long
 
 help: ## list all targets
 	@sed -n 's/^\([a-z_-]*\):.*## \(.*\)/  \1|\2/p' $(MAKEFILE_LIST) | column -t -s '|' 2>/dev/null \
@@ -161,7 +161,7 @@ greedy: compile-dev ## measure how each kind of greedy client affects a normal c
 export PAXOS_PROGRAMS := $(CURDIR)/$(BIN)
 
 # The measurements run one after the other, because each needs the whole machine. They need root, to drop
-# packets. With STRICT they fail if a result is worse than promised. `make test` does not check this,
+# packets. With STRICT they fail if a result is worse than promised. `make test-full` does not check this,
 # because it runs several tests at the same time.
 measures: compile ## measure snapshots, join and restart with KEYS keys, and ROUNDS fail-overs, leadership transfers and faults (needs root)
 	STRICT=1 KEYS=$(or $(KEYS),1000000) cargo test --locked --profile quick -p ctl --test all -- --include-ignored --nocapture --test-threads=1 measures::
@@ -169,10 +169,9 @@ measures: compile ## measure snapshots, join and restart with KEYS keys, and ROU
 	  --test all -- --nocapture --test-threads=1 failover:: failover_dropped:: handover::
 	ROUNDS=$(or $(ROUNDS),100) cargo test --locked --profile quick -p ctl --test all -- --nocapture no_doubt::
 
-# Uses the same build as `make test`: clippy-driver compiles like rustc, and also reports lints. PROFILE=sim
-# takes longer to build but runs faster. Use it for tens of thousands of seeds. Without `--bins`, cargo would
-# build the build scripts with other settings, and then everything again.
-sim: export RUSTC_WORKSPACE_WRAPPER = $(if $(PROFILE),,$(shell clippy-driver --version >/dev/null 2>&1 && echo clippy-driver))
+# Uses the same build as `make test`. PROFILE=sim takes longer to build but runs faster. Use it for tens of
+# thousands of seeds. Without `--bins`, cargo would build the build scripts with other settings, and then
+# everything again.
 sim: ## simulate the protocol and whole nodes with SEEDS random seeds, starting at FROM=n, on all cores
 	SEEDS=$(SEEDS) cargo test --locked $(if $(PROFILE),--profile '$(PROFILE)',--bins) --workspace \
 	  --features node/mutants,paxos/mutants,journal/mutants --test simulator -- --nocapture seeds pitfall_21
@@ -208,15 +207,17 @@ style: ## check the format of the code
 docs: ## check the documentation in the code, for example its links
 	RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --quiet
 
-check: style docs ## check format, docs and lints, without running tests
-	cargo clippy --locked --workspace --all-targets -- -D warnings
+lints: ## check the lints of clippy
+	cargo clippy --locked --workspace --all-targets --features node/mutants,paxos/mutants,journal/mutants --quiet -- -D warnings
+
+check: style lints docs ## check format, lints and docs, without running tests
+
+test: quick-setup $(if $(TESTS),compile-dev,compile) ## run the quick suite: unit tests, simulators, killed nodes, a cluster over ssh; TESTS=text runs any tests with this name instead
+	@$(if $(TESTS),.ci/skips .ci/tests $(TESTS),.ci/quick-tests)
 
 # Skipped tests are listed at the end, with the reasons. With PAXOS_REQUIRE=all, a skipped test is a failure.
-test: test-setup compile-dev style ## check the format, show lints, and run the tests; SUITE=ci adds the scenarios, TESTS=text selects by name
-	@.ci/skips .ci/tests $(if $(SUITE),--suite '$(SUITE)') $(TESTS)
-
-test-hosts: test-setup compile-dev ## run the scenarios with ssh hosts and make targets, which `make test` leaves out (needs root)
-	@.ci/skips .ci/tests --suite ci scenarios::
+test-full: test-setup compile-dev ## run all tests except the long runs: test hosts, mutants, Redis, browsers, Docker (needs root, and installs about 35 packages)
+	@.ci/skips .ci/tests $(if $(SUITE),--suite '$(SUITE)')
 
 test-dist: test-setup compile-dev compile-dist ## test the optimised programs of `make dist`: their packages, a cluster with both processors, and the node under all faults (needs root)
 	@for arch in $(ARCH); do .ci/setup emulate $$arch; done
@@ -231,13 +232,16 @@ test-fresh: $(if $(filter package,$(FRESH_PARTS)),test-setup compile-dev dist) #
 test-arm: compile ## check under emulation that ARM computes the same bytes: golden log, scripts, a mixed cluster; ARM_NODE=another paxos-node
 	@$(SCRIPTS)/test-arm $(if $(ARM_NODE),'$(ARM_NODE)')
 
-test-setup:
+quick-setup:
 	@.ci/setup test
+
+test-setup:
+	@.ci/setup full
 
 # Takes hours. Each part can also run alone. .github/workflows/long.yml runs them every night.
 test-long: ## run all tests, also those that take hours: the optimised build, 100 000 new seeds, all models and mutants, 10 minutes of faults, soak, all measurements
 	@.ci/setup long
-	$(MAKE) test SUITE=all FROM=$$(date +%s)00000
+	$(MAKE) test-full SUITE=all FROM=$$(date +%s)00000
 	$(MAKE) test-dist
 	$(MAKE) test-fresh
 	$(MAKE) sim SEEDS=100000 PROFILE=sim FROM=$$(date +%s)00000

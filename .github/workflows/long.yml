@@ -19,7 +19,7 @@ jobs:
       fail-fast: false
       matrix:
         target:
-          - test SUITE=all FROM=$(date +%s)00000
+          - test-full SUITE=all FROM=$(date +%s)00000
           - test-dist
           - test-fresh
           - sim SEEDS=100000 PROFILE=sim FROM=$(date +%s)00000

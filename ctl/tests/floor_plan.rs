@@ -39,15 +39,6 @@ const CRATES: [(&str, &str, &[&str]); 23] = [
     ("monitoring", "monitoring", &[]),
 ];
 
-/// The packages that this project was ordered with, for each folder of a crate that must use them.
-const PACKAGES: [(&str, &[&str]); 5] = [
-    ("ctl", &["clap"]),
-    ("config", &["serde", "toml"]),
-    ("deploy", &["openssh", "tokio"]),
-    ("monitoring", &["prometheus", "tracing"]),
-    ("node", &["clap", "prometheus", "serde", "tokio", "tracing", "tracing-appender"]),
-];
-
 /// Returns the names in `[dependencies]` of a manifest. Dependencies that only tests use are
 /// ignored.
 fn dependencies(manifest: &Path) -> BTreeSet<String> {
@@ -68,19 +59,6 @@ fn crates_import_each_other_as_the_floor_plan_says() {
         let allowed: BTreeSet<&str> = allowed.iter().copied().collect();
         let unplanned: Vec<_> = found.difference(&allowed).collect();
         assert!(unplanned.is_empty(), "{name} imports {unplanned:?}, which the floor plan forbids");
-    }
-}
-
-#[test]
-fn ordered_packages_are_used_by_their_crates() {
-    for (folder, packages) in PACKAGES {
-        let code: String =
-            sources(&format!("{folder}/src")).iter().map(|(_, text)| code(text)).collect();
-        for package in packages {
-            let path = format!("{}::", package.replace('-', "_"));
-            let is_used = names_behind(&path, &code).next().is_some();
-            assert!(is_used, "no code in {folder}/src uses the package {package}");
-        }
     }
 }
 

@@ -20,7 +20,7 @@ const NOT_RUN: &[&str] = &[
     "test-dist",
     "test",
     "test-fresh",
-    "test-hosts",
+    "test-full",
     "test-long",
     "check",
     "measures",
@@ -175,19 +175,6 @@ fn messages_name_existing_commands() {
     assert!(commands.len() > 25, "only {commands:?} were found");
     let wrong: Vec<&String> = commands.iter().filter(|words| refusal(words).is_some()).collect();
     assert!(wrong.is_empty(), "these commands of paxosctl are named, but do not exist: {wrong:?}");
-}
-
-/// A test must run each command of a `sh` block, with these or other options.
-#[test]
-fn scripts_of_the_guides_use_tested_commands() {
-    let tests = tests();
-    for command in Guide::all().iter().flat_map(Guide::scripts).flatten() {
-        let Some(arguments) = command.strip_prefix("paxosctl ") else { continue };
-        let is_verb = |word: &&str| word.chars().all(|c| c.is_ascii_lowercase());
-        let verbs: Vec<&str> = arguments.split_whitespace().take_while(is_verb).collect();
-        let call = format!("[\"{}\"", verbs.join("\", \""));
-        assert!(tests.contains(&call), "no test runs `{command}`");
-    }
 }
 
 /// A script that creates a cluster must have commands of `five_minutes.rs`, in the same order.

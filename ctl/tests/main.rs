@@ -1,6 +1,6 @@
 //! All tests with real nodes and real hosts. They are one program, because building and linking one
 //! program for each file would take longer than many of the tests. For example,
-//! `make test TESTS=locks::` runs the tests of `locks.rs`.
+//! `cargo test -p ctl --test all locks::` runs the tests of `locks.rs`.
 
 mod bad_input;
 mod cannot_serve;

@@ -17,7 +17,7 @@ fn debug_programs() -> PathBuf {
 }
 
 fn existing(program: PathBuf) -> PathBuf {
-    assert!(program.is_file(), "{} is missing; run `make test TESTS=NAME`", program.display());
+    assert!(program.is_file(), "{} is missing; run `cargo build` first", program.display());
     program
 }
 

@@ -1,5 +1,5 @@
 //! Scenarios with ssh hosts, containers, make targets and benchmarks. Many of them take minutes, so
-//! `make test` leaves them out. `make test-hosts` and CI run them.
+//! Most of them need root. `make test-full` runs them.
 
 mod backup;
 mod bench;

@@ -3,6 +3,7 @@
 
 mod sshd;
 mod trials;
+mod whole_way;
 
 use std::fs;
 use std::io::Write;
@@ -109,7 +110,7 @@ async fn answer_to_a_dropped_request_is_not_taken_for_the_next_one() {
 #[tokio::test]
 async fn silent_followed_log_does_not_keep_ssh_running() {
     let Some(sshd) = Sshd::start() else { return };
-    sshd.give_folders_away();
+    sshd.give_folders_away("n1");
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     let request = ReadLogs { lines: 1, grep: None, follows: true };
     let followed = session.follow("follow", request, |_| ());
@@ -237,7 +238,7 @@ async fn host_without_a_writable_folder_can_be_skipped() {
 #[tokio::test]
 async fn files_arrive_whole_or_not_at_all() {
     let Some(sshd) = Sshd::start() else { return };
-    sshd.give_folders_away();
+    sshd.give_folders_away("n1");
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     session.ask("take the lock", TakeLock(Default::default())).await.unwrap();
     let clear = deploy::protocol::ClearRecovery { keeps_folder: true };

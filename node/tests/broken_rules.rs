@@ -3,7 +3,7 @@
 //! `paxos/tests/mutants.rs` does the same for the rules of the protocol.
 //!
 //! This command prints a table of the rules and the failed tests: `cargo test -p node --features
-//! mutants --test all mutant -- --nocapture`
+//! mutants --test node mutant -- --nocapture`
 
 #[cfg(feature = "mutants")]
 #[macro_use]

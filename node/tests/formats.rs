@@ -6,7 +6,7 @@
 //! To change a format, give it a new version number. CONTRIBUTING.md says how long the old
 //! one stays. Then this command writes a file with an example of the new version:
 //! ```text
-//! FORMATS=write cargo test -p node --test all formats
+//! FORMATS=write cargo test -p node --test node formats
 //! ```
 //! This command writes missing files, and never changes an existing one.
 

@@ -1,6 +1,6 @@
 //! The tests of the node, except the simulator. They are one program, because building and linking
 //! one program for each file would take longer than many of the tests. `cargo test -p node --test
-//! all pages` runs the tests of `pages.rs`.
+//! node pages` runs the tests of `pages.rs`.
 
 mod addresses;
 mod broken_rules;

@@ -5,7 +5,7 @@
 //! A cluster uses a new version only when every member supports it. A program that does not support
 //! it stops before the first slot with the new version.
 //!
-//! Run these tests with `cargo test -p node --features mutants --test all next_release`.
+//! Run these tests with `cargo test -p node --features mutants --test node next_release`.
 
 use crate::processes::{Process, Site};
 use wait::blocking::until;

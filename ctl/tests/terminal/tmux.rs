@@ -2,12 +2,14 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use crate::skipped;
-use wait::PATIENCE;
 use wait::blocking::within;
 
 pub(crate) const ROWS: usize = 24;
+/// A picture takes about a second, or ten with the start of nine nodes on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Dropping this value closes the terminal, which ends its programs.
 pub(crate) struct Tmux {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -36,12 +37,18 @@ impl Sshd {
         // sshd needs this empty folder. Ignore errors: if this user has no right to create the
         // folder, the system has already created it.
         let _ = fs::create_dir_all("/run/sshd");
+        // No test may change the real crontab of this account.
+        fs::create_dir(path("bin")).unwrap();
+        fs::write(path("bin/crontab"), "#!/bin/sh\necho 'not allowed' >&2; exit 1\n").unwrap();
+        fs::set_permissions(path("bin/crontab"), fs::Permissions::from_mode(0o755)).unwrap();
         let port = free_port();
         let config = format!(
             "ListenAddress 127.0.0.1:{port}\nHostKey {}\nAuthorizedKeysFile {}\nPidFile none\n\
-             PasswordAuthentication no\nKbdInteractiveAuthentication no\nStrictModes no\nUsePAM no\n",
+             PasswordAuthentication no\nKbdInteractiveAuthentication no\nStrictModes no\nUsePAM no\n\
+             SetEnv PATH={}:/usr/local/bin:/usr/bin:/bin\n",
             path("host_key").display(),
-            path("authorized_keys").display()
+            path("authorized_keys").display(),
+            path("bin").display()
         );
         fs::write(path("sshd_config"), config).unwrap();
         let process = Command::new(sshd)
@@ -92,11 +99,11 @@ impl Sshd {
         }
     }
 
-    /// Creates the folders of n1. Root gives them to another account, because it would otherwise
+    /// Creates the folders of a node. Root gives them to another account, because it would otherwise
     /// create an account for the node on this machine.
-    pub(crate) fn give_folders_away(&self) {
-        let give = "mkdir -p n1 n1-data && chmod 755 . && chown -R daemon n1 n1-data";
-        Command::new("sh").args(["-c", give]).current_dir(&self.folder).output().unwrap();
+    pub(crate) fn give_folders_away(&self, name: &str) {
+        let give = "mkdir -p $0 $0-data && chmod 755 . && chown -R daemon $0 $0-data";
+        Command::new("sh").args(["-c", give, name]).current_dir(&self.folder).output().unwrap();
     }
 
     /// Returns an inventory and its connected hosts, named n1, n2 and so on. All of them are this
@@ -144,7 +151,7 @@ impl Drop for Sshd {
 /// Returns the `paxos-host` that Cargo has built for the tests of that crate.
 pub(crate) fn host_program() -> PathBuf {
     let path = std::env::current_exe().unwrap().parent().unwrap().with_file_name("paxos-host");
-    assert!(path.exists(), "{} is missing: run the tests with `--workspace`", path.display());
+    assert!(path.exists(), "{} is missing: run `cargo build` first", path.display());
     path
 }
 

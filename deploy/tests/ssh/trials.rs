@@ -30,7 +30,7 @@ struct Cluster {
 impl Cluster {
     async fn start() -> Option<Cluster> {
         let sshd = Sshd::start()?;
-        sshd.give_folders_away();
+        sshd.give_folders_away("n1");
         let (inventory, fleet) = sshd.hosts(&["n1", "n2"]).await;
         let (n1, path) = (&fleet.members[0], |name: &str| sshd.folder.path().join(name));
         n1.session.ask("lock", TakeLock(Default::default())).await.unwrap();
@@ -70,7 +70,7 @@ impl Cluster {
         let identity =
             json!({ "id": 1, "cluster_uuid": "c0", "incarnation": "1f", "public_key": "ab" });
         fs::write(path("n1-data").join(layout::IDENTITY), identity.to_string()).unwrap();
-        sshd.give_folders_away();
+        sshd.give_folders_away("n1");
 
         let cluster = Cluster { inventory, fleet, old, new, sshd };
         cluster.set_status(HEALTHY);

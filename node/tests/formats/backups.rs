@@ -124,7 +124,7 @@ fn backups_of_all_store_versions_are_restored() {
         assert!(
             golden::path(&name).exists(),
             "node/tests/formats/{name} is missing. Add the new kinds of data of this store version to \
-             CONTENTS, run `FORMATS=write cargo test -p node --test all formats`, and commit the files"
+             CONTENTS, run `FORMATS=write cargo test -p node --test node formats`, and commit the files"
         );
         let facts = backup::check(&golden::path(&name)).expect(ADVICE).facts;
         assert_eq!((facts.store_version, facts.cluster_uuid), (version, "c1".repeat(16)));
