@@ -94,7 +94,8 @@ pub async fn take(
         .collect();
     followers.sort_by_key(|(_, other)| other.applied_slot);
     let sources = followers.into_iter().rev().map(|(member, _)| member).chain([leader]);
-    // A doubtful backup is better than none.
+    // If the files of all nodes were changed, use the leader anyway: a doubtful backup is better
+    // than none.
     let source = first_unchanged(sources, &found, progress).unwrap_or(leader);
     let mut attempt = 1;
     loop {
@@ -120,7 +121,8 @@ pub async fn take(
     }
 }
 
-/// Returns the first host whose node is as `up` has installed it. Reports the hosts before it.
+/// Returns the first host whose node is unchanged since `up` has installed it. Warns of each host
+/// that it skips.
 fn first_unchanged<'a>(
     members: impl Iterator<Item = &'a Member>,
     found: &AllFacts,

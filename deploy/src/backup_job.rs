@@ -41,8 +41,8 @@ pub fn environment(backup: &Backup) -> Result<BackupEnvironment> {
     Ok(BackupEnvironment::Replace(Secret(json)))
 }
 
-/// Parses `NAME=value`. Refuses a value that a shell would read differently, because the operator
-/// loads the same file into a shell to fetch a backup. Another password would be noticed too late.
+/// Parses `NAME=value`. Refuses a value that a shell would read differently. The operator loads the
+/// same file into a shell to fetch a backup, and would notice a different password only then.
 fn variable(line: &str) -> Result<(&str, &str), &'static str> {
     let is_name = |name: &str| {
         name.starts_with(|c: char| !c.is_ascii_digit())

@@ -33,7 +33,7 @@ use crate::status::backup_files::JobFiles;
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 const SERVES_WITHIN: Duration = Duration::from_secs(30);
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(3600);
-/// Time limit for each further per cent of a snapshot.
+/// The job gives up if the progress of a snapshot stays at the same per cent for this long.
 const PROGRESS_WITHIN: Duration = Duration::from_secs(120);
 /// The pause between two requests grows from the first value to the second, because the node writes
 /// each request into its trace.
@@ -66,7 +66,8 @@ pub fn run(config: &NodeConfig, config_path: &Path) -> Result<()> {
     job.attempt()
 }
 
-/// Protects the node from this process and its children, and lets them end with the watcher.
+/// Lowers the priority of this process and its children, so that they do not harm the node. Also
+/// makes them end when the watcher ends.
 fn prepare_process() -> Result<()> {
     if rustix::process::geteuid().is_root() {
         bail!("the backup job must not run as root: the watcher starts it");
@@ -77,7 +78,8 @@ fn prepare_process() -> Result<()> {
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
     let _ = rustix::process::nice(NICENESS);
     let _ = rustix::thread::set_name(c"paxos-backup");
-    // Only the watcher has the other end of stdin.
+    // Only the watcher has the other end of stdin. So the end of stdin means that the watcher is
+    // gone.
     std::thread::spawn(|| {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
         let _ = rustix::process::kill_current_process_group(Signal::KILL);
@@ -86,7 +88,8 @@ fn prepare_process() -> Result<()> {
 }
 
 impl Job<'_> {
-    /// Also copies the newest success of the other voters, so that it is still known if its host fails.
+    /// Waits until this host must send a backup. Meanwhile it copies the newest success of any
+    /// voter into its own report. So this success stays known if that voter fails.
     async fn await_turn(&mut self) -> Result<()> {
         loop {
             if let Some(own) = self.read_own_page().await {
@@ -114,7 +117,8 @@ impl Job<'_> {
         serde_json::from_str(&page.await.ok()?.text).ok()
     }
 
-    /// Records the attempt first, so that an attempt that ends in a crash is not repeated at once.
+    /// Sends one backup, and saves the outcome. It saves the start first, so that an attempt that
+    /// crashes is not repeated at once.
     fn attempt(&mut self) -> Result<()> {
         let time_ms = clock::now().wall_ms;
         self.report.attempt_ms = time_ms;
@@ -145,7 +149,7 @@ impl Job<'_> {
         written.with_context(|| format!("the backup job cannot write {}", path.display()))
     }
 
-    /// Returns the name of the backup.
+    /// Gives a current snapshot to the operator's command. Returns the file name of the backup.
     fn send(&self) -> Result<String, Failure> {
         let failure = |kind: FailureKind| move |error| kind.because(format!("{error:#}"));
         let NodeConfig { cluster, cluster_uuid, name, .. } = self.config;
@@ -195,8 +199,8 @@ impl Job<'_> {
         bail!("the node does not finish its snapshot; its disk may be full")
     }
 
-    /// Only a node that serves clients has current data: it is in contact with a quorum or a leader,
-    /// and lags by seconds at most.
+    /// Waits until the node serves clients, and returns its status. Only then is its data current:
+    /// the node reaches a quorum or a leader, and lags by seconds at most.
     fn await_service(&self) -> Result<NodeStatus> {
         let began = Instant::now();
         loop {
@@ -218,7 +222,8 @@ impl Job<'_> {
     }
 }
 
-/// Leaves out the voters that do not answer. This can only cause an additional backup.
+/// Returns the backup reports of the other voters. It leaves out voters that do not answer, which
+/// at worst causes an additional backup.
 async fn reports_of_others(own: &NodeStatus) -> Vec<Report> {
     let target = |voter: &Member| Target {
         node: voter.name.clone(),

@@ -1,6 +1,7 @@
 //! One socket, with or without TLS. No function waits, and each makes at most one read or write.
 //!
-//! The kernel reports only changes of a socket. So a connection remembers whether it can read and write.
+//! The kernel reports only when a socket becomes ready. So a connection remembers whether it can
+//! still read and write.
 
 use std::io::{self, BufRead, ErrorKind, Read, Write};
 use std::sync::Arc;
@@ -10,10 +11,11 @@ use mio::net::TcpStream;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
-/// Limits for one turn of a socket.
+/// Maximum length of one read and of one write, so that a busy socket does not delay the others.
 const READ_BYTES_MAX: usize = 64 << 10;
 const WRITE_BYTES_MAX: usize = 256 << 10;
-/// TLS takes further bytes only when the socket has the last ones. So it buffers at most this many.
+/// Maximum number of bytes that are encrypted at once. The next ones wait until the socket has
+/// taken these, so TLS buffers no more.
 const ENCRYPTED_BYTES_MAX: usize = 32 << 10;
 
 /// All connections read into the same buffers.
@@ -39,7 +41,8 @@ pub(crate) struct Connection {
 enum Input {
     Empty,
     Arrived,
-    /// The end or an error waits behind the last bytes. No further event will report it.
+    /// The peer has closed or failed, but unread bytes may remain. Read until the end, because no
+    /// further event will come.
     Ending,
     Ended,
 }
@@ -49,7 +52,7 @@ impl Connection {
         Connection { stream, tls: None, input: Input::Empty, is_writable: false }
     }
 
-    /// The certificate must be valid for the host in `address`.
+    /// Turns on TLS. The node's certificate must be valid for the host in `address`.
     pub(crate) fn encrypt(&mut self, config: &Arc<ClientConfig>, address: &str) -> io::Result<()> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let name = ServerName::try_from(host.trim_matches(['[', ']'])).map_err(io::Error::other)?;
@@ -101,7 +104,8 @@ impl Connection {
                 return end.map(|_| None);
             }
         };
-        // A short read has emptied the socket. This saves the read that would fail with `WouldBlock`.
+        // After a short read, the socket is empty. Noting this saves a read that would fail with
+        // `WouldBlock`.
         if count < READ_BYTES_MAX && self.input == Input::Arrived {
             self.input = Input::Empty;
         }

@@ -1,8 +1,9 @@
 //! Moves bytes between the sockets and the [`Gateway`], on one thread.
 //!
-//! In each *round*, every socket with work gets one *turn*: one read and one write of limited size. The
-//! bytes that a read causes are written at once. A tick comes between two rounds. So a busy gateway reads the
-//! answer to a heartbeat before it counts the next tick, and suspects no node because of its own load.
+//! In each *round*, every socket with work gets one *turn*: one read and one write of limited size.
+//! If a read produces bytes for other sockets, they are written at once. Ticks happen only between
+//! rounds. So a busy gateway reads the answer to a heartbeat before the next tick, and its own load
+//! makes no node look silent.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -28,16 +29,17 @@ const LISTENER: Token = Token(usize::MAX);
 const EVENTS_MAX: usize = 32 << 10;
 /// Maximum number of new clients in one round.
 const ACCEPTS_MAX: usize = 64;
-/// Open files for heartbeats, refused clients, the pages and name lookups.
+/// The number of open files that are reserved for heartbeats, refused clients, HTTP and DNS.
 const RESERVED_FILES: usize = 128;
-/// Maximum number of refused clients that are [`Peer::Closed`].
+/// How many connections the gateway accepts above its limit of clients, only to send them an error.
 const REFUSED_MAX: usize = 32;
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 /// The time limit for connecting to a node, and the time between two checks of this connection.
 const CHECK_TICKS: u64 = 20;
-/// A [`Peer::Closed`] ends when it has its replies, and has sent nothing for this long.
+/// A [`Peer::Closed`] is removed when it has received its replies, and has sent nothing for this
+/// long.
 const QUIET_TICKS: u64 = 3;
-/// After this time, it ends in any case, so that a client that only sends gets an error.
+/// A closed client is removed after this time, even if it still sends. It then gets a reset.
 const CLOSED_TICKS_MAX: u64 = 100;
 const STOP_WITHIN: Duration = Duration::from_secs(5);
 
@@ -58,7 +60,7 @@ pub(crate) struct EventLoop {
     new_links: NewLinks,
     tls: Option<Arc<rustls::ClientConfig>>,
     buffers: Buffers,
-    /// The entries that are no [`Peer::Node`].
+    /// The number of entries for clients, open or closed: all except [`Peer::Node`].
     client_count: usize,
     client_count_max: usize,
     began: Instant,
@@ -190,7 +192,8 @@ impl EventLoop {
             let socket = Socket(event.token().0 as u64);
             let Some(entry) = self.entries.get_mut(&socket) else { continue };
             entry.connection.note(event);
-            // No read or write may be due that would find this error.
+            // Handle the error of a client here if no read will follow. Otherwise the gateway might
+            // never notice it.
             let is_read = entry.connection.can_read() && self.gateway.may_read(socket);
             if event.is_error() && !is_read && matches!(entry.peer, Peer::Client) {
                 self.fail(socket, &ErrorKind::ConnectionReset.into());
@@ -211,7 +214,8 @@ impl EventLoop {
         self.follow_outputs();
         self.names.retain(|address| self.gateway.conditions().any(|(known, _)| known == address));
         self.report.tick(&self.gateway);
-        // No further event reports the clients that `accept_some` has left waiting.
+        // Try to accept again, because no new event reports the clients that `accept_some` has left
+        // waiting.
         self.has_new_clients = true;
     }
 
@@ -220,7 +224,8 @@ impl EventLoop {
         wanted.map(|(socket, _)| *socket).collect()
     }
 
-    /// Heartbeats find a dead node. This check finds a single dead link, for example behind a firewall.
+    /// Removes a closed client that is done, and fails a dead connection to a node. Heartbeats find
+    /// only dead nodes, but a firewall can also cut a single link.
     fn check(&mut self, socket: Socket) {
         let Some(entry) = self.entries.get_mut(&socket) else { return };
         entry.check_at_tick = self.tick + CHECK_TICKS;
@@ -232,7 +237,8 @@ impl EventLoop {
             Peer::Node { .. } if os::is_connecting(stream) || os::loses_all_packets(stream) => {
                 self.fail(socket, &io::Error::other("its machine does not answer"));
             }
-            // The link of a client that does not read may never be read.
+            // The link is connected, so it no longer counts as new. Its first answer may never be
+            // read if its client does not read.
             Peer::Node { .. } => self.new_links.forget(socket),
             Peer::Client => {}
         }
@@ -353,7 +359,8 @@ impl EventLoop {
         if entry.connection.can_write(unsent) {
             match entry.connection.write(unsent) {
                 Ok(count) => self.gateway.sent(socket, count),
-                // The last frames of a node say why it has closed. A read finds the end behind them.
+                // Ignore the error, because the node's last frames may say why it has closed. The
+                // next reads get these frames, and then the end.
                 Err(_) if matches!(entry.peer, Peer::Node { .. }) => {}
                 Err(error) => self.fail(socket, &error),
             }

@@ -1,7 +1,7 @@
 //! The sockets, the clock and the pages of a gateway. [`gateway_core`] makes all decisions about clients.
 //!
-//! [`start`] runs `event_loop.rs` on a thread of its own. No public function is generic or `async`,
-//! because the compiler would then build it as a part of `ctl`, which is not optimised.
+//! [`start`] runs `event_loop.rs` on a thread of its own. No public function is generic or `async`.
+//! The compiler would build such a function as a part of `ctl`, which is not optimised.
 
 mod connection;
 mod event_loop;

@@ -1,4 +1,4 @@
-//! The failures of a connection that only the user can mend, and what to do about them.
+//! Recognises connection errors that only the user can fix, and gives a hint for each.
 
 use std::io;
 
@@ -17,7 +17,7 @@ pub struct Mistake {
 #[error("it is the address of this gateway")]
 pub(crate) struct OwnAddress;
 
-/// Returns `None` if the error can pass by itself.
+/// Returns what the user should change, or `None` if the error may go away by itself.
 pub(crate) fn hint_for_error(error: &io::Error) -> Option<&'static str> {
     let inner = error.get_ref()?;
     if inner.is::<OwnAddress>() {

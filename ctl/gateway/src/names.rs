@@ -1,7 +1,7 @@
 //! Turns `host:port` into IP addresses, without waiting for DNS.
 //!
-//! Only a new connection for heartbeats chooses an address. Links follow this choice, because a name can
-//! have the addresses of several nodes, and heartbeats must watch the node that has the links.
+//! Only a new connection for heartbeats chooses an IP address, and links use the same one. A name
+//! can have the addresses of several nodes, and heartbeats must watch the node that the links use.
 
 use std::collections::BTreeMap;
 use std::io;

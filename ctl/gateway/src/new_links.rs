@@ -1,5 +1,5 @@
-//! Opens only some links to a node at a time. After a failure, thousands of clients move at once, but a node
-//! has only a thousand places for connections that have not logged in.
+//! Limits how many links to one node are being opened at the same time. After a failure, thousands
+//! of clients move at once. But a node accepts only a thousand connections that have not logged in.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The `host:port` of some nodes. They name the other members.
+    /// The `host:port` of some nodes. The gateway learns the other members from them.
     pub seeds: Vec<String>,
-    /// For the `host:port` of each node: where this machine reaches it. Other members are then not used.
+    /// Maps the `host:port` of each node to the address at which this machine reaches it. If set,
+    /// the gateway uses only these nodes.
     pub routes: Option<BTreeMap<String, String>>,
     /// The address for clients. With port 0, the system chooses a port.
     pub listen: SocketAddr,
@@ -19,7 +20,7 @@ pub struct Options {
     pub tls: Option<Arc<rustls::ClientConfig>>,
     /// How long a client waits for a node that can serve.
     pub hold: Duration,
-    /// The limit for the commands and replies of all clients.
+    /// Maximum memory for the commands and replies of all clients together.
     pub memory_bytes_max: usize,
 }
 

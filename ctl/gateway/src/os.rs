@@ -9,17 +9,18 @@ use mio::net::TcpStream;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 
-/// The kernel lowers this number to `net.core.somaxconn`.
+/// The length of the queue of new connections. The kernel lowers it to `net.core.somaxconn`.
 const BACKLOG: i32 = 65_535;
 /// Maximum number of unsent bytes that the kernel buffers for one socket. Its default is up to 4 MiB.
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
 /// The kernel probes a connection that is idle for this long.
 const LINK_IDLE: Duration = Duration::from_secs(10);
 const CLIENT_IDLE: Duration = Duration::from_secs(60);
-/// In a local network, so many retransmissions take three seconds.
+/// A link counts as dead after this many unanswered retransmissions or probes. In a local network,
+/// the retransmissions take three seconds.
 const UNANSWERED_PACKETS_MAX: u8 = 4;
 
-/// Accepted connections inherit the options of the listener.
+/// Opens a listener. Its accepted connections inherit its socket options.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
     socket.set_reuse_address(true)?;
@@ -46,8 +47,8 @@ fn configure(socket: &Socket, idle: Duration) -> io::Result<()> {
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(idle / 10))
 }
 
-/// Whether the other machine has stopped acknowledging data or probes. The option `TCP_USER_TIMEOUT` is no
-/// alternative, because it also ends a connection whose node only pauses reading.
+/// Whether the other machine has stopped acknowledging data or probes. `TCP_USER_TIMEOUT` cannot
+/// replace this check, because it also ends a connection whose node has only paused reading.
 pub(crate) fn loses_all_packets(stream: &TcpStream) -> bool {
     let [_, _, retransmissions, probes] = tcp_info(stream);
     retransmissions.max(probes) >= UNANSWERED_PACKETS_MAX
@@ -78,7 +79,8 @@ fn tcp_info(stream: &TcpStream) -> [u8; 4] {
 
 /// Whether a connection to `address` would arrive at the listener at `own`.
 pub(crate) fn leads_to(address: SocketAddr, own: SocketAddr) -> bool {
-    // The kernel reaches an address of this machine from this same address. No packet is sent.
+    // For an address of this machine, the kernel chooses the same address as the source. Connecting
+    // a UDP socket shows the source, and sends no packet.
     let source = || {
         let socket = UdpSocket::bind((own.ip(), 0))?;
         socket.connect(address)?;

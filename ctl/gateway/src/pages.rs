@@ -1,5 +1,6 @@
-//! `/metrics`, `/readyz` and `/healthz`, on a thread of their own. They show only numbers, so every address
-//! may read them. As at a node, `/healthz` does not depend on the cluster, because a restart would not help.
+//! Serves `/metrics`, `/readyz` and `/healthz` on a thread of its own. These pages show only
+//! numbers, so any address may read them. As at a node, `/healthz` ignores the state of the
+//! cluster, because restarting the gateway would not repair the cluster.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -16,7 +17,7 @@ use crate::metrics::Metrics;
 
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// A further connection replaces the oldest one.
+/// Maximum number of HTTP connections. At this limit, a new connection closes the oldest one.
 const CONNECTIONS_MAX: usize = 32;
 /// `/healthz` fails if the event loop has not ticked for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! Tells the user what happens: lines for the trace, metrics, and the mistakes that end a start.
+//! Reports to the user: writes the trace, updates the metrics, and ends a start with wrong options.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,10 +13,11 @@ use crate::mistakes::{Mistake, hint_for_condition, hint_for_error};
 
 /// The events of clients are summed up for this long, so that a thousand moves make one line.
 const SUMMARY_TICKS: u64 = 50;
-/// Time between two lines that say that no node serves. The first one waits for a normal election.
+/// Time between two warnings that no node serves. The first warning comes after `ELECTION_TICKS`,
+/// so that a normal election causes none.
 const REMINDER_TICKS: u64 = 600;
 const ELECTION_TICKS: u64 = 20;
-/// A start fails if all seeds show a mistake for this long.
+/// The start fails if every seed has shown a mistake of the user for this long.
 const MISTAKE_TICKS: u64 = 10;
 
 pub(crate) struct Report {
@@ -25,7 +26,7 @@ pub(crate) struct Report {
     phase: Phase,
     nodes: BTreeMap<String, Node>,
     summary: Option<Summary>,
-    /// Whether the last line about the whole gateway says that it is ready.
+    /// Whether the last trace line about readiness has said "ready".
     has_said_ready: bool,
     has_served: bool,
     unready_ticks: u64,
@@ -41,9 +42,10 @@ enum Phase {
 
 #[derive(Default)]
 struct Node {
-    /// The condition in the last line about this node.
+    /// The condition of this node that the trace has shown last.
     traced: Option<Condition>,
-    /// The hint for the error of the last connection for heartbeats.
+    /// The hint for the user, if the last connection for heartbeats has failed because of a
+    /// mistake.
     hint: Option<&'static str>,
 }
 
@@ -72,12 +74,14 @@ impl Report {
         }
     }
 
-    /// Whether clients must still wait, because the seeds may belong to different clusters.
+    /// Whether a seed has neither answered nor failed yet. Clients must wait meanwhile, because the
+    /// seeds may belong to different clusters.
     pub(crate) fn is_starting(&self) -> bool {
         self.phase == Phase::Starting
     }
 
-    /// Call this after each tick. Fails if the gateway has served no client, and waiting would not help.
+    /// Call this after each tick. Fails if the gateway cannot start: all seeds show a mistake of
+    /// the user, or they belong to different clusters.
     pub(crate) fn check_seeds(&mut self, gateway: &Gateway) -> Result<(), Vec<Mistake>> {
         let conditions = || gateway.conditions().map(|(_, condition)| condition);
         let mistakes = Vec::from_iter(gateway.conditions().filter_map(|(address, condition)| {
@@ -127,7 +131,8 @@ impl Report {
     fn trace_node(&mut self, address: &str, condition: Condition) {
         let hint = self.hint(address, &condition);
         let node = self.nodes.entry(address.to_owned()).or_default();
-        // Each new connection to a dead machine is silent before it fails.
+        // A dead machine alternates between silent and unreachable with each new connection. Trace
+        // this only once.
         let is_still_dead = condition == Condition::Silent
             && matches!(node.traced, Some(Condition::Unreachable(_)));
         if is_still_dead || node.traced.as_ref() == Some(&condition) {

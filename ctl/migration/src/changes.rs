@@ -1,8 +1,9 @@
-//! Collects the names of the keys that change at one side. A task for each master reads them all the time.
+//! Collects the names of the keys that change at the source or the target. One background task for
+//! each master receives them.
 //!
-//! They come from `CLIENT TRACKING … BCAST`, or from keyspace events where a provider forbids it. Neither
-//! reports all changes of consumer groups, or `SWAPDB`. Events also miss a flush. So the feed also watches
-//! how often the server has executed such commands.
+//! The names come from `CLIENT TRACKING … BCAST`, or from keyspace events if a provider forbids
+//! tracking. Both miss `SWAPDB` and some changes of consumer groups, and events also miss a flush.
+//! So the *feed* also watches how often the server has executed such commands.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -16,10 +17,12 @@ use crate::error::{Error, Result};
 use crate::replies::{self, Info};
 use crate::server::Server;
 
-/// Redis can close idle clients (its setting `timeout`), and a dead connection must not look quiet.
+/// Time between two probes on a listening connection. They detect a dead connection, and keep Redis
+/// from closing an idle one (its setting `timeout`).
 const PROBE_AFTER: Duration = Duration::from_secs(1);
 const COMMANDS_ON_ALL_KEYS: [&str; 3] = ["swapdb", "flushall", "flushdb"];
-/// Keyspace events may have been off between two such commands.
+/// A program may use this command to turn keyspace events off and on again. So after it, any key
+/// may have changed without an event.
 const SET_SETTING: &str = "config|set";
 const PUSHES: [&str; 3] = ["lpush", "rpush", "zadd"];
 const COMMANDS_ON_GROUPS: [&str; 9] = [
@@ -36,7 +39,7 @@ const COMMANDS_ON_GROUPS: [&str; 9] = [
 
 #[derive(Default)]
 pub(crate) struct Changes {
-    /// A name stands for the keys of all databases. Keys that have expired are among them.
+    /// The names of the changed or expired keys. A name may belong to any database.
     pub(crate) names: HashSet<Bytes>,
     /// Whether any key may have changed.
     pub(crate) are_all: bool,
@@ -54,7 +57,7 @@ pub(crate) struct Feed {
     statistics: Info,
     /// False if the changes come from `CLIENT TRACKING`.
     uses_events: bool,
-    /// How often the move itself has sent `CONFIG SET` since the last look.
+    /// How often the move itself has sent `CONFIG SET` since `statistics` was read.
     own_setting_count: u64,
 }
 
@@ -70,7 +73,7 @@ impl Feed {
             },
             Err(other) => return Err(other),
         };
-        // Unlike `PING`, a read makes a lagging node of ours catch up.
+        // Prefer `DBSIZE`, because a read makes a lagging paxos-node catch up, and `PING` does not.
         let probe = if uses_events { "PING" } else { "DBSIZE" };
         let mut listeners = Vec::new();
         for connection in server.into_connections() {
@@ -107,7 +110,7 @@ impl Feed {
         let [before, now] = [&self.statistics, &statistics].map(|it| calls(it, &[SET_SETTING]));
         let own_count = std::mem::take(&mut self.own_setting_count);
         all.are_all |= self.uses_events && now > before.saturating_add(own_count);
-        // `CONFIG RESETSTAT` hides the commands before it.
+        // `CONFIG RESETSTAT` clears the counts, so any command may have run unnoticed before it.
         all.are_all |= calls(&statistics, &["config|resetstat"])
             != calls(&self.statistics, &["config|resetstat"])
             || calls(&statistics, &["info"]) < calls(&self.statistics, &["info"]);
@@ -162,7 +165,8 @@ fn calls(statistics: &Info, names: &[&str]) -> u64 {
 
 struct Listener {
     connection: Connection,
-    /// A command without effect that this connection may send.
+    /// A harmless command that this connection may send. Its reply shows that the connection is
+    /// alive.
     probe: &'static str,
     changes: Changes,
 }
@@ -190,7 +194,8 @@ impl Listener {
     }
 
     async fn take(&mut self) -> Result<Changes, Lost> {
-        // Redis sends invalidations at the end of an iteration, so they can follow the first reply.
+        // Two round trips are needed. Redis sends invalidations at the end of an iteration of its
+        // event loop, so they can arrive after the first reply.
         self.round_trip().await?;
         self.round_trip().await?;
         Ok(std::mem::take(&mut self.changes))
@@ -206,7 +211,8 @@ impl Listener {
         }
     }
 
-    /// Returns true for the reply to the probe.
+    /// Records the changed keys that `reply` names. Returns true if it is the reply to the probe
+    /// instead.
     fn note(&mut self, reply: Reply) -> bool {
         let Reply::Array(mut message) = reply else {
             // After an error, the probe does not prove that all changes have arrived.

@@ -1,5 +1,6 @@
-//! What a move assumes about its two sides. The same check runs before the first key, before each round, and
-//! after the last comparison. The dry run uses it too. So no assumption is checked only at the start.
+//! Checks what a move assumes about the source and the target. The same check runs before the first
+//! key, before each round, after the last comparison, and in the dry run. So the move also notices
+//! an assumption that stops being true.
 
 use crate::error::{Error, Result, Side};
 use crate::plan::Plan;
@@ -7,13 +8,15 @@ use crate::replies::{self, Info};
 use crate::server::Server;
 use crate::worker::Worker;
 
-/// Deadlines are copied as absolute times, so a difference between the clocks changes how long keys live.
+/// Maximum difference between the clocks of both sides. Deadlines are copied as absolute times, so
+/// a difference changes how long keys live.
 const CLOCK_DIFFERENCE_MS_MAX: i64 = 2_000;
 /// A server keeps these fields of `INFO` until it restarts, or takes part in a fail-over.
 const IDENTITY: [&str; 4] = ["run_id", "role", "master_host", "master_port"];
 
 pub(crate) struct Conditions {
-    /// A replica may lack the last writes, so no switch can rely on it.
+    /// Whether the source may be a replica. It may not if programs run during the move, because a
+    /// replica may lack their last writes.
     allows_replica: bool,
     source_at_start: Info,
     target_at_start: Info,
@@ -63,10 +66,11 @@ impl Conditions {
     }
 }
 
-/// Checks that the masters from the start still have all keys of their side.
+/// Checks that the masters are the same as at the start of the move, and have the same hash slots.
 async fn check_same_servers(server: &mut Server<'_>, at_start: &Info, now: &Info) -> Result<()> {
     let has_changed = |name: &&str| !at_start.values(name).eq(now.values(name));
-    // Our gateway may use another node at any time, and all nodes have the same data.
+    // Skip this check for a Paxos cluster: its gateway may change the node at any time, and all
+    // nodes have the same data.
     if !server.facts.is_paxos && IDENTITY.iter().any(has_changed) {
         return Err(server.unfit("it has restarted or changed its role during the move"));
     }
@@ -109,7 +113,8 @@ fn own_slots(nodes: &str) -> Option<Vec<u16>> {
     Some(slots)
 }
 
-/// The source is asked before and after the target, so a slow reply does not look like a wrong clock.
+/// Fails if the clocks of both sides differ too much. It asks the source before and after the
+/// target, so that a slow reply does not look like a wrong clock.
 async fn check_clocks(Worker { source, target }: &mut Worker<'_>) -> Result<()> {
     let (_, before_ms) = clocks(source).await?;
     let (earliest_ms, latest_ms) = clocks(target).await?;

@@ -17,7 +17,8 @@ use crate::reading;
 use crate::server::Server;
 use crate::worker::Worker;
 
-/// While one worker waits for the disks of the target, the others read.
+/// The number of parallel workers. While one waits for the disks of the target, the others can
+/// read.
 const WORKERS: usize = 4;
 const BATCH_KEYS_MAX: usize = 1_000;
 
@@ -28,18 +29,19 @@ pub(crate) struct Copier<'a> {
     pub(crate) ledger: Ledger,
     /// The databases in which either side has had keys.
     databases: BTreeSet<u32>,
-    /// `None` during the first copy, and if the target reports no changes.
+    /// Reports the changes at the target. `None` during the first copy, and if the target cannot
+    /// report them.
     target_feed: Option<Feed>,
-    /// The keys of the target that the move has found, and does not touch.
+    /// The keys that the move has found at the target, and leaves unchanged.
     pub(crate) kept: HashSet<Key>,
     /// The mark of another move, if the source has one.
     pub(crate) mark_at_source: Option<Key>,
 }
 
-/// The keys of both sides, as far as the plan concerns them.
+/// The keys of both sides that match the database and the pattern of the plan.
 #[derive(Default)]
 pub(crate) struct Listing {
-    /// It can have a key twice.
+    /// A key can be in this list twice, because `SCAN` may repeat keys.
     pub(crate) source: Vec<Key>,
     pub(crate) target: HashSet<Key>,
 }
@@ -75,7 +77,7 @@ impl<'a> Copier<'a> {
         })
     }
 
-    /// The connections for single commands between the rounds.
+    /// Returns connections to both sides, for single commands between the rounds.
     pub(crate) fn sides(&mut self) -> &mut Worker<'a> {
         &mut self.workers[0]
     }
@@ -110,7 +112,8 @@ impl<'a> Copier<'a> {
         Ok(listing)
     }
 
-    /// Returns the keys with these names in each database, as far as the plan concerns them.
+    /// Returns a key for each name in each used database. Leaves out marks, and names that do not
+    /// match the pattern.
     async fn keys_named(&mut self, names: &HashSet<Bytes>) -> Result<Vec<Key>> {
         self.find_databases(Side::Source).await?;
         let matches = |name: &[u8]| match self.plan.pattern.as_deref() {
@@ -135,7 +138,8 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// From now on, each round looks for changes at the target. Returns false if it reports none.
+    /// Lets each later round look for changes at the target. Returns false if the target cannot
+    /// report changes.
     pub(crate) async fn follow_target(&mut self) -> Result<bool> {
         self.target_feed = match Feed::open(&mut self.sides().target).await {
             Ok(feed) => Some(feed),
@@ -149,7 +153,8 @@ impl<'a> Copier<'a> {
         self.target_feed.is_some()
     }
 
-    /// Gives the ledger the changes at the target since the last call. `done` has the tasks since then.
+    /// Passes the changes at the target since the last call to the ledger. `done` has the tasks
+    /// since that call, because the target reports the move's own writes too.
     pub(crate) async fn note_target_changes(&mut self, done: &[(Task, Key)]) -> Result<()> {
         let Some(feed) = &mut self.target_feed else { return Ok(()) };
         let changes = match feed.take(&mut self.workers[0].target).await {
@@ -170,7 +175,8 @@ impl<'a> Copier<'a> {
         let mut foreign = Vec::new();
         for key in self.keys_named(&changes.names).await? {
             if written.contains(&*key.name) {
-                // The report does not say in which database the name has changed.
+                // The move has written this name itself, but perhaps in another database. The
+                // report names no database, so compare the key.
                 self.ledger.doubt(key);
             } else if self.ledger.contains(&key) || self.plan.existing != Existing::Replace {
                 foreign.push(key);
@@ -199,8 +205,8 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Returns a key that a program has changed since its last task. It does not look at the target, which
-    /// programs may use already.
+    /// Returns a key that a program has changed at the source since the last task for this key. It
+    /// does not read the target, because programs may use the target already.
     pub(crate) async fn find_write(
         &mut self,
         changes: &Changes,
@@ -222,14 +228,18 @@ impl<'a> Copier<'a> {
                 }
             }
         }
-        // A queue whose workers keep up is empty at each look. In a partial move, it may belong to others.
+        // A queue can be in use although it is always empty when read. So after a push, a reported
+        // key that the ledger lacks counts as written. A partial move skips this rule, because the
+        // push may have gone to a key that stays behind.
         let was_queue_used = changes.has_pushes && !changes.are_all && !is_partial;
         Ok(keys.into_iter().find(|key| was_queue_used && !self.ledger.contains(key)))
     }
 
-    /// Does all tasks that are due, and returns their number. With `doing`, it shows the progress.
+    /// Does all tasks that are due, and returns their number. If `doing` is set, reports the
+    /// progress under this label.
     pub(crate) async fn round(&mut self, doing: Option<&'static str>) -> Result<usize> {
-        // The target reports our own writes too. So only a look shows a pop right behind a copy.
+        // Read these copies before this round replaces them. A program may have popped from one of
+        // them, and the target's report of this looks like that of the move's own write.
         let uncompared = self.ledger.take_uncompared();
         self.look_at_target(uncompared).await?;
         let mut tasks = self.ledger.take_tasks(Instant::now());
@@ -254,7 +264,8 @@ impl<'a> Copier<'a> {
                 let (db, task) = kind(&batch[0]);
                 let names: Vec<&[u8]> = batch.iter().map(|(_, key)| &*key.name).collect();
                 let outcomes = worker.work(task, db, &names).await?;
-                // The workers overlap, so a batch counts only the time since the end of the one before.
+                // The workers run in parallel. So each batch counts only the time since the
+                // previous batch has ended, and no time counts twice.
                 let took = last_end.replace(Instant::now()).elapsed();
                 ledger.borrow_mut().record_batch(batch, outcomes, took);
                 advance(batch.len());

@@ -1,17 +1,19 @@
-//! A short form of a value. It compares the two sides, and the source with its own earlier state.
+//! The *digest* of a value: its hashes and times. The move uses digests to compare the source with
+//! the target, and to find later changes at the source.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 use crate::value::{Content, Deadline, Element, Scanned, Value};
 
-/// Two times are equal if they differ by at most this much. Redis shows idle times, and Redis 6 also
-/// deadlines, only as durations. A node of ours converts deadlines between two clocks.
+/// Two times count as equal if they differ by at most this much. Times are inexact: Redis shows
+/// idle times only as durations, Redis 6 also deadlines, and a paxos-node converts deadlines
+/// between two clocks.
 const TOLERANCE_MS: i64 = 1_000;
 
 /// The default is the digest of a key that does not exist.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Digest {
-    /// The hash of all parts that have no time of their own. `None` if there are no such parts.
+    /// The hash of all parts that are not in `timed`. `None` if there are no such parts.
     lasting: Option<u64>,
     deadline: Deadline,
     /// The fields that expire, or the pending entries of a stream. Sorted by their hashes.
@@ -80,8 +82,8 @@ impl Digest {
         self.deadline.is_some() || self.has_expiring_fields()
     }
 
-    /// Whether clients see the same in both values. They were read at different moments before `now_ms`, so one
-    /// may still have a key or a field that has expired.
+    /// Whether clients see the same data in both values. Keys and fields that have expired at
+    /// `now_ms` are ignored, because the two values were read at different moments.
     pub(crate) fn matches(&self, other: &Digest, now_ms: i64) -> bool {
         if self.is_gone(now_ms) && other.is_gone(now_ms) {
             return true;
@@ -92,8 +94,9 @@ impl Digest {
             && other.live_parts(now_ms).all(|part| self.contains(part))
     }
 
-    /// Whether expiry alone can have turned `before` into this later value of the same server. It only removes
-    /// things. `is_exact` says that this server always shows the same deadline for an unchanged key.
+    /// Whether this value is `before`, except for parts that have expired. Both values come from
+    /// the same server. `is_exact` says that this server always shows the same deadline for an
+    /// unchanged key.
     pub(crate) fn follows_by_expiry(&self, before: &Digest, now_ms: i64, is_exact: bool) -> bool {
         if self.lasting.is_none() && self.timed.is_empty() {
             return before.is_gone(now_ms);
@@ -104,17 +107,20 @@ impl Digest {
             && self.timed.iter().all(|part| before.contains(part))
     }
 
-    /// Whether both values have the same parts, apart from all that has a time.
+    /// Whether both values are equal, ignoring the deadline of the key and all parts in `timed`.
     pub(crate) fn has_content_of(&self, other: &Digest) -> bool {
         self.lasting == other.lasting
     }
 
-    /// Whether neither expiry nor an inexact time explains why this value differs from `before`.
+    /// Whether a write must have changed `before` into this value. Expiry and inexact times do not
+    /// count.
     pub(crate) fn shows_write_since(&self, before: &Digest, now_ms: i64) -> bool {
-        /// More than two clocks may differ, because this answer ends a move.
+        /// This margin exceeds the allowed difference between the clocks, because a false alarm
+        /// would end the move.
         const MARGIN_MS: i64 = 5_000;
         let may_have_expired = before.deadline.is_some_and(|ms| is_due(ms, now_ms + MARGIN_MS));
-        // Two values that are about to expire have passed as equal, so `before` may never have been copied.
+        // Two values that are about to expire count as equal. So the target may still have an older
+        // value, and `before` may never have been copied.
         let are_both_gone = [self, before].iter().all(|it| it.is_gone(now_ms + MARGIN_MS));
         !self.has_content_of(before) && !may_have_expired && !are_both_gone
     }

@@ -1,4 +1,5 @@
-//! The reasons why a move ends early. Texts and names in them come from the servers, and are not trusted.
+//! The reasons why a move ends early. Their texts and key names come from the servers, and are not
+//! trusted.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +16,14 @@ pub enum Side {
 #[derive(Debug)]
 pub enum Error {
     Lost(Side, Lost),
-    /// The first connection has ended before its first reply, as with wrong settings for TLS.
+    /// The first connection has ended before its first reply, for example because of wrong TLS
+    /// settings.
     Rejected(Side, Lost),
     /// An error reply that does not concern a single key, such as `OOM …`.
     Refused(Side, String),
-    /// Why this server cannot take part, and what to do.
+    /// This server cannot take part in the move. The text says why, and what to do.
     Unfit(Side, String),
-    /// Why the source does not report its changes.
+    /// The source cannot report its changes. The text is its error reply.
     CannotFollow(String),
     TargetHasKeys(usize),
     SameServer,
@@ -33,7 +35,7 @@ pub enum Error {
         key: String,
         reason: String,
     },
-    /// The target no longer has the value that the move gave to this key.
+    /// A program has changed this key at the target after the move had written it.
     TargetIsBusy(String),
     /// Programs write to the source, for example to this key.
     SourceIsBusy(String),

@@ -12,7 +12,7 @@ use crate::server::Server;
 /// The code of each library, by its name.
 pub(crate) type Libraries = BTreeMap<String, Bytes>;
 
-/// The inner error says why the server does not show its libraries.
+/// Reads the libraries of one master. The inner error says why the server does not show them.
 async fn read(server: &mut Server<'_>, master: usize) -> Result<Parsed<Libraries>> {
     let library = |reply| {
         let pairs = replies::array(reply)?;
@@ -47,8 +47,9 @@ pub(crate) async fn read_source(
     Ok(all)
 }
 
-/// Gives the target the libraries of the source, and compares them. `copied` has the result of the last call.
-/// Libraries that only the target has stay, unless that call has copied them.
+/// Copies the libraries of the source to the target, and compares them. `copied` has the libraries
+/// that the previous call has copied. Of these, the ones that the source no longer has are deleted.
+/// Other libraries of the target stay.
 pub(crate) async fn copy(
     source: &mut Server<'_>,
     target: &mut Server<'_>,

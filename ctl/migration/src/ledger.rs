@@ -9,10 +9,11 @@ use crate::digest::Digest;
 use crate::error::Unsupported;
 use crate::server::Facts;
 
-/// A key is given up after this many failures without a reported change between them.
+/// The move gives up a key after this many failures, unless the source reports a change of the key
+/// in between.
 const FAILURES_MAX: u8 = 3;
-/// A larger key is copied again only after it was quiet for a while, or in the last rounds. Otherwise a long
-/// queue would load both sides without end.
+/// A larger key is copied again only after `QUIET_FOR` without a change, or in the last rounds.
+/// Otherwise the move would copy a long, busy queue again and again.
 const LARGE_BYTES: usize = 64 << 10;
 const QUIET_FOR: Duration = Duration::from_secs(10);
 
@@ -37,25 +38,28 @@ impl fmt::Display for Key {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Task {
-    /// Give the target the value of the source, or delete its key.
+    /// Write the value of the source to the target. If the source lacks the key, delete it at the
+    /// target.
     Copy,
-    /// Like `Copy`, but never delete. The move has not written this key, so the target may have its own.
+    /// Like `Copy`, but never delete. The move has not written this key, so a key with this name at
+    /// the target is not a copy.
     CopyIfPresent,
     Compare,
-    /// Create the key at once, unless the target has it.
+    /// Create the key at the target in one atomic step, unless the target has it.
     Add,
     /// Only read the source.
     Inspect,
 }
 
-/// What the last read has shown of an existing key.
+/// The facts about a key from its last read at the source.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) weight_bytes: usize,
-    /// What it will take at the target. Only [`Task::Inspect`] estimates this.
+    /// The memory that the key will need at the target. Only [`Task::Inspect`] estimates it.
     pub(crate) memory_bytes: usize,
     pub(crate) digest: Digest,
-    /// Whether a copy of this value must have `digest`, even if the source has changed during the read.
+    /// Whether a copy of this value is sure to have `digest`. It is false if a change during the
+    /// read may have produced a value that no server can hold.
     pub(crate) is_consistent: bool,
 }
 
@@ -82,16 +86,16 @@ pub(crate) struct Difference {
 #[derive(Default)]
 struct Entry {
     seen: Option<Seen>,
-    /// Whether the last task has left `seen` at the target.
+    /// Whether the target had the value `seen` after the last task.
     is_at_target: bool,
     task: Option<Task>,
     failure_count: u8,
-    /// Its share in the time of its last copy.
+    /// How long the last copy of this key took: its share of the time of its batch.
     copy_us: u32,
 }
 
 impl Entry {
-    /// Returns what the target must have, if this is known.
+    /// Returns the digest that the key must have at the target, or `None` if it is not known.
     fn expected(&self) -> Option<Digest> {
         self.is_at_target.then(|| self.seen.clone().unwrap_or_default().digest)
     }
@@ -113,14 +117,15 @@ pub(crate) struct Ledger {
     unsupported: HashMap<Key, String>,
     /// The keys that were given up, with the last reason.
     failed: HashMap<Key, String>,
-    /// A key that a program has changed at the target. Another copy would let a popped job run twice.
+    /// A key that a program has changed at the target. The move must then end, because another copy
+    /// could bring back a popped job.
     changed_at_target: Option<Key>,
-    /// Keys that need another copy before the last one was compared.
+    /// The keys that have changed again before their last copy was compared.
     uncompared: Vec<Key>,
 }
 
 impl Ledger {
-    /// Gives a task to a key, instead of the task that it has.
+    /// Gives a task to a key. It replaces any earlier task of this key.
     pub(crate) fn assign(&mut self, key: Key, task: Task) {
         self.postponed.remove(&key);
         self.failed.remove(&key);
@@ -148,7 +153,8 @@ impl Ledger {
         }
     }
 
-    /// Call this if any key may have changed.
+    /// Schedules a comparison of all keys of the move. Call this if any key may have changed at the
+    /// source.
     pub(crate) fn compare_all(&mut self) {
         let written = self.entries.iter().filter(|(_, it)| it.task != Some(Task::CopyIfPresent));
         for key in Vec::from_iter(written.map(|(key, _)| key.clone())) {
@@ -156,7 +162,8 @@ impl Ledger {
         }
     }
 
-    /// Call this if the key may have changed at the target. Each other task ends with a comparison too.
+    /// Schedules a comparison of a key that may have changed at the target. A key with a task needs
+    /// none, because each task ends with a comparison.
     pub(crate) fn doubt(&mut self, key: Key) {
         if self.entries.get(&key).is_some_and(|it| it.is_at_target && it.task.is_none()) {
             self.assign(key, Task::Compare);
@@ -169,7 +176,7 @@ impl Ledger {
         }
     }
 
-    /// Takes the value of a key at the target, which a program may have changed.
+    /// Checks the value that was just read at the target. Notes if a program has changed it.
     pub(crate) fn note_copy(&mut self, key: &Key, copy: &Digest, now_ms: i64) {
         let Some(expected) = self.entries.get(key).and_then(Entry::expected) else { return };
         if copy.shows_write_since(&expected, now_ms) {
@@ -179,7 +186,8 @@ impl Ledger {
         }
     }
 
-    /// Returns the keys whose copies must go to [`Ledger::note_copy`] before the next round replaces them.
+    /// Returns the keys that the caller must read at the target and pass to [`Ledger::note_copy`],
+    /// before the next round overwrites them.
     pub(crate) fn take_uncompared(&mut self) -> Vec<Key> {
         std::mem::take(&mut self.uncompared)
     }
@@ -188,8 +196,8 @@ impl Ledger {
         self.changed_at_target.as_ref()
     }
 
-    /// Adds the tasks that wait for the last rounds. Changes of consumer groups are not reported, so each
-    /// stream is compared.
+    /// Makes all postponed tasks due, and tries failed keys again. Also compares each stream,
+    /// because the source does not report changes of consumer groups.
     pub(crate) fn begin_last_rounds(&mut self) {
         self.postponed.clear();
         for key in Vec::from_iter(self.streams.keys().chain(self.failed.keys()).cloned()) {
@@ -198,7 +206,7 @@ impl Ledger {
         }
     }
 
-    /// Removes the tasks for one round. Their outcomes go to [`Ledger::record_batch`].
+    /// Removes and returns the tasks that are due. Pass their outcomes to [`Ledger::record_batch`].
     pub(crate) fn take_tasks(&mut self, now: Instant) -> Vec<(Task, Key)> {
         self.postponed.retain(|_, changed_at| now - *changed_at < QUIET_FOR);
         let due = self.queue.extract_if(.., |key| !self.postponed.contains_key(key));
@@ -209,7 +217,7 @@ impl Ledger {
         due.map(with_task).collect()
     }
 
-    /// Divides the time of the batch among its keys, by their sizes.
+    /// Records the outcomes of a batch. Divides its time `took` among its keys, by their sizes.
     pub(crate) fn record_batch(
         &mut self,
         batch: &[(Task, Key)],
@@ -230,8 +238,8 @@ impl Ledger {
     fn record(&mut self, task: Task, key: &Key, outcome: Outcome, took: Duration) {
         let entry = self.entries.get_mut(key).expect("a key with a task has an entry");
         self.unsupported.remove(key);
-        // If the source has changed too, the last read may have mixed two values. Only a consistent
-        // value then proves a change at the target.
+        // A copy that differs from the expected value shows a write at the target. But the expected
+        // value must be reliable: it is consistent, or the source still has it.
         if let Outcome::Differs(found) = &outcome
             && let Some(expected) = entry.expected()
             && (entry.is_consistent() || found.original.has_content_of(&expected))
@@ -289,7 +297,8 @@ impl Ledger {
         Duration::from_micros(copy_us) * 3 / 2 + other_streams.map(|(_, took)| took).sum()
     }
 
-    /// Returns a key that was given up, and why. While programs run, a stream may differ without a report.
+    /// Returns a key that was given up, and the reason. Ignores streams while programs run, because
+    /// a stream can change without a report.
     pub(crate) fn failure(&self, do_programs_run: bool) -> Option<(&Key, &String)> {
         self.failed.iter().find(|(key, _)| !(do_programs_run && self.streams.contains_key(key)))
     }

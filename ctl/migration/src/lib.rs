@@ -8,9 +8,9 @@
 //!    copied again. A copied key is compared in the next round. It is done when both sides are equal.
 //! 3. The operator stops the programs. The last rounds handle the rest, and all streams.
 //!
-//! `procedure.rs` has these steps. The target is consistent only after the last one. It reports its changes
-//! too, so the move notices a program that uses it too early. `conditions.rs` has what a move assumes, and
-//! `omissions.rs` what it leaves out.
+//! `procedure.rs` has these steps. The target is consistent only after the last step. The target
+//! reports its changes too, so the move notices a program that uses it too early. `conditions.rs`
+//! checks the assumptions of a move, and `omissions.rs` lists what it does not copy.
 
 #![forbid(unsafe_code)]
 
@@ -52,7 +52,7 @@ pub fn run<'a>(
     Box::pin(procedure::run(plan, operator))
 }
 
-/// Says what would not work at the target. It reads all keys of the source, and writes nothing.
+/// Reports what would not work at the target. Reads all keys of the source, and writes nothing.
 pub fn dry_run<'a>(
     plan: &'a Plan,
     operator: &'a dyn Operator,

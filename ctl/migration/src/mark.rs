@@ -1,5 +1,6 @@
-//! The *mark* is a key at the target that says which move is unfinished. Only this move may continue there.
-//! A finished move removes it, so that a repeated command cannot overwrite the data that programs use now.
+//! The *mark* is a key at the target that names an unfinished move. It lets the same move continue
+//! after an interruption. A finished move removes its mark, so that a repeated command cannot
+//! overwrite data that programs now use.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -18,11 +19,13 @@ pub(crate) fn is_mark(key: &[u8]) -> bool {
 }
 
 pub(crate) struct Mark {
-    /// It contains the pattern, so that moves of different keys can run at the same time.
+    /// The name of the mark's key. It contains the pattern, so that moves of different keys can run
+    /// at the same time.
     key: String,
-    /// The part of the value that is the same in each run.
+    /// The start of the mark's value. It is the same in each run with the same plan.
     description: String,
-    /// The whole value. `None` until it is written, and if the user may not write this key.
+    /// The value that this run has written. `None` before that, and if the user may not write this
+    /// key.
     written: Option<String>,
 }
 

@@ -6,12 +6,14 @@ use bytes::Bytes;
 use crate::stream::Stream;
 use crate::value::{Content, Element, Scanned, Value};
 
-/// Returns the memory of an allocation. Both allocators have four sizes from each power of two to the next.
+/// Returns the memory that an allocation of `bytes` takes. The allocators of Redis and of
+/// paxos-node round up to one of four sizes between two powers of two.
 fn allocated(bytes: usize) -> usize {
     bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
 }
 
-/// Follows `node/store/src/keyspace`, where each type except the string is one collection of elements.
+/// Returns the memory of a key in a Paxos cluster. It follows `node/store/src/keyspace`, where each
+/// type except the string is one collection of elements.
 pub(crate) fn in_cluster(key: &[u8], value: &Value) -> usize {
     const SHORT_RECORD_BYTES_MAX: usize = 4 << 10;
     const SHORT_HEADER_BYTES: usize = 11;
@@ -43,7 +45,7 @@ pub(crate) fn in_cluster(key: &[u8], value: &Value) -> usize {
 const ENTRY_BYTES: usize = 24;
 const DEADLINE_BYTES: usize = 8;
 
-/// The size of a collection of the store, in both of its forms.
+/// The size of a collection in the store, both packed and as a tree.
 #[derive(Default)]
 struct Collection {
     count: usize,
@@ -65,7 +67,7 @@ impl Collection {
         self.tree_bytes += allocated(HEADER_BYTES + name_bytes + value_bytes) + ENTRY_BYTES;
     }
 
-    /// Each element is a chunk of neighbouring items.
+    /// Adds a list. Each element of the collection is a list chunk, which holds neighbouring items.
     fn add_list(&mut self, items: &[Bytes]) {
         const LABEL_BYTES: usize = 8;
         let (mut count, mut bytes) = (0, 0);
@@ -120,7 +122,8 @@ impl Collection {
         }
     }
 
-    /// Each element is a block of entries. The entries with the field names of the first one omit them.
+    /// Adds the entries of a stream. Each element of the collection is a block of entries. An entry
+    /// stores no field names if they are those of the first entry in its block.
     fn add_entries(&mut self, stream: &Stream) {
         const NAME_BYTES: usize = 17;
         let number_bytes = |number: u64| 1 + number.max(1).ilog2() as usize / 7;
@@ -154,7 +157,8 @@ fn is_integer(element: &Element) -> bool {
     text.parse::<i64>().is_ok_and(|number| number.to_string() == text)
 }
 
-/// An upper bound for Redis 7.0 with its default settings. Later versions and Valkey need less.
+/// Returns the memory of a key in Redis. It is an upper bound for Redis 7.0 with its default
+/// settings. Later versions and Valkey need less.
 pub(crate) fn in_redis(key: &[u8], value: &Value) -> usize {
     /// An entry of a hash table, and its share of the buckets while the table grows.
     const SLOT_BYTES: usize = 56;

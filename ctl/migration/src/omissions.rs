@@ -1,4 +1,5 @@
-//! Names what the source has, and what a move does not copy. The dry run and the move show the same list.
+//! Lists the things at the source that a move does not copy. The dry run and the move show the same
+//! list.
 
 use crate::copier::Copier;
 use crate::error::{Result, Unsupported};
@@ -80,7 +81,8 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
 
 fn modules(info: &replies::Info) -> Vec<&str> {
     let names = info.values("module").filter_map(|it| it.strip_prefix("name=")?.split(',').next());
-    // These two are a part of each Redis 8 and Valkey 9. Their use shows in the commands and the keys.
+    // Ignore the two modules that are built into Redis 8 or Valkey 9. If programs use them, the
+    // checks of commands and keys show it.
     let mut names: Vec<&str> = names.filter(|name| !["vectorset", "lua"].contains(name)).collect();
     names.sort_unstable();
     names.dedup();

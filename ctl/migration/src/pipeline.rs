@@ -2,7 +2,8 @@
 
 use bytes::BytesMut;
 
-/// A command that adds elements ends after this many bytes, so that it delays no other client.
+/// A command that adds elements has about this many bytes at most, so that it does not delay other
+/// clients.
 const PART_BYTES: usize = 64 << 10;
 /// The bytes that RESP adds to a word, approximately.
 const WORD_BYTES: usize = 8;
@@ -16,7 +17,7 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
-    /// The following commands go to the server that has this key.
+    /// Sends the following commands to the master that has this key.
     pub(crate) fn at(&mut self, key: &[u8]) -> &mut Pipeline {
         self.slot = resp::hash_slot(key);
         self

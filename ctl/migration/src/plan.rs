@@ -1,4 +1,4 @@
-//! What the caller asks for, and what it learns.
+//! The interface of a move: its plan, its questions and events for the operator, and its summary.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ pub struct Plan {
     pub pattern: Option<String>,
     pub existing: Existing,
     pub skips_unsupported: bool,
-    /// Whether the programs run until [`Event::StopPrograms`].
+    /// Whether programs keep using the source during the copy, until [`Event::StopPrograms`].
     pub follows: bool,
 }
 
@@ -25,7 +25,7 @@ impl Plan {
 
 /// A Redis server, a node of a Redis Cluster, or a gateway.
 pub struct Endpoint {
-    /// A name that is the same in each run.
+    /// Identifies this server in the mark of a move, so it must be the same in each run.
     pub name: String,
     /// `host:port`, or the absolute path of a Unix socket.
     pub address: String,
@@ -34,7 +34,7 @@ pub struct Endpoint {
     pub tls_name: Option<String>,
     /// The arguments of `AUTH`. Empty for no login.
     pub login: Vec<Vec<u8>>,
-    /// The only database that takes part. Both endpoints have one, or neither.
+    /// If set, the move uses only this database. It is set for both endpoints, or for neither.
     pub database: Option<u32>,
 }
 
@@ -46,20 +46,22 @@ pub enum Existing {
     Replace,
     /// Keys with the same name are replaced, and the others are deleted.
     Delete,
-    /// No key changes. Each missing key appears at once, so programs may use the target meanwhile.
+    /// Existing keys stay unchanged. Each missing key is added atomically, so programs may use the
+    /// target meanwhile.
     Keep,
 }
 
-/// The person or the script that leads a move.
+/// The person or the script that runs a move, and answers its questions.
 pub trait Operator {
     fn tell(&self, event: Event<'_>);
 
-    /// Whether this many keys of the target may be replaced, and deleted. `is_resumed` is true if the target
-    /// has an unfinished move with the same plan.
+    /// Whether the move may replace `replaced` keys of the target, and delete `deleted` keys.
+    /// `is_resumed` is true if the target has an unfinished move with the same plan.
     fn allows_overwrite(&self, is_resumed: bool, replaced: usize, deleted: usize) -> bool;
 
-    /// Whether the source should refuse all writes from the switch on. This is asked before the copy.
-    /// `is_partial` is true if some keys stay behind, which other programs may use.
+    /// Whether the source should refuse all writes once the programs have stopped. The move asks
+    /// this before the copy. `is_partial` is true if some keys stay behind, which other programs
+    /// may use.
     fn wants_source_blocked(&self, is_partial: bool) -> bool;
 
     /// Whether the programs have stopped since [`Event::StopPrograms`]. `None` if no answer can come.
@@ -84,7 +86,7 @@ pub enum Event<'a> {
     StopPrograms {
         expected_pause: Duration,
     },
-    /// This server of the source now refuses writes. `undo` is the command that ends this.
+    /// This master of the source now refuses writes. The command `undo` allows them again.
     Blocked {
         address: &'a str,
         undo: &'a str,
@@ -99,19 +101,20 @@ pub enum Event<'a> {
 pub struct Summary {
     /// The keys that were found equal on both sides.
     pub keys: usize,
-    /// Those of them that expire, or have fields that expire.
+    /// How many of `keys` expire, or have fields that expire.
     pub expiring: usize,
     /// The keys of the target that the move has not touched.
     pub kept: usize,
     pub libraries: usize,
     pub skipped: Unsupported,
-    /// A sentence for each other thing that the source has, and that a move does not copy.
+    /// One sentence for each thing besides `skipped` that the move has not copied.
     pub left_behind: Vec<String>,
     pub first_copy_keys: usize,
-    /// The time for listing and copying these keys.
+    /// The time for listing all keys, and for their first copy.
     pub first_copy: Duration,
     /// The time of the last rounds.
     pub pause: Duration,
-    /// A key that was written at the source after the switch. The target lacks this write.
+    /// A key that a program has written at the source after the last round. The target lacks this
+    /// write.
     pub late_write: Option<String>,
 }

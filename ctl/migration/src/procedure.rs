@@ -14,7 +14,7 @@ use crate::plan::{Event, Existing, Operator, Plan, Summary};
 use crate::worker::Worker;
 use crate::{omissions, replies};
 
-/// The rest between two rounds. A key that changes more often is still copied only once in each round.
+/// The pause between two rounds. A key that changes many times in it is copied only once.
 const REST: Duration = Duration::from_millis(100);
 const SHORT_ROUND: Duration = Duration::from_millis(500);
 /// The source must not change for this long after the last round. This finds most programs that still run.
@@ -138,7 +138,7 @@ impl Move<'_> {
         self.finish().await
     }
 
-    /// Names all that is not equal, and removes the mark.
+    /// Warns of all remaining differences between both sides, and removes the mark.
     async fn finish(&mut self) -> Result<()> {
         self.name_omissions().await?;
         let Copier { kept, ledger, .. } = &self.copier;
@@ -211,14 +211,14 @@ impl Move<'_> {
             self.copier.kept = keys;
             return;
         }
-        // The copy of a key that the source lacks deletes it.
+        // The source lacks these keys, so `Copy` deletes them at the target.
         for key in keys {
             self.copier.ledger.assign(key, Task::Copy);
         }
     }
 
-    /// Checks that the keys of the target may change, and writes the mark. `common` counts the keys that both
-    /// sides have, and `own` those of the target alone.
+    /// Checks that the move may change the keys of the target, and writes the mark. `common` is the
+    /// number of keys that both sides have. `own` is the number of keys that only the target has.
     async fn claim_target(&mut self, common: usize, own: usize) -> Result<()> {
         let is_resumed = self.mark.was_left(&mut self.copier.sides().target).await?;
         match self.plan.existing {
@@ -254,7 +254,8 @@ impl Move<'_> {
         self.assign_changes(changes).await
     }
 
-    /// Fails unless all that the move assumes still holds. It runs before each round, and at the end.
+    /// Fails if an assumption of the move no longer holds. It runs before each round, and at the
+    /// end.
     async fn check(&mut self) -> Result<()> {
         self.copier.note_target_changes(&[]).await?;
         self.conditions.check(self.copier.sides()).await?;
@@ -279,7 +280,8 @@ impl Move<'_> {
     async fn list_again(&mut self) -> Result<()> {
         let listing = self.copier.list().await?;
         let only_target = self.assign_all(listing);
-        // Other programs have created these keys during the move, so nobody has agreed to delete them.
+        // Keep these keys. Programs may have created them during the move, and the operator has not
+        // agreed to delete them.
         self.copier.kept = only_target;
         Ok(())
     }
@@ -305,8 +307,8 @@ impl Move<'_> {
         }
     }
 
-    /// Does the work that waits for the switch, only to measure its time. In the first copy, it ran beside all
-    /// other keys.
+    /// Does the tasks of the last rounds once in advance, to estimate the pause of the programs.
+    /// Their times from the first copy are inexact, because other keys were copied in parallel.
     async fn rehearse(&mut self) -> Result<()> {
         self.catch_up().await?;
         self.copier.ledger.begin_last_rounds();
@@ -315,7 +317,8 @@ impl Move<'_> {
     }
 
     fn expected_pause(&self, round: Duration) -> Duration {
-        // The running round ends. Then two rounds copy and compare, which together take as long as one.
+        // The current round must end first. Then one round copies and one compares, which together
+        // take about as long as a normal round.
         REST + 2 * round + self.copier.ledger.postponed_time() + QUIET_FOR
     }
 
@@ -346,7 +349,8 @@ impl Move<'_> {
                 self.operator.tell(Event::Warning(&text));
                 continue;
             }
-            // An interrupted run may have blocked it already.
+            // An interrupted run may have blocked this master already. Then the former value is
+            // lost, and `undo` sets 0.
             let former = source.setting(master, BLOCKING_SETTING).await?;
             let former = former.filter(|value| value != BLOCKING_VALUE);
             let former: u32 = former.and_then(|value| value.parse().ok()).unwrap_or(0);
@@ -421,7 +425,8 @@ impl Move<'_> {
         self.refuse_failure(false)
     }
 
-    /// Also refuses the keys that cannot be copied, so that the operator sees all obstacles together.
+    /// Copies the libraries of functions. Then fails if libraries or keys cannot be copied, so that
+    /// the operator sees all of them in one error.
     async fn copy_functions(&mut self) -> Result<()> {
         self.summary.skipped = self.copier.ledger.unsupported();
         if self.plan.pattern.is_none() {
@@ -447,7 +452,7 @@ impl Move<'_> {
         }
     }
 
-    /// Looks for a program that still uses the source.
+    /// Watches the source after the move, to find a program that still writes to it.
     async fn watch(&mut self) -> Result<()> {
         while self.summary.late_write.is_none() && self.operator.wants_to_watch() {
             tokio::time::sleep(REST).await;

@@ -19,20 +19,22 @@ const UNKNOWN_BYTES: usize = 16 << 10;
 
 pub(crate) struct Reader<'a> {
     pub(crate) key: &'a [u8],
-    /// The type and the deadline are known from the start, and the pages add the rest.
+    /// The value as far as it is read. It begins with the type and the deadline, and each page adds
+    /// elements.
     value: Parsed<Value>,
-    /// The server's estimate.
+    /// The memory of the key, as the server estimates it with `MEMORY USAGE`.
     pub(crate) memory_bytes: usize,
     page_elements: usize,
     next: Next,
 }
 
 enum Next {
-    /// Only scans use the cursor.
+    /// Read the next page. Only `HSCAN`, `SSCAN` and `ZSCAN` use the cursor.
     Page {
         cursor: Bytes,
     },
-    /// The deadlines of the fields from the last page. `from` is the index of the first one.
+    /// Read the deadlines of the fields from the last page. `from` is the index of the first such
+    /// field, and `then` is the cursor of the next page.
     Deadlines {
         from: usize,
         then: Option<Bytes>,
@@ -163,7 +165,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Takes the replies to [`Reader::ask`].
+    /// Adds the replies to the commands of [`Reader::ask`] to the value, and chooses the next step.
     fn add(&mut self, mut replies: Vec<Reply>, has_field_expiry: bool) -> Parsed<()> {
         let count = self.page_elements;
         if let Next::Page { .. } = self.next {
@@ -208,7 +210,8 @@ impl Reader<'_> {
     }
 }
 
-/// Returns the cursor of the next page.
+/// Adds a page of a scan to `elements`. Returns the cursor of the next page, or `None` after the
+/// last one.
 fn add_page(kind: Scanned, elements: &mut Vec<Element>, reply: Reply) -> Parsed<Option<Bytes>> {
     let (cursor, words) = replies::page(reply)?;
     let mut words = words.into_iter();
@@ -222,7 +225,7 @@ fn add_page(kind: Scanned, elements: &mut Vec<Element>, reply: Reply) -> Parsed<
     Ok(cursor)
 }
 
-/// Gives their deadlines to the fields from the index `from`.
+/// Sets the deadlines of `fields[from..]` from the reply to `HPEXPIRETIME`.
 fn add_deadlines(fields: &mut Vec<Element>, from: usize, reply: Reply) -> Parsed<()> {
     let mut deadlines = replies::array(reply)?.into_iter();
     for field in fields.split_off(from) {

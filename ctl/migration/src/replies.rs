@@ -1,11 +1,12 @@
-//! Takes the replies of RESP2 apart.
+//! Converts RESP2 replies into Rust values.
 
 use std::str::FromStr;
 
 use bytes::Bytes;
 use proof::resp::Reply;
 
-/// The error is the text of an error reply, or says that the reply has another form.
+/// The result of parsing a reply. The error is the server's error text, or says that the reply has
+/// an unknown form.
 pub(crate) type Parsed<T> = Result<T, String>;
 
 pub(crate) const UNKNOWN_FORM: &str = "a reply has an unknown form";
@@ -59,7 +60,8 @@ pub(crate) fn strings(reply: Reply) -> Parsed<Vec<Bytes>> {
     array(reply)?.into_iter().map(string).collect()
 }
 
-/// Returns the first items of a list. Later versions of Redis often add more.
+/// Returns the first `N` items of a list, and ignores the rest. Later versions of Redis often add
+/// items.
 pub(crate) fn first<const N: usize>(mut items: Vec<Reply>) -> Parsed<[Reply; N]> {
     items.truncate(N);
     items.try_into().map_err(|_| UNKNOWN_FORM.to_owned())

@@ -14,32 +14,32 @@ use crate::plan::Endpoint;
 use crate::replies::{self, Info, Parsed};
 
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
-/// This is longer than a gateway waits for a node.
+/// The time limit for a reply. It is longer than the time for which a gateway waits for a node.
 const REPLY_WITHIN: Duration = Duration::from_secs(60);
-/// Twice the longest string of Redis.
+/// Maximum length of a reply: twice the longest string of Redis.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 /// Maximum bytes of unanswered commands. A server may stop reading while its replies wait, so a longer
 /// pipeline could block both ends.
 const WINDOW_BYTES: usize = 512 << 10;
 /// The default limit of Redis for one word of a command.
 const WORD_BYTES_MAX: usize = 512 << 20;
-/// These errors can concern one key, which may just have changed. All others end the move.
+/// These errors concern only one key, which may just have changed. Any other error ends the move.
 const ERRORS_OF_KEYS: [&str; 4] = ["ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP"];
 
-/// What the first connection has learned about one side.
+/// The masters and the abilities of one side. The first connection finds them out.
 #[derive(Default)]
 pub(crate) struct Facts {
     /// The `host:port` of each master.
     pub(crate) masters: Vec<String>,
-    /// For the first hash slot of each range: its index in `masters`.
+    /// Maps the first hash slot of each range to the index of its master in `masters`.
     slots: BTreeMap<u16, usize>,
     pub(crate) is_paxos: bool,
-    /// Whether it has `PEXPIRETIME`, which came with Redis 7.0.
+    /// Whether the server has `PEXPIRETIME`, which came with Redis 7.0.
     pub(crate) has_expire_time: bool,
     pub(crate) has_field_expiry: bool,
     pub(crate) has_memory_usage: bool,
     pub(crate) word_bytes_max: usize,
-    /// Its clock minus that of this machine.
+    /// How far the server's clock is ahead of this machine's clock.
     pub(crate) clock_ahead_ms: i64,
 }
 
@@ -64,7 +64,8 @@ impl Facts {
             let [first, last, master] = replies::first(replies::array(range)?)?;
             let [host, port] = replies::first(replies::array(master)?)?;
             let host = match replies::text(host).unwrap_or_default() {
-                // The path of a Unix socket has no port.
+                // An empty host means the host that was asked. If `address` is a Unix socket, that
+                // is this machine.
                 host if host.is_empty() => {
                     address.rsplit_once(':').map_or("127.0.0.1", |(host, _)| host).to_owned()
                 }
@@ -99,7 +100,8 @@ pub(crate) struct Server<'a> {
     pub(crate) facts: Rc<Facts>,
     connections: Vec<Connection>,
     selected: u32,
-    /// False if the connections have more state than their login and their database.
+    /// Whether a closed connection may be replaced. False for listening connections, because a new
+    /// one gets only the login and the database.
     may_reconnect: bool,
 }
 
@@ -158,7 +160,8 @@ impl<'a> Server<'a> {
         let lost = |lost| Error::Lost(self.side, lost);
         let Endpoint { tls, tls_name, login, .. } = self.endpoint;
         let address = &self.facts.masters[master];
-        // Only the operator may name a socket of this machine, and no server.
+        // Use a Unix socket only if the operator has named it. A server must not be able to direct
+        // the move to a local socket.
         let opened = if address.starts_with('/') && *address == self.endpoint.address {
             Connection::open_unix(address, CONNECT_WITHIN).await
         } else {
@@ -173,7 +176,8 @@ impl<'a> Server<'a> {
             let mut words: Vec<&[u8]> = vec![b"AUTH"];
             words.extend(login.iter().map(Vec::as_slice));
             let reply = connection.call(&words).await.map_err(lost)?;
-            // A server without a password answers `ERR`. redis-cli continues then too.
+            // A server without a password answers `AUTH` with `ERR`. Ignore this error, as
+            // redis-cli does.
             if reply.error_word() != Some("ERR") {
                 replies::no_error(reply).map_err(refused)?;
             }
@@ -185,7 +189,8 @@ impl<'a> Server<'a> {
         Ok(connection)
     }
 
-    /// Redis can close an idle client (its setting `timeout`). No reply is due, so no command is repeated.
+    /// Reconnects if Redis has closed an idle connection (its setting `timeout`). No reply is
+    /// outstanding here, so no command is sent twice.
     async fn reconnect_if_closed(&mut self, master: usize) -> Result<()> {
         if self.may_reconnect && !self.connections[master].is_open() {
             self.connections[master] = self.connect(master).await?;
@@ -244,13 +249,15 @@ impl<'a> Server<'a> {
         Ok(())
     }
 
-    /// A call without arguments tells this also to a user who may not run `COMMAND`.
+    /// Whether the server has this command. It calls the command without arguments, because the
+    /// user may lack the right to `COMMAND`.
     async fn knows(&mut self, command: &[u8]) -> Result<bool> {
         let reply = self.ask(0, &[command]).await?;
         Ok(!matches!(reply, Reply::Error(said) if said.starts_with("ERR unknown command")))
     }
 
-    /// Returns `None` if the server does not show this setting, as at most providers.
+    /// Returns a setting of a master, or `None` if it does not show it. Most providers forbid
+    /// `CONFIG GET`.
     pub(crate) async fn setting(&mut self, master: usize, name: &str) -> Result<Option<String>> {
         let pairs = replies::array(self.ask(master, &[b"CONFIG", b"GET", name.as_bytes()]).await?);
         Ok(pairs.and_then(|pairs| replies::text(replies::field(&pairs, name))).ok())
@@ -266,13 +273,14 @@ impl<'a> Server<'a> {
 
     /// Returns the numbers of all databases that have keys.
     pub(crate) async fn used_databases(&mut self) -> Result<BTreeSet<u32>> {
-        // A node of ours may lag. It catches up for a read, but not for `INFO`.
+        // A paxos-node may lag. It catches up before a read such as `DBSIZE`, but not before
+        // `INFO`.
         self.tell_all(&[b"DBSIZE"]).await?;
         let info = self.info("keyspace").await?;
         Ok(info.lines("db").filter_map(|(number, _)| number.parse().ok()).collect())
     }
 
-    /// An endpoint with only one database ignores `db`.
+    /// Selects the database `db`. If the endpoint names a database, selects that one instead.
     pub(crate) async fn select(&mut self, db: u32) -> Result<()> {
         let db = self.endpoint.database.unwrap_or(db);
         if db == self.selected {

@@ -15,7 +15,8 @@ use crate::replies::{self, Parsed, array, field, first, integer, parse, string};
 
 const PENDING_PER_PAGE: usize = 1_000;
 
-/// The time of an id is in the upper half, and its sequence number in the lower half.
+/// The id of a stream entry. The upper 64 bits are its time, and the lower ones its sequence
+/// number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Id(u128);
 
@@ -44,7 +45,8 @@ impl FromStr for Id {
     }
 }
 
-/// Returns the start of the next page, or `None` if no id is higher than those of `map`.
+/// Returns the id after the highest one in `map`, where the next page begins. `None` if there is no
+/// such id.
 fn id_after<T>(map: &BTreeMap<Id, T>) -> Option<Id> {
     map.last_key_value()?.0.0.checked_add(1).map(Id)
 }
@@ -76,7 +78,8 @@ struct Delivery {
     count: i64,
 }
 
-/// The part that is read next. The header comes last, so that its last id is not below any other id.
+/// The part of a stream that is read next. The header comes last, so that its `last_id` is at least
+/// as high as each id that was read.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Entries { from: Id },
@@ -112,7 +115,7 @@ impl Stream {
         }
     }
 
-    /// Takes the replies to [`Stream::ask`]. Returns true if the stream is complete.
+    /// Adds the replies to the commands of [`Stream::ask`]. Returns true if the stream is complete.
     pub(crate) fn add(&mut self, mut replies: Vec<Reply>, count: usize) -> Parsed<bool> {
         let items = array(replies.remove(0))?;
         let item_count = items.len();
@@ -154,7 +157,8 @@ impl Stream {
         if group < self.groups.len() { Step::Consumers { group } } else { Step::Header }
     }
 
-    /// Also fills in the counters that Redis 6 lacks, and corrects those that no command could set.
+    /// Reads the reply to `XINFO STREAM`. Fills in the counters that Redis 6 lacks, and corrects
+    /// values that no command could set at the target.
     fn add_header(&mut self, header: &[Reply]) -> Parsed<()> {
         self.last_id = parse(field(header, "last-generated-id"))?;
         let length = self.entries.len() as i64;
@@ -178,14 +182,14 @@ impl Stream {
         self.entries.first_key_value().is_some_and(|(first, _)| id > *first)
     }
 
-    /// Returns the bytes of each entry, and of each pending entry.
+    /// Returns the length in bytes of each entry, and of each pending entry.
     pub(crate) fn lengths(&self) -> impl Iterator<Item = usize> {
         let entries = self.entries.values().map(|words| words.iter().map(Bytes::len).sum());
         let deliveries = self.groups.iter().flat_map(|group| group.pending.values());
         entries.chain(deliveries.map(|it| size_of::<Delivery>() + it.consumer.len()))
     }
 
-    /// Returns the id of each entry, and its names and values in turn.
+    /// Returns the id of each entry, and its words: name, value, name, value and so on.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (Id, &[Bytes])> {
         self.entries.iter().map(|(id, words)| (*id, &words[..]))
     }
@@ -205,7 +209,7 @@ impl Stream {
         })
     }
 
-    /// Returns all other parts that a copy must have.
+    /// Returns all parts that a copy must have, except the pending entries.
     pub(crate) fn without_deliveries(&self) -> impl Hash {
         let groups = self.groups.iter();
         let groups = groups.map(|it| (&it.name, it.last_delivered, it.entries_read, &it.consumers));
@@ -220,8 +224,8 @@ impl Stream {
 
     /// Adds the commands that create this stream. The key must not exist.
     pub(crate) fn write(&self, key: &[u8], out: &mut Pipeline) {
-        // Only an existing entry can become pending, and an empty stream needs one for its creation. So
-        // these ids get an entry for a moment.
+        // Some ids need a placeholder entry, which is removed below. Only an existing entry can
+        // become pending, and `XADD` needs an entry to create an empty stream.
         let mut placeholders = self.deleted_pending();
         if self.entries.is_empty() {
             placeholders.insert(Id(1));
@@ -238,7 +242,8 @@ impl Stream {
         for group in &self.groups {
             group.write(key, out);
         }
-        // `XDEL` raises the highest deleted id, which no command resets to 0. `XTRIM` does not raise it.
+        // Remove the placeholders, with `XTRIM` where possible. `XDEL` raises the highest deleted
+        // id, and no command can reset this id to 0.
         for id in placeholders.iter().filter(|id| self.is_behind_first(**id)) {
             out.push(&[b"XDEL", key, &word(id)]);
         }

@@ -16,7 +16,7 @@ use crate::server::Server;
 use crate::worker::Worker;
 use crate::{functions, omissions};
 
-/// The memory that a cluster of ours counts without any key.
+/// The memory that an empty Paxos cluster reports as used.
 const EMPTY_CLUSTER_BYTES: u64 = 1 << 20;
 /// A command without any of these flags only describes or administers a server.
 const FLAGS_OF_DATA: [&str; 4] = ["write", "readonly", "pubsub", "module"];
@@ -77,7 +77,7 @@ async fn flags_of(server: &mut Server<'_>, command: &str) -> Result<Option<Vec<S
     server.get(0, &[b"COMMAND", b"INFO", command.as_bytes()], parse).await
 }
 
-/// Rounds up, so that no need looks smaller than it is.
+/// Formats a number of bytes. It rounds up, so that needed memory never looks smaller than it is.
 fn size(bytes: u64) -> String {
     match bytes.div_ceil(1 << 10) {
         kibibytes @ ..1_024 => format!("{kibibytes} KiB"),

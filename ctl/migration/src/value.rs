@@ -7,7 +7,8 @@ use bytes::Bytes;
 use crate::pipeline::{Pipeline, word};
 use crate::stream::Stream;
 
-/// What a key and an element add to [`Size::weight_bytes`], beside their own bytes.
+/// The fixed amounts that each key and each element add to [`Size::weight_bytes`], besides their
+/// own length.
 const KEY_BYTES: usize = 48;
 const ELEMENT_BYTES: usize = 24;
 
@@ -25,10 +26,11 @@ pub(crate) enum Content {
     Absent,
     String(Bytes),
     List(Vec<Bytes>),
-    /// A scan can return an element twice.
+    /// A hash, a set or a sorted set. An element can be in the list twice, because a scan may
+    /// repeat it.
     Scanned(Scanned, Vec<Element>),
     Stream(Box<Stream>),
-    /// The name of a type that only a module has.
+    /// A value of a module's type, which cannot be copied. The text is the name of the type.
     Foreign(String),
 }
 
@@ -49,9 +51,9 @@ pub(crate) struct Element {
 
 #[derive(Default)]
 pub(crate) struct Size {
-    /// A measure for the work of a copy.
+    /// An estimate of the work to copy the key: its bytes, plus a fixed amount for each element.
     pub(crate) weight_bytes: usize,
-    /// The largest part that must fit into one command.
+    /// The length of the longest element, string or key name. It must fit into one command.
     pub(crate) element_bytes_max: usize,
 }
 
@@ -74,8 +76,9 @@ impl Value {
         size
     }
 
-    /// Whether a server holds exactly this value after [`Value::write`]. If a key changes between its
-    /// pages, a scan can return a name with two values, and the parts of a stream may not fit together.
+    /// Whether a server is sure to hold exactly this value after [`Value::write`]. A key may change
+    /// between two pages of its read. Then a scan can return one name with two values, and the
+    /// parts of a stream may not fit together.
     pub(crate) fn is_consistent(&self) -> bool {
         match &self.content {
             Content::Scanned(Scanned::Hash | Scanned::SortedSet, elements) => {

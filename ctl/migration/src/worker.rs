@@ -15,7 +15,8 @@ use crate::value::{Content, Value};
 
 /// A worker holds about this much data at a time, or one larger key.
 const GROUP_BYTES: usize = 4 << 20;
-/// [`Task::Add`] builds a key under its name with this ending. So a user needs no rights for other prefixes.
+/// [`Task::Add`] builds a key under a temporary name: the key's name with this suffix. A prefix
+/// could be outside the key patterns that the user may write.
 const UNFINISHED: &[u8] = b":paxosctl:part";
 
 pub(crate) struct Worker<'a> {
@@ -23,7 +24,8 @@ pub(crate) struct Worker<'a> {
     pub(crate) target: Server<'a>,
 }
 
-/// A value of the source that the target can hold. Otherwise the task ends with this outcome.
+/// A value of the source that the target can hold, or the outcome with which the task for this key
+/// ends.
 type Checked = Result<(Value, Option<Seen>), Outcome>;
 
 impl Worker<'_> {
@@ -125,7 +127,7 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// The later one of both clocks.
+    /// Returns the current Unix time by the clock of the source or the target, whichever is later.
     pub(crate) fn now_ms(&self) -> i64 {
         self.source.facts.now_ms().max(self.target.facts.now_ms())
     }
@@ -147,8 +149,8 @@ impl Worker<'_> {
         }
     }
 
-    /// Writes and compares each value under another name, and then renames it. So programs see no half key, and
-    /// a key that they create meanwhile stays.
+    /// Writes and compares each value under a temporary name, and then renames it with `RENAMENX`.
+    /// So programs never see an incomplete key, and a key that they create meanwhile stays.
     async fn add(&mut self, keys: &[&[u8]], values: &mut [Checked]) -> Result<()> {
         let names: Vec<Vec<u8>> = keys.iter().map(|key| [key, UNFINISHED].concat()).collect();
         let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();

@@ -20,9 +20,11 @@ use crate::status::backup_files::Environment;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The job keeps this much of the beginning of the output, and as much of its end.
 const KEPT_BYTES: usize = 128 << 10;
-/// A report has this much of both. A program may name the cause first, before a stack trace.
+/// A report shows this many characters of the beginning of the output, and as many of its end. The
+/// beginning matters, because a program may print the cause before a long stack trace.
 const REPORTED_CHARACTERS: usize = 300;
-/// A shorter value, such as `1` or `s3`, is no secret, and hiding it would damage other words.
+/// Shorter values of variables, such as `1` or `s3`, are not hidden in reports. They are no
+/// secrets, and replacing them would damage other words.
 const SECRET_BYTES_MIN: usize = 4;
 
 pub(super) struct Sender {
@@ -33,14 +35,15 @@ pub(super) struct Sender {
     pub(super) within: Duration,
 }
 
-/// Allows ten minutes, and one second for each MiB.
+/// Returns the time limit for the command: ten minutes, plus one second for each MiB of the backup.
 pub(super) fn time_limit(bytes: u64) -> Duration {
     Duration::from_secs(600 + (bytes >> 20))
 }
 
 impl Sender {
-    /// After the time limit, the command still runs. The watcher kills it together with its children.
-    /// If they ended one by one, the last program of a pipeline could store a part of the backup.
+    /// Runs the command, and checks that it has read the whole snapshot. At the time limit, this
+    /// function leaves the command running, and the watcher kills it together with its children. If
+    /// they ended one by one, the last program of a pipeline could store an incomplete backup.
     pub(super) fn send(&self, mut snapshot: &File, bytes: u64) -> Result<(), Failure> {
         let program = self.words.first().map_or("", String::as_str);
         let cannot_run = |error| {
@@ -70,7 +73,8 @@ impl Sender {
 
     /// Returns the process, and a pipe with its stdout and stderr.
     fn start(&self, program: &str, snapshot: &File) -> io::Result<(Child, PipeReader)> {
-        // /tmp may be read-only, or may take the memory of the node. A killed command leaves files.
+        // The command gets its own temporary folder, because /tmp may be read-only or use the
+        // node's memory. Empty it first, because a killed command leaves files behind.
         let temporary = self.home.join("tmp");
         let _ = fs::remove_dir_all(&temporary);
         fs::create_dir_all(&temporary)?;
@@ -130,7 +134,8 @@ impl Sender {
     }
 }
 
-/// Programs often print a URL in another form than they got it.
+/// Returns the password in a URL. It is hidden separately, because programs often print a URL in a
+/// changed form.
 fn password_in_url(url: &str) -> Option<&str> {
     let (login, _) = url.split_once("://")?.1.rsplit_once('@')?;
     Some(login.split_once(':')?.1)

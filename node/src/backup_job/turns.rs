@@ -1,10 +1,12 @@
 //! Decides by the clock which voter sends a backup.
 //!
-//! The time since 1970 is divided into periods of the length `every`. A period has one turn for each
-//! voter. Another voter is first in each period, so that a fault of any host soon shows.
+//! The time since 1970 is divided into periods of the length `every`. A period has one turn for
+//! each voter. The first turn goes to another voter in each period, so that a fault of any host
+//! soon shows.
 //!
-//! - The first voter always sends. So a host that lies cannot stop the backups of the others.
-//! - A later voter steps in if no backup of this period has succeeded or still runs.
+//! - The first voter always sends. So a host that reports false successes cannot stop the backups
+//!   of the others.
+//! - A later voter sends if no backup of this period has succeeded, and none is running.
 //! - A voter whose last attempt has failed uses its next turn, so that its alert ends after a repair.
 
 use std::time::Duration;
@@ -16,7 +18,8 @@ pub(super) fn look_every(every_ms: u64) -> Duration {
     Duration::from_millis((every_ms / 30).min(30_000))
 }
 
-/// `own.newest` must include the successes of the `others`.
+/// Whether the voter `id` must send a backup now. `own.newest` must include the successes of the
+/// `others`.
 pub(super) fn is_due(
     now_ms: u64,
     id: u32,

@@ -4,8 +4,9 @@
 //! - An operator's request joins a batch, and gets its answer at apply.
 //! - A change of the users closes the connections that have lost their login. New rules close only
 //!   connections that get data without a request, such as subscribers.
-//! - The node checks logins and rights when a command arrives, but its users may be old. So it *defers* a
-//!   command that it would refuse. A *barrier* is confirmed like a read, and then the node decides again.
+//! - The node checks logins and rights when a command arrives, but its copy of the users may be
+//!   old. So before it refuses a command, it *defers* the command and waits for a *barrier*. The
+//!   barrier is confirmed like a read, so the node then has the current users, and decides again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,8 @@ use super::clients::{Client, ClientId, NOBODY, RequestId};
 use crate::exchange::UsersAnswer;
 use crate::log::batch::Mode;
 
-/// A command whose barrier has ended. Pass it to [`Data::resume`] before its connection is read again.
+/// A deferred command whose barrier has ended. Pass it to [`Data::resume`] before you read from its
+/// connection again.
 pub struct Deferred {
     pub id: ClientId,
     pub command: CommandBuf,
@@ -33,8 +35,8 @@ impl Data {
         &self.users
     }
 
-    /// Adds an operator's request to the open batch. It does not count as growth, so it also works
-    /// with full disks.
+    /// Adds an operator's request about users to the open batch. The request does not count as new
+    /// data, so it also works with full disks.
     pub fn request_users(&mut self, request: &UsersRequest, answer: UsersAnswer) {
         if let Some(why) = self.standing.service.why_not() {
             return answer.send(Err(UsersRefusal::TryAgain(why.to_lowercase())));
@@ -46,7 +48,8 @@ impl Data {
         self.batches.add_request(request, own_steps(0, encoded.len()));
     }
 
-    /// `request` is `None` if this process has not sent the command.
+    /// Applies an operator's request, and answers it. `request` is `None` if this process has not
+    /// sent the command.
     pub(super) fn apply_users_request(
         &mut self,
         applying: Applying,
@@ -71,7 +74,8 @@ impl Data {
         counts
     }
 
-    /// Call this when the users of the store may have changed.
+    /// Takes over the users of the store, and closes the connections that a change affects. Call
+    /// this when the users may have changed.
     pub(super) fn adopt_users(&mut self) {
         let former = std::mem::replace(&mut self.users, Arc::clone(self.store.users()));
         let must_close =
@@ -97,7 +101,7 @@ impl Data {
         }
     }
 
-    /// Call this after each [`Data::turn`].
+    /// Returns the commands whose barriers have ended. Call this after each [`Data::turn`].
     pub fn take_deferred(&mut self) -> Vec<Deferred> {
         std::mem::take(&mut self.deferred)
     }

@@ -171,9 +171,10 @@ fn name_in(data_dir: &Path) -> Result<Option<String>> {
     Ok(names.into_iter().find(|name| name.starts_with(BACKUP_PREFIX) && !name.ends_with(".part")))
 }
 
-/// Returns the store version of a new cluster whose nodes apply `newest` and the version before. If it
-/// can, a restored cluster keeps the version of its backup, because a restore must not finish an update.
-/// All nodes must get the same result, so it ignores the oldest version of this node's release.
+/// Returns the first store version of a new cluster, whose nodes support `newest` and the version
+/// before. A restored cluster keeps the version of its backup if possible, because a restore must
+/// not finish an update. This function ignores the oldest version of this node's release, because
+/// all nodes must get the same result.
 pub(crate) fn first_store_version(data_dir: &Path, newest: u32) -> Result<u32> {
     let Some(name) = name_in(data_dir)? else { return Ok(newest) };
     let (_, _, configuration, _) = file::open(&RealDisk::open_to_read(data_dir)?, &name)?;
@@ -212,7 +213,8 @@ pub fn install(
     // This release may no longer apply the version of an old backup.
     store.set_version(store.version().max(initial.store_version));
     let configuration = Configuration { store_version: store.version(), ..initial.clone() };
-    // A session in the backup does not know its later chunks, and would call them not executed.
+    // Remove the sessions of gateways. The backup lacks their later chunks, so the store would
+    // wrongly report these as not executed.
     store.clear_sessions();
     // In the new cluster, ballots and the start counts of nodes begin again.
     let order = rules::rule!(RestoreClearsOrder, Order::default(), instead_of = _order);

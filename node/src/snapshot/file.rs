@@ -296,7 +296,7 @@ impl Frames {
         Ok((kind, bytes.into()))
     }
 
-    /// Returns the next chunk of records; `None` at the end of the file.
+    /// Returns the next snapshot chunk; `None` at the end of the file.
     pub(super) fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
         match self.next()? {
             (CHUNK, bytes) => Ok(Some(bytes)),
@@ -366,7 +366,7 @@ impl Writer {
         Ok(writer)
     }
 
-    /// Adds a chunk of the store as one frame. A chunk contains only whole records.
+    /// Adds a snapshot chunk as one frame. A chunk contains only whole records.
     pub(super) fn chunk(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.frame(CHUNK, bytes)
     }

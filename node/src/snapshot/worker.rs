@@ -28,7 +28,7 @@ pub struct NewSnapshot {
 }
 
 pub enum Job {
-    /// Write a snapshot file. The snapshot thread does later jobs between two chunks.
+    /// Write a snapshot file. The snapshot thread does later jobs between two snapshot chunks.
     Write(Box<NewSnapshot>),
     /// Free the memory of log entries that a snapshot covers.
     Free(Trimmed),
@@ -142,8 +142,8 @@ impl Files {
         memory::take_back_freed();
     }
 
-    /// Writes a snapshot file. Calls `continues` after each chunk. If this returns false, removes
-    /// the unfinished file and returns `None`.
+    /// Writes a snapshot file. Calls `continues` after each snapshot chunk. If this returns false,
+    /// removes the unfinished file and returns `None`.
     fn write(
         &mut self,
         snapshot: NewSnapshot,

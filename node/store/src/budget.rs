@@ -16,7 +16,8 @@ pub(crate) const TREE_STEPS: usize = 16;
 /// About the memory of one entry in a temporary `BTreeMap` or `BTreeSet`.
 const MAP_ENTRY_BYTES: usize = 48;
 
-/// A limit that Redis does not have in this form. It stops the whole request, which then has no effect.
+/// A limit of the store that a request has reached. The whole request then stops, and has no
+/// effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
     /// The data would exceed its limit after the request.
@@ -26,7 +27,8 @@ pub enum Limit {
     /// The request needs too much memory while it runs.
     Memory,
     Steps,
-    /// The request has got fewer steps, because an earlier request of its log entry has not ended.
+    /// The request has used up a reduced number of steps. It got fewer, because an earlier request
+    /// of its log entry ran too long.
     Busy,
     /// A request or a value would be too long.
     Size,
@@ -37,7 +39,8 @@ pub enum Limit {
 
 /// An item of a temporary list.
 pub(crate) trait Counted {
-    /// The counted memory. It is not `size_of`, because another compiler may choose another layout.
+    /// The memory that the budget counts for one item. It is not `size_of`, because all builds must
+    /// count the same, and another compiler may choose another layout.
     const BYTES: usize;
 }
 
@@ -76,7 +79,8 @@ impl<A: Counted, B: Counted> Counted for (A, B) {
 pub(crate) struct Budget {
     steps_left: Cell<usize>,
     bytes_max: usize,
-    /// The memory of the new data and of the undo. It stays until the request ends.
+    /// The memory of the new data, and of the old values for an undo. It counts until the request
+    /// ends.
     changed_bytes: Cell<usize>,
     /// The temporary memory of the commands that are running.
     held_bytes: Cell<usize>,
@@ -94,7 +98,8 @@ impl Budget {
         }
     }
 
-    /// For the store's own work, whose size no client chooses.
+    /// Returns a budget without limits. Use it only for the store's own work, whose size no client
+    /// controls.
     pub(crate) fn unlimited() -> Budget {
         Budget::new(usize::MAX, usize::MAX)
     }
@@ -117,7 +122,7 @@ impl Budget {
         left.map(drop).ok_or(Limit::Steps)
     }
 
-    /// Call this before a command allocates memory. It counts until the command ends.
+    /// Counts temporary memory until the command ends. Call this before the command allocates it.
     pub(crate) fn hold(&self, bytes: usize) -> Result<(), Limit> {
         self.held_bytes.set(self.held_bytes.get().saturating_add(bytes));
         self.check_memory()
@@ -151,7 +156,7 @@ impl Budget {
         Ok(())
     }
 
-    /// Runs one command, and then gives back the memory that it has held.
+    /// Runs one command. Afterwards, its temporary memory no longer counts.
     pub(crate) fn for_command<T>(&self, command: impl FnOnce() -> T) -> T {
         let held_bytes = self.held_bytes.get();
         let result = command();
@@ -159,7 +164,8 @@ impl Budget {
         result
     }
 
-    /// Call this before a change of a tree that allocates about this much memory.
+    /// Counts the steps and the memory of one change of a tree. Call this before the change, with
+    /// an estimate of the bytes that it allocates.
     pub(crate) fn change(&self, bytes: usize) -> Result<(), Limit> {
         self.spend(TREE_STEPS + bytes / WRITTEN_BYTES_PER_STEP)?;
         self.settle(self.changed_bytes.get().saturating_add(bytes))

@@ -14,15 +14,15 @@ use crate::sessions::Sessions;
 use crate::sockets::{Socket, Sockets};
 use crate::state::{Effect, State, is_error};
 
-/// With this many bytes of unanswered commands, the gateway stops reading from the client. With this many
-/// bytes of unread replies, it stops reading from the link.
+/// The gateway stops reading from a client with this many bytes of unanswered commands. It stops
+/// reading from the link if the client has this many bytes of unread replies.
 const PAUSE_BYTES: usize = 1 << 20;
-/// Maximum number of unanswered plain commands on a link.
+/// Maximum number of unanswered commands on a link that are *plain*: sent outside a chunk.
 const PLAIN_MAX: usize = 1_024;
-/// The limit for a command until a node has named its own.
+/// Maximum length of a command, until the first node has reported the limit of the cluster.
 const FIRST_COMMAND_BYTES_MAX: u64 = 512 << 20;
-/// A client that closes this long after its last command has waited for a reply, and has given up. A client
-/// that wants no reply closes sooner.
+/// If a client closes this long after its last bytes, the gateway assumes that its timeout has
+/// expired. A client that does not want its replies closes sooner.
 const TIMED_OUT_US: u64 = 100_000;
 const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 const NO_SERVICE: &[u8] =
@@ -45,28 +45,32 @@ pub(crate) struct Client {
     requests: Requests,
     state: State,
     link: Option<Link>,
-    /// The chunk whose outcome is not known yet. It outlives its link.
+    /// The sent chunk whose outcome is not known yet. It stays if the link breaks, so that the next
+    /// link can settle it.
     chunk: Option<SentChunk>,
     /// When the oldest unanswered command was first sent in a chunk.
     first_sent_us: Option<u64>,
-    /// The limit for the next chunk. It shrinks if nodes end chunks early, because the rest is sent again.
+    /// Maximum number of commands behind the first one in the next chunk. It shrinks when a node
+    /// ends a chunk early, because the gateway must then send the rest again.
     further_count_max: usize,
     search: Option<Search>,
     last_input_us: u64,
-    /// Whether the client has closed its side after [`TIMED_OUT_US`].
+    /// Whether the client has closed its side at least [`TIMED_OUT_US`] after its last bytes.
     has_timed_out: bool,
-    /// The reply to invalid bytes. It follows the replies to all commands before them.
+    /// The error reply to invalid bytes from the client. It is sent after the replies to all
+    /// earlier commands.
     protocol_error: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     Open,
-    /// No further commands arrive. Those that have arrived are executed.
+    /// The gateway takes no further commands, but still executes those that have arrived.
     Draining,
-    /// The gateway only settles the chunk. Otherwise a node that it cannot reach could pop a job for nobody.
+    /// The gateway sends no further commands, and only settles the open chunk. Otherwise an
+    /// unreachable node could still pop a job for a client that is gone.
     Leaving,
-    /// The client only gets its unsent replies.
+    /// The link is closed. The gateway sends the remaining replies, and then closes the client.
     Closing,
 }
 
@@ -74,20 +78,21 @@ enum Phase {
 struct SentChunk {
     id: ChunkId,
     command_count: usize,
-    /// The number of its replies that the client has.
+    /// How many replies to this chunk the gateway has passed to the client.
     answered_count: usize,
-    /// The number of its replies that the current link has brought.
+    /// How many replies to this chunk have arrived on the current link. A new link gets all of them
+    /// again.
     received_count: usize,
     is_blocked: bool,
 }
 
-/// The attempts to find a node, since the last progress of a client.
+/// The search of a client for a node that can serve it. It ends when the client makes progress.
 #[derive(Debug)]
 struct Search {
     since_tick: u64,
     /// The nodes whose links have broken since the last tick.
     broken: Vec<NodeKey>,
-    /// The nodes that lack the replies or the messages, or have refused the link.
+    /// The nodes that have refused the link, or lack the replies or messages that the client needs.
     useless: Vec<NodeKey>,
     /// How often the client has left a node that seemed lost.
     suspicion_count: u32,
@@ -111,7 +116,7 @@ impl Client {
         }
     }
 
-    /// Takes bytes from the client. Returns how many of them it no longer needs.
+    /// Parses bytes from the client. Returns how many bytes of `input` the caller may drop.
     pub(crate) fn on_input(&mut self, input: &[u8], shared: &Shared) -> usize {
         if self.phase != Phase::Open {
             return input.len();
@@ -147,7 +152,8 @@ impl Client {
     pub(crate) fn tick(&mut self, shared: &mut Shared) {
         if let Some(search) = &mut self.search {
             search.broken.clear();
-            // The time in which a client does not read is not the fault of a node.
+            // A client that does not read its replies delays itself, so its time limit begins
+            // again.
             if shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES {
                 search.since_tick = shared.nodes.current_tick();
             }
@@ -156,7 +162,8 @@ impl Client {
             return self.lose_link(shared);
         }
         let Some(link) = &mut self.link else { return };
-        // A stopping node may still send replies that are too long for the others to keep.
+        // Keep a link that still delivers the replies to a chunk, also if its node stops. These
+        // replies may be too long for the other nodes to keep.
         let gets_replies = std::mem::take(&mut link.is_active) && self.chunk.is_some();
         let suspicion_count = self.search.as_ref().map_or(0, |search| search.suspicion_count);
         if shared.nodes.is_lost(link.node, suspicion_count) && !gets_replies {
@@ -165,12 +172,13 @@ impl Client {
         }
     }
 
-    /// Does all that is possible now. Call this after each other call. Returns false if the client is gone.
+    /// Opens a link, sends commands or closes the client, as far as possible now. Call this after
+    /// each other method. Returns false if the client is closed.
     pub(crate) fn advance(&mut self, shared: &mut Shared) -> bool {
         let is_blocked = self.chunk.as_ref().is_some_and(|chunk| chunk.is_blocked);
         let is_idle = self.requests.is_empty() && self.chunk.is_none();
-        // After its timeout, a client may write on another connection. So its old commands must not be
-        // executed when the fault is over.
+        // After its timeout, a client may send newer writes on another connection. So the gateway
+        // drops its old commands, instead of sending them when a node serves again.
         let is_too_late = self.has_timed_out && self.lacks_node(&shared.nodes);
         if self.phase == Phase::Draining && (is_blocked || is_idle || is_too_late) {
             if is_idle {
@@ -191,12 +199,13 @@ impl Client {
             shared.sockets.close(self.socket);
             return false;
         }
-        // Many libraries send a whole pipeline before they read its first reply.
+        // Keep reading from a client with many unread replies. Many libraries send a whole pipeline
+        // before they read its first reply, and would wait for ever.
         let has_room =
             self.requests.unanswered_bytes() < PAUSE_BYTES || unread_bytes >= PAUSE_BYTES;
         shared.sockets.set_may_read(self.socket, has_room);
         if let Some(link) = &self.link {
-            // Nodes keep the replies to a chunk only for a short time.
+            // Always read the replies to a chunk, because nodes keep them only for a short time.
             let may_read = unread_bytes < PAUSE_BYTES || self.chunk.is_some();
             shared.sockets.set_may_read(link.socket, may_read);
         }
@@ -250,7 +259,8 @@ impl Client {
 
     fn send(&mut self, shared: &mut Shared) {
         let Some(link) = self.link.as_mut().filter(|_| self.chunk.is_none()) else { return };
-        // This waits for the outcome of the chunk, because an `EXEC` changes the state.
+        // A new link gets the state only after the chunk is settled, because an `EXEC` in the chunk
+        // changes the state.
         if !link.has_state {
             link.restore(&self.state, &mut shared.sockets);
         }
@@ -275,7 +285,8 @@ impl Client {
                 if !required!(ChunkWaitsForEarlierReplies, link.awaited.is_empty()) {
                     return;
                 }
-                // Without a login, the node only has to refuse the command.
+                // A client without a login needs no chunk, because the node will refuse its
+                // command.
                 let is_open = shared.nodes.cluster().is_some_and(|cluster| cluster.is_open);
                 if is_open || self.state.login().is_some() {
                     return self.send_chunk(shared);
@@ -290,7 +301,8 @@ impl Client {
         }
     }
 
-    /// Sends the first unsent command with those behind it, or opens a session for them.
+    /// Sends the first unsent command and the commands behind it as a chunk. If no session is free,
+    /// only asks the node to open one.
     fn send_chunk(&mut self, shared: &mut Shared) {
         let link = self.link.as_mut().expect("the caller has a link");
         let Some(id) = shared.sessions.take() else {
@@ -303,7 +315,8 @@ impl Client {
         let first = unsent.next().expect("the caller has a command");
         // An `EXEC` goes alone, because it can select another database.
         let count_max = if link.queues { 0 } else { self.further_count_max };
-        // The request is one argument of a command, so it must stay below the limit of the nodes.
+        // The further commands travel as one argument of a command, so they must stay below the
+        // nodes' limit for commands.
         let half_command_bytes = shared.nodes.cluster().map_or(0, |it| it.command_bytes_max / 2);
         let bytes_max = FURTHER_BYTES_MAX.min(half_command_bytes as usize);
         let mut command_count = 1;
@@ -354,7 +367,8 @@ impl Client {
             (Some(Awaited::Repeated { has_failed }), Frame::Reply(reply))
                 if is_error(reply) == has_failed =>
             {
-                // Writes before the new `CLIENT TRACKING` have caused no invalidation.
+                // The new link has missed the invalidations before its `CLIENT TRACKING`. So the
+                // client must empty its cache when the link has the whole state.
                 let is_last = !matches!(link.awaited.front(), Some(Awaited::Repeated { .. }));
                 if is_last && link.has_state {
                     self.invalidate_cache(shared);
@@ -412,7 +426,8 @@ impl Client {
         self.answer(reply, shared);
     }
 
-    /// The commands of the chunk that have no reply were not executed, and never will be.
+    /// Ends the open chunk. Its commands without a reply were not executed, so the gateway may send
+    /// them again.
     fn end_chunk(&mut self, is_settled: bool, shared: &mut Shared) {
         let Some(chunk) = self.chunk.take() else { return };
         let was_executed = chunk.received_count > 0;
@@ -480,7 +495,8 @@ impl Client {
         Some(link.node)
     }
 
-    /// Closes the client. An error means "not executed", so a command in a chunk gets none.
+    /// Closes the client, and sends `error` if a command waits. A command in a chunk gets no error,
+    /// because it may have been executed, and an error means "not executed".
     fn give_up(&mut self, error: &[u8], reason: Reason, shared: &mut Shared) {
         if self.chunk.is_none() && !self.requests.is_empty() {
             shared.sockets.send(self.socket, error);
@@ -488,7 +504,7 @@ impl Client {
         self.close(Some(reason), shared);
     }
 
-    /// Sends no further command of this client.
+    /// Drops the link, and sends no further command of this client. An open chunk is still settled.
     pub(crate) fn leave(&mut self, shared: &mut Shared) {
         if let (Some(node), Phase::Leaving) = (self.drop_link(shared), self.phase) {
             self.begin_search(shared).broken.push(node);
@@ -517,7 +533,9 @@ impl Client {
         self.is_searching() || self.link.as_ref().is_some_and(|link| !nodes.serves(link.node))
     }
 
-    /// Both connections of a `REDIRECT` need the same node, but new connections go to the new leader.
+    /// Whether this client uses `REDIRECT`, and must give up its link because another node leads.
+    /// Both connections of a `REDIRECT` need the same node, and new connections go to the new
+    /// leader.
     fn is_left_behind(&self, nodes: &Nodes) -> bool {
         let link = self.link.as_ref().filter(|link| link.awaited.is_empty());
         link.is_some_and(|link| link.has_new_leader(nodes)) && self.state.takes_part_in_redirect()

@@ -18,7 +18,7 @@ pub enum Event {
     ClusterReplaced,
 }
 
-/// What the heartbeats say about an address.
+/// The state of the node at an address, as its heartbeats show it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// The first heartbeat is on its way.
@@ -29,7 +29,8 @@ pub enum Condition {
     Silent,
     /// The connection has failed or ended, for this reason.
     Unreachable(String),
-    /// The server is no node, or does not take this gateway. The text comes from the network.
+    /// The server is not a node, or refuses this gateway. The reason may come from the network, and
+    /// is not trusted.
     Refuses(String),
     OtherCluster {
         name: String,

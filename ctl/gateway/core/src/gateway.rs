@@ -9,12 +9,12 @@ use crate::nodes::Nodes;
 use crate::sessions::Sessions;
 use crate::sockets::{Buffer, Output, Role, Socket, Sockets};
 
-/// A longer answer to a heartbeat does not come from a node.
+/// Maximum length of the answer to a heartbeat. A server that sends more is not a node.
 const STATUS_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The `host:port` of some nodes. They name the other members.
+    /// The `host:port` of some nodes. The gateway learns the other members from them.
     pub seeds: Vec<String>,
     /// How long a client waits for a node that can serve.
     pub hold_us: u64,
@@ -27,10 +27,10 @@ pub struct Settings {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Figures {
     pub client_count: usize,
-    /// The clients that wait for a move.
+    /// The number of clients that are looking for a node.
     pub moving_count: usize,
     pub memory_bytes: usize,
-    /// The commands that were answered since the start.
+    /// The number of commands that were answered since the start.
     pub answered_count: u64,
 }
 
@@ -55,7 +55,7 @@ pub struct Gateway {
 #[derive(Debug)]
 struct CountedClient {
     client: Client,
-    /// Its part of [`Gateway::memory_bytes`].
+    /// The memory of this client, as last added to [`Gateway::memory_bytes`].
     bytes: usize,
 }
 
@@ -93,7 +93,8 @@ impl Gateway {
         socket
     }
 
-    /// Whether the socket watches a node. Each address has one such socket, which comes before its links.
+    /// Whether the socket carries heartbeats. Each address has one such socket, which is opened
+    /// before any link to this address.
     pub fn is_heartbeat(&self, socket: Socket) -> bool {
         matches!(self.shared.sockets.role(socket), Some(Role::Heartbeat))
     }
@@ -138,7 +139,7 @@ impl Gateway {
         }
     }
 
-    /// The other side sends no more. A client still gets its replies.
+    /// Call this when the peer has closed its sending side. A client still gets its replies.
     pub fn ended(&mut self, now_us: u64, socket: Socket) {
         self.shared.now_us = now_us;
         match self.shared.sockets.role(socket) {
@@ -147,7 +148,8 @@ impl Gateway {
         }
     }
 
-    /// The socket could not connect, read or write. `why` becomes a [`Condition::Unreachable`].
+    /// Call this if the socket could not connect, read or write. For a heartbeat, `why` becomes a
+    /// [`Condition::Unreachable`].
     pub fn failed(&mut self, now_us: u64, socket: Socket, why: &str) {
         self.shared.now_us = now_us;
         let Shared { nodes, sockets, .. } = &mut self.shared;
@@ -168,7 +170,7 @@ impl Gateway {
         self.shared.sockets.unsent(socket)
     }
 
-    /// The first `count` bytes of [`Gateway::unsent`] are written.
+    /// Call this when the first `count` bytes of [`Gateway::unsent`] were written to the socket.
     pub fn sent(&mut self, socket: Socket, count: usize) {
         self.shared.sockets.sent(socket, count);
         match self.shared.sockets.role(socket) {
@@ -182,8 +184,9 @@ impl Gateway {
         self.shared.sockets.next_output()
     }
 
-    /// Answers the commands that have arrived, ends blocking commands, and closes each client. Accept no
-    /// more clients, and go on until [`Figures::client_count`] is 0.
+    /// Begins a stop: the gateway answers the commands that have arrived, ends blocking commands,
+    /// and closes each client. The caller must accept no more clients, and continue until
+    /// [`Figures::client_count`] is 0.
     pub fn stop(&mut self) {
         for socket in self.clients_where(|_| true) {
             self.change(socket, |client, _| client.end_input());
@@ -195,12 +198,12 @@ impl Gateway {
         self.shared.nodes.any_serves()
     }
 
-    /// `None` until a node has served.
+    /// Returns the name of the cluster, or `None` until a node has served.
     pub fn cluster_name(&self) -> Option<&str> {
         self.shared.nodes.cluster().map(|cluster| &cluster.cluster_name[..])
     }
 
-    /// Returns the seeds, and then the addresses that the gateway has learned.
+    /// Returns each address with its condition: first the seeds, and then the learned addresses.
     pub fn conditions(&self) -> impl Iterator<Item = (&str, &Condition)> {
         self.shared.nodes.conditions()
     }
@@ -214,7 +217,7 @@ impl Gateway {
         }
     }
 
-    /// Returns the oldest client first.
+    /// Returns the sockets of the wanted clients, the oldest first.
     fn clients_where(&self, is_wanted: impl Fn(&Client) -> bool) -> Vec<Socket> {
         let wanted = self.clients.iter().filter(|(_, counted)| is_wanted(&counted.client));
         let mut sockets = Vec::from_iter(wanted.map(|(socket, _)| *socket));

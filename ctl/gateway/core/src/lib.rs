@@ -3,13 +3,16 @@
 //! A gateway stands between unchanged Redis clients and the nodes. Each client has its own *link* to a node
 //! ([`resp::gateway`]). If the link breaks, the client *moves* to another node, and sees only a pause:
 //!
-//! 1. A command that never writes is sent plainly. After a move, it is sent again.
+//! 1. A command that never writes is sent *plainly*, without a number. After a move, it is sent
+//!    again.
 //! 2. Any other command begins a *chunk*, which has a session and a number. A chunk waits for all earlier
 //!    replies, because a repeated read must not see a later write. The commands behind it join the chunk.
-//! 3. After a move, the gateway *settles* the chunk through the log. It gets the replies, or the number
-//!    becomes void. Only then does it send the commands again, with a new number.
+//! 3. After a move, the gateway *settles* the chunk: it asks through the log whether the chunk was
+//!    executed. If so, it gets the replies. Otherwise the number becomes void, and the gateway
+//!    sends the commands again with a new number.
 //! 4. The new link gets the login, the settings, the open transaction and the subscriptions of the client.
-//! 5. If the gateway cannot learn an outcome, or a subscriber would have a gap, it closes the client.
+//! 5. The gateway closes the client if it cannot learn the outcome of a chunk, or if a subscriber
+//!    would miss messages.
 //!
 //! `client.rs` has these rules, and `nodes.rs` decides which node to use. [`Gateway`] is the interface.
 

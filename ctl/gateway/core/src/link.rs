@@ -1,4 +1,4 @@
-//! The connection of one client to a node, and the answers that this node owes.
+//! The connection of one client to a node, and the answers that the gateway expects on it.
 
 use std::collections::VecDeque;
 
@@ -14,14 +14,14 @@ use crate::state::State;
 pub(crate) struct Link {
     pub(crate) socket: Socket,
     pub(crate) node: NodeKey,
-    /// The leader when this node was chosen. The client tries each new leader once.
+    /// The node that led when this link was opened. The client moves to each new leader only once.
     pub(crate) leader: Option<NodeKey>,
-    /// What the node has to answer, in order.
+    /// The answers that the gateway expects from the node, oldest first.
     pub(crate) awaited: VecDeque<Awaited>,
     pub(crate) has_state: bool,
     /// Whether bytes have arrived since the last tick.
     pub(crate) is_active: bool,
-    /// Whether the node will queue the next command, if all sent commands succeed.
+    /// Whether the link is inside `MULTI` after all sent commands, assuming that they succeed.
     pub(crate) queues: bool,
 }
 
@@ -31,7 +31,8 @@ pub(crate) enum Awaited {
     Chunk,
     Settle,
     Open(SessionId),
-    /// A command of [`State`]. The client has its reply already.
+    /// The reply to a command that restores the [`State`]. The client does not get this reply
+    /// again.
     Repeated {
         has_failed: bool,
     },
@@ -59,7 +60,7 @@ impl Link {
         self.awaited.extend(awaited);
     }
 
-    /// Brings the node to the state of the client's connection.
+    /// Sends the commands that give this new link the state of the client's connection.
     pub(crate) fn restore(&mut self, state: &State, sockets: &mut Sockets) {
         self.has_state = true;
         if rule!(MoveBreaksWatch, state.is_watching()) {

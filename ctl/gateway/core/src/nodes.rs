@@ -1,7 +1,7 @@
 //! Watches the nodes with heartbeats, follows changes of the members, and chooses the node for a link.
 //!
-//! A wrong suspicion costs only a move. Times are counted in ticks, so that a pause of the gateway itself
-//! makes no node suspect.
+//! Suspecting a healthy node is harmless: its clients only move to another node. Times are counted
+//! in ticks, so that a pause of the gateway does not look like a silent node.
 
 use std::collections::BTreeMap;
 
@@ -15,16 +15,18 @@ use crate::sockets::{Role, Socket, Sockets};
 /// Time between two calls of [`Gateway::tick`](crate::Gateway::tick), and between two heartbeats.
 pub const TICK_US: u64 = 100_000;
 const SILENT_TICKS: u64 = 4;
-/// Clients leave a node that has not served for this long while another node has. After an election, the
-/// followers serve a little later than the leader.
+/// Clients leave a node that has not served for this many ticks while another node has served. They
+/// do not leave at once, because followers serve a little later than a new leader.
 const LOST_TICKS: u64 = 3;
-/// If only an absent node can have the replies or the messages of a client, the client waits this long.
+/// How long a client waits for the return of a failed node, if no other node has its replies or
+/// messages.
 const RETURN_TICKS: u64 = 20;
-/// A silent connection is replaced after this time, because TCP doubles its pauses.
+/// A connection with an unanswered heartbeat is replaced after this time. A new one recovers
+/// sooner, because TCP doubles the pause before each retransmission.
 const REPLACE_TICKS: u64 = 30;
 /// Time between two failed attempts to connect.
 const RETRY_TICKS: u64 = 3;
-/// No command has a longer name, together with its subcommand.
+/// Maximum length of `command|subcommand`. A command with a longer name is not repeatable.
 const NAME_BYTES_MAX: usize = 48;
 
 /// Names an address in [`Nodes`]. Unlike the id of a node, it is known before the first answer.
@@ -34,16 +36,18 @@ pub(crate) struct NodeKey(u64);
 #[derive(Debug)]
 struct Node {
     address: String,
-    /// Whether the user has named this address. Then it stays, even if it is no member's address.
+    /// Whether the user has named this address. The gateway keeps such an address, even if no
+    /// member has it.
     is_seed: bool,
-    /// The member that has answered here last.
+    /// The id of the member that last answered at this address.
     id: Option<u32>,
     condition: Condition,
     socket: Option<Socket>,
     connects_at_tick: u64,
     /// When the unanswered heartbeat was sent.
     asked_at_tick: Option<u64>,
-    /// See [`LOST_TICKS`].
+    /// The number of ticks in which this node has not served while another node has. See
+    /// [`LOST_TICKS`].
     lost_ticks: u64,
 }
 
@@ -111,7 +115,8 @@ impl Nodes {
     fn follow_members(&mut self, sockets: &mut Sockets) {
         let Some(Status { members, .. }) = &self.cluster else { return };
         self.by_key.retain(|_, node| {
-            // A follower may not know a new member yet.
+            // A serving node stays even if `members` lacks it, because the list may come from a
+            // follower that does not know a new member yet.
             let stays = node.is_seed
                 || node.condition.serves()
                 || members.iter().any(|(_, address)| *address == node.address);
@@ -120,7 +125,8 @@ impl Nodes {
             }
             stays
         });
-        // The user's address for a member counts first, because its own may be unreachable from here.
+        // Add no second address for a member that answers at a known one. The address in `members`
+        // may be unreachable from this machine.
         let is_known = |(id, address): &(u32, String)| {
             self.by_key.values().any(|node| {
                 node.address == *address || (node.id == Some(*id) && node.condition.answers())
@@ -157,7 +163,8 @@ impl Nodes {
             (true, false) => Condition::Follows,
             (false, _) => Condition::CannotServe,
         };
-        // A frozen leader has not taken back its claim, so the newest claim counts.
+        // The node that has most recently begun to lead counts as the leader. A frozen former
+        // leader may still have the condition `Leads`.
         if condition == Condition::Leads && (node.condition != condition || self.leader.is_none()) {
             self.leader = Some(*key);
         }
@@ -188,15 +195,16 @@ impl Nodes {
         self.leader = self.leader.filter(leads);
     }
 
-    /// Forgets the cluster if it is gone, and one with the same name has taken its place. Returns whether
-    /// it has done so.
+    /// Forgets the cluster if it is down, and its addresses now lead to another cluster with the
+    /// same name. Returns true in this case.
     pub(crate) fn forget_replaced_cluster(&mut self) -> bool {
         let Some(ours) = self.cluster.as_ref().filter(|_| self.is_down()) else { return false };
         let successor = Condition::OtherCluster { name: ours.cluster_name.clone() };
         let mut answering = self.by_key.values().filter(|node| {
             node.condition.answers() || matches!(node.condition, Condition::OtherCluster { .. })
         });
-        // An address that never had our cluster may be a mistake of the user.
+        // At least one of these addresses must have had our cluster before. Otherwise the user may
+        // just have named a wrong address.
         let is_replaced = answering.clone().any(|node| node.id.is_some())
             && answering.all(|node| node.condition == successor);
         if is_replaced {
@@ -230,7 +238,7 @@ impl Nodes {
         self.by_key.values().any(|node| node.condition.serves())
     }
 
-    /// See [`RETURN_TICKS`].
+    /// Whether a node outside `keys` serves, or has failed less than [`RETURN_TICKS`] ago.
     pub(crate) fn any_may_return_except(&self, keys: &[NodeKey]) -> bool {
         self.by_key.iter().any(|(key, node)| node.lost_ticks < RETURN_TICKS && !keys.contains(key))
     }
@@ -239,7 +247,7 @@ impl Nodes {
         self.by_key.iter().any(|(key, node)| node.condition.answers() && !keys.contains(key))
     }
 
-    /// Whether no node has served for as long as clients wait.
+    /// Whether no node has served for longer than `hold_ticks`, the time limit of waiting clients.
     pub(crate) fn is_down(&self) -> bool {
         self.is_overdue(self.served_at_tick)
     }
@@ -256,8 +264,8 @@ impl Nodes {
         self.by_key.get(&key).is_some_and(|node| node.condition.serves())
     }
 
-    /// Whether a client must leave this node. Each earlier suspicion makes it four times as patient, because
-    /// its own command may be what keeps the nodes from answering.
+    /// Whether a client must leave this node. The client waits four times as long for each node
+    /// that it has left before. Its own slow command may be the reason why nodes do not answer.
     pub(crate) fn is_lost(&self, key: NodeKey, suspicion_count: u32) -> bool {
         let ticks = LOST_TICKS.saturating_mul(4_u64.saturating_pow(suspicion_count));
         self.is_down() || self.by_key.get(&key).is_none_or(|node| node.lost_ticks >= ticks)
@@ -271,7 +279,8 @@ impl Nodes {
         self.by_key.values().map(|node| (&node.address[..], &node.condition))
     }
 
-    /// See [`Status::repeatable`].
+    /// Whether the command never writes and never blocks, so that it needs no chunk. See
+    /// [`Status::repeatable`].
     pub(crate) fn is_repeatable(&self, command: Command<'_>) -> bool {
         let mut name = [b'|'; NAME_BYTES_MAX];
         let mut start = 0;

@@ -23,7 +23,8 @@ pub(crate) fn command_bytes(command: &CommandBuf) -> usize {
 }
 
 impl Requests {
-    /// Adds the complete commands in `input`. Returns the number of bytes that it no longer needs.
+    /// Queues the complete commands in `input`. Returns how many bytes of `input` the caller may
+    /// drop.
     pub(crate) fn parse(&mut self, input: &[u8], bytes_max: usize) -> Result<usize, ProtocolError> {
         let limits = RequestLimits::authenticated(bytes_max);
         let mut used = 0;
@@ -32,7 +33,8 @@ impl Requests {
             if request.command.is_empty() {
                 continue;
             }
-            // A client must not speak for the gateway. Without its argument, this command gets an error.
+            // Only the gateway may send `GATEWAY` requests. So remove the argument from a client's
+            // request, and the node answers it with an error.
             let command = match request.command.name().eq_ignore_ascii_case(NAME) {
                 true => CommandBuf::of([NAME]),
                 false => request.command.to_buf(),

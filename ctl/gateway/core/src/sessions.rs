@@ -1,10 +1,10 @@
-//! The sessions that no chunk uses. Clients share them, because opening one costs a log entry.
+//! The pool of free sessions. All clients share it, because opening a session costs a log entry.
 
 use resp::gateway::{ChunkId, SessionId};
 
 #[derive(Debug)]
 pub(crate) struct Sessions {
-    /// The next chunk of each free session.
+    /// For each free session: its id, and the number for its next chunk.
     free: Vec<ChunkId>,
     last_id: u128,
 }
@@ -19,12 +19,14 @@ impl Sessions {
         SessionId(self.last_id)
     }
 
-    /// Takes the session that was used last, because the store removes the oldest ones first.
+    /// Takes the most recently used session, because a full store removes the least recently used
+    /// ones.
     pub(crate) fn take(&mut self) -> Option<ChunkId> {
         self.free.pop()
     }
 
-    /// Call this only when the outcome of the chunk `last` is known. A new session has the number 0.
+    /// Returns a session to the pool. Call this only when the outcome of the chunk `last` is known.
+    /// For a new session, `last` has the number 0.
     pub(crate) fn put_back(&mut self, last: ChunkId) {
         self.free.push(ChunkId { number: last.number + 1, ..last });
     }

@@ -10,7 +10,7 @@ use crate::events::Event;
 /// An empty buffer keeps its memory if it has held at most this many bytes.
 const KEPT_BYTES: usize = 2 << 10;
 
-/// Names a connection to a client or to a node. A gateway uses no number twice.
+/// The id of a connection to a client or to a node. A gateway never uses an id twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Socket(pub u64);
 
@@ -23,7 +23,7 @@ pub enum Output {
     },
     /// The socket had no unsent bytes, and now has some.
     Write(Socket),
-    /// The gateway takes bytes from this socket again.
+    /// Read from this socket again: the gateway has ended its pause.
     Read(Socket),
     /// Close the socket. The gateway has forgotten it, and ignores further calls for it.
     Close(Socket),
@@ -41,12 +41,13 @@ pub(crate) enum Role {
 #[derive(Debug, Default)]
 pub(crate) struct Buffer {
     pub(crate) bytes: BytesMut,
-    /// The removed bytes that may still take memory.
+    /// How many removed bytes may still occupy the allocation of `bytes`.
     removed_bytes: usize,
 }
 
 impl Buffer {
-    /// Removes the first bytes. Frees their memory when they outweigh the rest.
+    /// Removes the first `count` bytes. Copies the rest into a new allocation if most of the old
+    /// one is unused.
     pub(crate) fn remove(&mut self, count: usize) {
         self.bytes.advance(count);
         self.removed_bytes += count;
@@ -55,7 +56,8 @@ impl Buffer {
         }
     }
 
-    /// Calls `read` with the kept bytes and `received`. It returns how many it has used. The rest is kept.
+    /// Calls `read` with the kept bytes, followed by `received`. `read` returns how many bytes it
+    /// has used, and the buffer keeps the rest.
     pub(crate) fn read_with(&mut self, received: &[u8], read: impl FnOnce(&[u8]) -> usize) {
         if self.bytes.is_empty() {
             self.bytes.extend_from_slice(&received[read(received)..]);

@@ -1,5 +1,6 @@
-//! What the answered commands of a client have done to its connection. A new link gets the same state by
-//! ordinary commands, so the node checks the password and the rights again.
+//! The state of a client's connection: its login, settings, transaction and subscriptions. Only
+//! answered commands change it. A new link gets this state by ordinary commands, so the new node
+//! checks the password and the rights again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,13 +10,14 @@ use rules::rule;
 
 use crate::requests::command_bytes;
 
-/// The channel for the invalidations of `CLIENT TRACKING … REDIRECT`. They have no position.
+/// The channel for the invalidations of `CLIENT TRACKING … REDIRECT`. Its messages have no position
+/// in the log, so its subscribers cannot move.
 const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
 /// The memory of a subscription, without its name.
 const NAME_BYTES: usize = 64;
 const DATABASES: i64 = 16;
 
-/// What a command can do to its connection.
+/// How a command can change the state of its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     None,
@@ -62,7 +64,8 @@ impl Effect {
     }
 }
 
-/// The last command for each setting counts. A new link gets them in this order.
+/// A setting of a connection. The gateway keeps the last command for each setting, and sends these
+/// commands to a new link in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Setting {
     Login,
@@ -98,7 +101,8 @@ impl Commands {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     settings: BTreeMap<Setting, CommandBuf>,
-    /// Each `CLIENT TRACKING ON` since the last `OFF`, because prefixes add up.
+    /// Each `CLIENT TRACKING ON` since the last `OFF`. A new link needs all of them, because each
+    /// can add prefixes.
     tracking: Commands,
     has_redirect: bool,
     /// The `CLIENT CACHING` that applies to the next command.
@@ -108,7 +112,8 @@ pub(crate) struct State {
     is_watching: bool,
     names: [BTreeSet<Vec<u8>>; 3],
     names_bytes: usize,
-    /// See [`Resumption`].
+    /// The position of the subscriber in the messages, and how many frames it has got at this
+    /// position. See [`Resumption`].
     position: Option<(Position, u32)>,
     is_monitor: bool,
     /// Whether the last reply was empty, because of `CLIENT REPLY`.
@@ -121,7 +126,8 @@ pub(crate) fn is_error(reply: &[u8]) -> bool {
     reply.starts_with(b"-")
 }
 
-/// Whether a queued command is a valid `SELECT`. Its own reply is hidden in that of `EXEC`.
+/// Whether a queued command is a `SELECT` that succeeds. The gateway checks the index itself,
+/// because it does not parse the reply to `EXEC`.
 fn selects_database(command: Command<'_>) -> bool {
     Effect::of(command) == Effect::Select
         && command.words_after(1).integer().is_ok_and(|index| (0..DATABASES).contains(&index))
@@ -164,7 +170,7 @@ impl State {
         effect
     }
 
-    /// As in Redis, the name and the version of the library stay.
+    /// Handles `RESET`. As in Redis, the name and the version of the client's library stay.
     fn reset(&mut self) {
         let mut settings = std::mem::take(&mut self.settings);
         settings.retain(|it, _| matches!(it, Setting::LibraryName | Setting::LibraryVersion));
@@ -202,7 +208,8 @@ impl State {
         }
     }
 
-    /// Uses `HELLO`, because the user may lack the right to `CLIENT SETNAME`.
+    /// Records the client's name as a `HELLO` command, because the user may lack the right to
+    /// `CLIENT SETNAME`.
     fn set_name(&mut self, name: &[u8]) {
         self.set(Setting::Name, CommandBuf::of([&b"HELLO"[..], b"2", b"SETNAME", name]));
     }
@@ -294,7 +301,7 @@ impl State {
         !(self.is_monitor || self.takes_part_in_redirect() || is_unknown)
     }
 
-    /// Whether a move would cost the client nothing but its `CLIENT ID`.
+    /// Whether the client can move without noticing it, except for a new `CLIENT ID`.
     pub(crate) fn moves_freely(&self) -> bool {
         self.can_move() && !self.listens() && !self.is_watching && !self.is_in_transaction()
     }
@@ -303,7 +310,8 @@ impl State {
         self.settings.get(&Setting::Login).map(CommandBuf::as_command)
     }
 
-    /// The commands that a new link gets behind the login. Each must fail exactly if it has failed before.
+    /// Returns the commands that a new link gets after the login, each with whether it has failed.
+    /// The new node must give the same outcome, or the link is not used.
     pub(crate) fn repeated(&self) -> impl Iterator<Item = (Command<'_>, bool)> {
         let settings = self.settings.range(Setting::Name..).map(|(_, it)| (it.as_command(), false));
         let queued_count = rule!(MoveRepeatsQueuedCommands, usize::MAX, instead_of = 1);

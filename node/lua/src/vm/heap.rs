@@ -1,20 +1,20 @@
 //! The allocator of a script. Its decisions depend only on the sequence of requests.
 //!
-//! The heap is a sequence of chunks, and above its `top` is unused memory. A freed chunk is merged
-//! with its free neighbours, or with the unused memory. Free chunks of similar size are in one
-//! list. No operation searches, so each has a fixed price in steps.
+//! The heap is a sequence of *heap chunks*, and above its `top` is unused memory. A freed chunk is
+//! merged with its free neighbours, or with the unused memory. Free chunks of similar size are in
+//! one list. No operation searches, so each has a fixed price in steps.
 
 use std::ptr;
 
-/// The offset of a chunk in the block.
+/// The offset of a heap chunk in the block.
 type Chunk = usize;
 
-// The offsets of the fields of a chunk. Each field has 32 bits.
-/// The size of the chunk below, or 0 for the lowest chunk. This field also exists at the top.
+// The offsets of the fields of a heap chunk. Each field has 32 bits.
+/// The size of the heap chunk below, or 0 for the lowest chunk. This field also exists at the top.
 const BYTES_BELOW: usize = 0;
-/// The size of the chunk with its header, plus `IS_FREE`.
+/// The size of the heap chunk with its header, plus `IS_FREE`.
 const BYTES: usize = 4;
-/// The neighbours in the list. Only a free chunk has these two fields.
+/// The neighbours in the list. Only a free heap chunk has these two fields.
 const NEXT: usize = 8;
 const PREVIOUS: usize = 12;
 
@@ -28,14 +28,14 @@ const GARBAGE_BYTES_MIN: usize = 512 << 10;
 
 pub(super) struct Heap {
     block: *mut u8,
-    /// The offsets between which the chunks lie. Objects below `start` are never freed.
+    /// The offsets between which the heap chunks lie. Objects below `start` are never freed.
     start: usize,
     end: usize,
     top: usize,
     highest_top: usize,
-    /// The sum of the chunks that are not free. It includes the garbage.
+    /// The sum of the heap chunks that are not free. It includes the garbage.
     used_bytes: usize,
-    /// The first free chunk of each class of sizes.
+    /// The first free heap chunk of each class of sizes.
     lists: [u32; 128],
     /// One bit for each list that is not empty.
     filled_lists: u128,
@@ -127,7 +127,7 @@ impl Heap {
         self.used_bytes -= bytes;
         if cfg!(debug_assertions) {
             // Tests and fuzzers shall notice the use of a freed object.
-            // SAFETY: These bytes belong to the chunk.
+            // SAFETY: These bytes belong to the heap chunk.
             unsafe { self.block.add(chunk + BYTES).write_bytes(0xdb, bytes - BYTES) };
         }
         let below = chunk - self.read(chunk + BYTES_BELOW);
@@ -188,7 +188,8 @@ impl Heap {
         (chunk >= self.start).then_some(chunk)
     }
 
-    /// Takes the first chunk of the own class if it is long enough, or one of the next filled class.
+    /// Takes the first heap chunk of the own class if it is long enough, or one of the next filled
+    /// class.
     fn find_free(&self, bytes: usize) -> Option<Chunk> {
         if self.filled_lists == 0 {
             return None;
@@ -202,7 +203,7 @@ impl Heap {
         (larger != 0).then(|| self.lists[class + larger.trailing_zeros() as usize] as Chunk)
     }
 
-    /// Makes a used chunk of the start of a range, and frees the rest.
+    /// Makes a used heap chunk of the start of a range, and frees the rest.
     fn occupy(&mut self, chunk: Chunk, bytes: usize, range_bytes: usize) {
         if range_bytes - bytes < CHUNK_BYTES_MIN {
             self.set_size(chunk, range_bytes);
@@ -212,7 +213,7 @@ impl Heap {
         }
     }
 
-    /// Makes `chunk` the last chunk.
+    /// Makes `chunk` the last heap chunk.
     fn occupy_top(&mut self, chunk: Chunk, bytes: usize) -> Option<()> {
         if chunk + bytes + HEADER_BYTES > self.end {
             return None;
@@ -223,7 +224,7 @@ impl Heap {
         Some(())
     }
 
-    /// Frees a range. The chunk below it must not be free.
+    /// Frees a range. The heap chunk below it must not be free.
     fn release(&mut self, chunk: Chunk, mut bytes: usize) {
         if chunk + bytes == self.top {
             self.top = chunk;
@@ -246,7 +247,7 @@ impl Heap {
         self.filled_lists |= 1 << class;
     }
 
-    /// Removes a free chunk from its list, and returns its size.
+    /// Removes a free heap chunk from its list, and returns its size.
     fn unlink(&mut self, chunk: Chunk) -> usize {
         let bytes = self.size(chunk);
         let next = self.read(chunk + NEXT);

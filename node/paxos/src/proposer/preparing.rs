@@ -32,20 +32,20 @@ pub(crate) struct Preparing {
 /// A value above this size is large.
 const SMALL_VALUE_BYTES_MAX: usize = 64 << 10;
 
-/// The end of the last chunk in an answer. This chunk has no upper limit: it covers all higher
-/// slots.
+/// The end of the last Promise chunk in an answer. This chunk has no upper limit: it covers all
+/// higher slots.
 const END: Slot = Slot(u64::MAX);
 
-/// The answer of one acceptor. Its chunks may arrive in any order, and several times.
+/// The answer of one acceptor. Its Promise chunks may arrive in any order, and several times.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Answer {
-    /// Maps the first slot of each chunk to its end, which is not part of the chunk.
+    /// Maps the first slot of each Promise chunk to its end, which is not part of the chunk.
     chunks: BTreeMap<Slot, Slot>,
     wall_ms: u64,
 }
 
 impl Answer {
-    /// True if the chunks cover all slots from `from_slot` on without a gap.
+    /// True if the Promise chunks cover all slots from `from_slot` on without a gap.
     fn is_complete(&self, from_slot: Slot) -> bool {
         let covered_to = self.chunks.iter().fold(from_slot, |covered_to, (start, end)| {
             if *start <= covered_to { covered_to.max(*end) } else { covered_to }

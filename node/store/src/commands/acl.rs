@@ -139,8 +139,9 @@ fn denial_at_node<'a>(
     denial(rights, spec, command, &budget).map_err(|_| Reply::error(TOO_LONG))
 }
 
-/// Checks the rules of an operator, and returns them with single spaces. Apply does not check the names
-/// of commands, because releases know different commands.
+/// Checks the ACL rules that an operator has given, and returns them with single spaces. Only this
+/// function checks the names of commands. Apply cannot do so, because different releases know
+/// different commands.
 pub fn check_rules(rules: &str) -> Result<String, String> {
     let rules = Vec::from_iter(rules.split_ascii_whitespace()).join(" ");
     let rights = Rights::parse(&rules)?;
@@ -152,7 +153,7 @@ pub fn check_rules(rules: &str) -> Result<String, String> {
     }
 }
 
-/// The texts are those of Redis.
+/// The error texts are the same as in Redis.
 impl Denial<'_> {
     fn text(self, user: &str) -> String {
         match self {
@@ -172,13 +173,14 @@ impl Denial<'_> {
     }
 }
 
-/// A user as `ACL` shows it: without its digests.
+/// A user as `ACL` shows it, without the digests of its passwords.
 struct Shown<'a> {
     flags: &'static [&'static str],
     rights: &'a Rights,
 }
 
-/// At an open node, the clients without a login appear as the user `default`.
+/// Returns the user with this name. If the node needs no login, clients without one appear as the
+/// user `default`.
 fn shown_user<'a>(users: &'a Users, is_open: bool, name: &[u8]) -> Option<Shown<'a>> {
     match users.named(name) {
         Some((_, rights)) => Some(Shown { flags: &["on", "sanitize-payload"], rights }),

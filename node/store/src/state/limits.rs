@@ -19,7 +19,8 @@ const STRING_BYTES_MAX: usize = 512 << 20;
 /// of a transaction count together: a short transaction can read a long value many times.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// In the first two fields, 0 means no limit. In the others, it stands for a default.
+/// The limits for the requests of one entry. For `data_bytes_max` and `value_bytes_max`, 0 means no
+/// limit. For the other fields, 0 means the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct Limits {
@@ -28,7 +29,7 @@ pub struct Limits {
     /// Maximum length to which a command may extend a value. Otherwise a client could create a huge
     /// value with many short commands, and each later write to it would delay all clients.
     pub value_bytes_max: u64,
-    /// The most work for one request.
+    /// Maximum number of steps for one request.
     pub steps_max: u64,
     /// The memory that a request may use while it runs, even if the data has reached its limit.
     pub working_bytes: u64,
@@ -52,8 +53,8 @@ impl Store {
         }
     }
 
-    /// Maximum length of a reply: twice that of a value. With short values, it is still a quarter of the
-    /// limit for data, between 16 MiB and [`REPLY_BYTES_MAX`].
+    /// Returns the maximum length of a reply: a quarter of the limit for data, but between 16 MiB
+    /// and [`REPLY_BYTES_MAX`]. If twice the limit for a value is more, this counts instead.
     pub fn reply_bytes_max(&self) -> usize {
         /// A value of the maximum length also needs its header.
         const HEADER_BYTES: usize = 4 << 10;
@@ -85,13 +86,15 @@ impl Store {
         }
     }
 
-    /// A read cannot use the free memory of the data, because writes continue beside a long read.
+    /// Returns the budget for a read. It has only the working memory, because writes may fill the
+    /// free memory while a long read runs.
     pub(crate) fn budget_for_read(&self, steps_max: usize) -> Budget {
         Budget::new(steps_max.min(self.steps_max()), self.working_bytes())
     }
 
-    /// A request that uses up its steps leaves an eighth to each later request of its entry. So many
-    /// endless scripts take little longer than one, and a request that ends never harms another one.
+    /// Returns the budget for a write. Each request that runs out of steps cuts the steps for the
+    /// later requests of its entry to an eighth. So many endless scripts take little longer than
+    /// one. A request that stays within its steps takes none from the others.
     pub(crate) fn budget_for_write(&self) -> Budget {
         const ORDINARY_STEPS: usize = 1 << 16;
         let exhausted_count = rule!(EndlessRequestsShareSteps, self.exhausted_count);
@@ -124,8 +127,9 @@ impl Store {
         self.memory_bytes() - self.keyspace.database(SCRIPTS).memory_bytes()
     }
 
-    /// Refuses a request that has let the data grow beyond its limit. A consumer may exceed the limit by a
-    /// sixteenth. It needs this *reserve* to empty a full store, for example for the lock of a job.
+    /// Refuses a request that has let the data grow beyond its limit. A request that takes a job
+    /// may exceed the limit by a sixteenth, and a request that deletes by half as much. Workers
+    /// need this *reserve* to empty a full store, for example to write the lock of a job.
     pub(crate) fn check_growth(&self, request: &Request<'_>, bytes_before: usize) -> Outcome {
         let data_bytes_max = self.limits.data_bytes_max as usize;
         if data_bytes_max == 0 || !request.has_added.get() {
@@ -147,7 +151,7 @@ impl Store {
     pub fn refusal(&self, limit: Limit) -> String {
         const BECAUSE: &str = "the request was not executed, because";
         match limit {
-            // Libraries know the first sentence from Redis.
+            // The first sentence is the same as in Redis, because client libraries recognise it.
             Limit::Data => {
                 "OOM command not allowed when used memory > 'maxmemory'. Delete keys, or \
                  give all nodes more memory (setting store_bytes_max)"

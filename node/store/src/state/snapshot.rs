@@ -1,5 +1,6 @@
 //! Writes the state of the store as a snapshot, and loads it again. A snapshot has a head with the
-//! state hash, and chunks with *pieces*. The elements of a collection follow its own piece.
+//! state hash, and snapshot chunks with *pieces*. The elements of a collection follow its own
+//! piece.
 //!
 //! A piece has these fields, with little-endian numbers:
 //! ```text
@@ -15,7 +16,7 @@ use crate::keyspace::{
     Collection, DATABASES, ExpiresAt, Form, IncompleteRecord, Parts, Record, Secret, USERS, natural,
 };
 
-/// A chunk ends after the piece with which it reaches this length.
+/// A snapshot chunk ends after the piece with which it reaches this length.
 const CHUNK_BYTES: usize = 512 << 10;
 
 // The kind of a string or a packed collection is the number of its `Form`. These are the other kinds.
@@ -113,7 +114,7 @@ impl Store {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
     /// A record or other data is incomplete or invalid. It begins at the offset `byte` of the
-    /// chunk.
+    /// snapshot chunk.
     #[error("a chunk of the snapshot has an invalid record at byte {byte}")]
     Chunk { byte: usize },
     #[error("the snapshot has {found} records, but its header says {promised}")]

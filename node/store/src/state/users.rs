@@ -1,5 +1,6 @@
-//! The users of the cluster. They are the records of a hidden database, so snapshots and the state hash
-//! include them. The key of a record is the name of its user. The empty key has the revision.
+//! The users of the cluster. They are the records of a hidden database, so snapshots and the state
+//! hash include them. The key of a record is the name of its user. The record with the empty key
+//! holds the *revision*: the number of changes so far.
 //!
 //! The store also keeps the parsed [`Users`], and builds them again after each change.
 
@@ -13,12 +14,12 @@ use crate::keyspace::{ExpiresAt, Record, USERS, natural};
 use crate::resp::{Command, CommandBuf};
 use crate::rights::{ALL_RIGHTS, NO_RIGHTS, Rights};
 
-/// Users do not count as data, so they need their own limit.
+/// Maximum number of users. They need their own limit, because they do not count as data.
 const USERS_MAX: usize = 1_000;
 const REVISION_KEY: &[u8] = b"";
 
-/// Names a user and one of its passwords. It is the revision that has added this password, so it is
-/// never used again. Each request in the log has one.
+/// Identifies one password of one user. The number is the revision that has added this password, so
+/// it is never used again. Each request in the log carries the id of its client's login.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[derive(BorshSerialize, BorshDeserialize)]
 pub struct LoginId(pub u32);
@@ -26,7 +27,7 @@ pub struct LoginId(pub u32);
 impl LoginId {
     /// A client without a login, at a node with `clients = "open"`. It has all rights.
     pub const OPEN: LoginId = LoginId(0);
-    /// Has no rights.
+    /// A login without any rights.
     pub const NOBODY: LoginId = LoginId(u32::MAX);
 }
 
@@ -37,7 +38,7 @@ pub type Digest = [u8; 32];
 pub struct User {
     pub name: String,
     pub rules: String,
-    /// There are two during a rotation, and the old one is first.
+    /// The user's password. During a rotation there are two, and the old one is first.
     pub passwords: Vec<(LoginId, Digest)>,
 }
 
@@ -79,7 +80,8 @@ pub enum UsersRefusal {
 }
 
 impl UsersRequest {
-    /// The command table does not have this name, so no client can send it.
+    /// The name of this log command. No client can send it, because the command table lacks this
+    /// name.
     pub const NAME: &[u8] = b"USERS";
 
     pub fn command(&self) -> CommandBuf {
@@ -106,7 +108,8 @@ impl Users {
         index.ok().map(|index| &self.users[index])
     }
 
-    /// Returns `None` for [`LoginId::OPEN`], and after the removal of the user or the password.
+    /// Returns the user of a login. `None` for [`LoginId::OPEN`], and after the removal of the user
+    /// or the password.
     pub fn of(&self, login: LoginId) -> Option<&User> {
         self.logins.get(&login).map(|index| &self.users[*index].0)
     }
@@ -164,7 +167,8 @@ impl Users {
         Ok(User { name: name.to_owned(), rules: String::new(), passwords: Vec::new() })
     }
 
-    /// Each password has only one user, because a client can log in without a name.
+    /// Gives a new password its id. Refuses a password that is in use, because a client can log in
+    /// with only a password, which must then identify the user.
     fn new_password(&self, digest: Digest) -> Result<(LoginId, Digest), String> {
         if self.iter().flat_map(|user| &user.passwords).any(|(_, known)| *known == digest) {
             return Err("this password is in use already: generate a new one".to_owned());
@@ -178,7 +182,7 @@ impl Store {
         &self.users
     }
 
-    /// Applies a [`UsersRequest::command`]. The limits for data do not refuse it.
+    /// Applies a [`UsersRequest::command`]. It also works when the data has reached its limit.
     pub fn apply_users_request(
         &mut self,
         applying: Applying,

@@ -1,9 +1,9 @@
-//! The form of a list in the store. A *chunk* holds some neighbouring items, and is one element of a
-//! [`Collection`]. Its name only gives it a place among the others (`labels.rs`). Its value has the
-//! number of items as a u8, then the length and the bytes of each item.
+//! The form of a list in the store. A *list chunk* holds some neighbouring items, and is one
+//! element of a [`Collection`]. Its name only gives it a place among the others (`labels.rs`). Its
+//! value has the number of items as a u8, then the length and the bytes of each item.
 //!
-//! The collection adds up these numbers as *weights*. So each index is found in logarithmic time, and
-//! a change in the middle of a list writes only the chunk at that place.
+//! The collection adds up these numbers as *weights*. So each index is found in logarithmic time,
+//! and a change in the middle of a list writes only the list chunk at that place.
 
 use std::ops::Range;
 
@@ -14,7 +14,8 @@ use crate::budget::STEP_BYTES;
 use crate::keyspace::{Collection, Editor, Element};
 use crate::state::{Execution, Outcome};
 
-/// Only a chunk with a single item has more bytes of items. Each push copies and hashes one chunk.
+/// Only a list chunk with a single item has more bytes of items. Each push copies and hashes one
+/// chunk.
 const CHUNK_BYTES_MAX: usize = 491;
 /// A shorter length takes one byte. Otherwise this byte is followed by the length as a u32.
 const LONG: u8 = u8::MAX;
@@ -82,7 +83,7 @@ fn encoded_len(item: &[u8]) -> usize {
     item.len() + if item.len() < LONG.into() { 1 } else { 1 + size_of::<u32>() }
 }
 
-/// The value of a chunk that is not yet in the list.
+/// The value of a list chunk that is not yet in the list.
 struct NewChunk(Vec<u8>);
 
 impl NewChunk {
@@ -118,7 +119,7 @@ impl NewChunk {
         }
     }
 
-    /// Adds or replaces the chunk with this label.
+    /// Adds or replaces the list chunk with this label.
     fn write(&self, editor: &mut Editor<'_>, label: Label) -> Outcome {
         editor.set(&label.name(), &self.0)?;
         Ok(())
@@ -129,7 +130,7 @@ fn parse([name, value]: Element<'_>) -> (Label, Items<'_>) {
     (Label::of(name), Items::of(value))
 }
 
-/// Returns the chunks from one end on, without the first `skipped` ones.
+/// Returns the list chunks from one end on, without the first `skipped` ones.
 fn chunks_from(
     chunks: Collection<'_>,
     end: End,
@@ -141,7 +142,7 @@ fn chunks_from(
     std::iter::from_fn(next).map(|[_, value]| Items::of(value))
 }
 
-/// Returns the chunk that has `distance` chunks between itself and one end.
+/// Returns the list chunk that has `distance` chunks between itself and one end.
 fn chunk_at(chunks: Collection<'_>, end: End, distance: usize) -> Option<(Label, Items<'_>)> {
     let rank = if end == End::Left { distance } else { chunks.len().checked_sub(distance + 1)? };
     chunks.at(rank).map(parse)
@@ -219,7 +220,7 @@ impl<'a> List<'a> {
     }
 }
 
-/// Adds the items at one end, one after the other. Writes each chunk only once.
+/// Adds the items at one end, one after the other. Writes each list chunk only once.
 pub(in crate::commands) fn push(
     editor: &mut Editor<'_>,
     end: End,
@@ -294,7 +295,7 @@ pub(super) fn splice(editor: &mut Editor<'_>, indexes: Range<usize>, item: &[u8]
     Ok(())
 }
 
-/// Adds an item before the chunk with this rank, and leaves this chunk as it is.
+/// Adds an item before the list chunk with this rank, and leaves this chunk as it is.
 fn insert_before_chunk(editor: &mut Editor<'_>, rank: usize, item: &[u8]) -> Outcome {
     let previous = rank.checked_sub(1).and_then(|rank| chunk_at(editor.view(), End::Left, rank));
     let (label, mut chunk) = match previous {
@@ -353,8 +354,8 @@ fn without(items: Items<'_>, wanted: &[u8], numbers: Range<usize>) -> NewChunk {
     kept
 }
 
-/// Adds the remaining items of the chunk at `distance` to its neighbour towards `end`, so that chunks
-/// do not stay nearly empty. Returns false if they do not fit.
+/// Adds the remaining items of the list chunk at `distance` to its neighbour towards `end`, so that
+/// chunks do not stay nearly empty. Returns false if they do not fit.
 fn join_neighbour(
     editor: &mut Editor<'_>,
     end: End,

@@ -1,9 +1,9 @@
 //! The names of the chunks of a list. A *label* is a number with 64 bits before and after the point.
 //! Labels increase from left to right, and say nothing else.
 //!
-//! A new chunk at an end gets the next whole number, and any other one the middle between its
-//! neighbours. After 64 new chunks at one place, no number is left there. Then some chunks around this
-//! place get new labels. On average, their number grows with the logarithm of the insertions.
+//! A new list chunk at an end gets the next whole number, and any other one the middle between its
+//! neighbours. After 64 new chunks at one place, no number is left there. Then some chunks around
+//! this place get new labels. On average, their number grows with the logarithm of the insertions.
 
 use std::ops::Range;
 
@@ -47,7 +47,7 @@ fn label_at(chunks: Collection<'_>, rank: usize) -> Label {
     Label::of(chunks.at(rank).expect("the list has a chunk with this rank")[0])
 }
 
-/// Returns the label for a new chunk that will have this rank. The list must not be empty.
+/// Returns the label for a new list chunk that will have this rank. The list must not be empty.
 pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> {
     let (chunks, len) = (editor.view(), editor.view().len());
     if rank == 0 {
@@ -69,7 +69,7 @@ pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> 
         };
         let count = ranks.len() as u128 + 1;
         let gap = (high.0 - low.0) / (count + 1);
-        // More chunks must get wider gaps. So a large part of the list is rarely moved again.
+        // More list chunks must get wider gaps. So a large part of the list is rarely moved again.
         if gap >= count * count || ranks.len() == len {
             let new = |rank: usize| Label(low.0 + gap * (rank - ranks.start + 1) as u128);
             relabel(editor, ranks.clone(), |old| new(old + usize::from(old >= rank)))?;
@@ -79,8 +79,9 @@ pub(super) fn make_room(editor: &mut Editor<'_>, rank: usize) -> Outcome<Label> 
     }
 }
 
-/// Gives new labels to the chunks with these ranks. No chunk passes another one meanwhile: first some
-/// chunks move left, beginning at the left, and then the others move right, beginning at the right.
+/// Gives new labels to the list chunks with these ranks. No chunk passes another one meanwhile:
+/// first some chunks move left, beginning at the left, and then the others move right, beginning at
+/// the right.
 fn relabel(editor: &mut Editor<'_>, ranks: Range<usize>, new: impl Fn(usize) -> Label) -> Outcome {
     for rank in ranks.clone() {
         if new(rank) < label_at(editor.view(), rank) {

@@ -1,6 +1,6 @@
-//! Shortens the undo of a long transaction or script. Each push to a list keeps a whole old chunk, so
-//! 100 000 pushes would keep many times the size of the list. But between two commands, the undo needs
-//! only the oldest value of each record and of each element.
+//! Shortens the undo of a long transaction or script. Each push to a list keeps a whole old list
+//! chunk, so 100 000 pushes would keep many times the size of the list. But between two commands,
+//! the undo needs only the oldest value of each record and of each element.
 
 use std::collections::{BTreeMap, BTreeSet};
 
