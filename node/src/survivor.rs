@@ -10,6 +10,8 @@
 //! A journal may be larger than the memory. So consecutive chosen slots are sent or applied while it
 //! is read. Only the entries after the first slot that is not known to be chosen stay in memory.
 
+mod evidence;
+
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
@@ -37,74 +39,59 @@ use crate::settings::settings;
 use crate::snapshot::{self, SnapshotError, backup};
 use crate::startup;
 use crate::wire::{self, JournalRecord};
+use evidence::{AcceptedIn, Evidence};
 
 /// Chosen entries are sent or applied in pieces of this size.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// The value of each slot. The ballot is `None` if the value is known to be chosen.
+/// The value of each slot, with the evidence for it.
 #[derive(Default)]
 struct Log {
-    entries: BTreeMap<Slot, (Option<Ballot>, Value)>,
+    entries: BTreeMap<Slot, (Evidence, Value)>,
     /// All slots below this one were in a snapshot, which may be lost or damaged.
     trimmed_below: Slot,
 }
-
-/// Stands for the unknown ballot of a chosen value from a damaged journal. The round `u64::MAX`
-/// marks the value as chosen. If another record shows in which configuration the value was
-/// accepted, the number of this configuration replaces `u32::MAX`.
-const CONFIGURATION_UNKNOWN: Ballot =
-    Ballot { configuration: u32::MAX, round: u64::MAX, node: NodeId(u32::MAX) };
 
 impl Log {
     /// Adds a record. Keeps the chosen value of each slot, or else the one with the highest ballot.
     fn add(&mut self, record: Record) {
         match record {
-            Record::Accepted { slot, ballot, value } => self.put(slot, Some(ballot), value),
-            Record::Chosen { slot, value } => self.put(slot, None, value),
+            Record::Accepted { slot, ballot, value } => {
+                self.put(slot, Evidence::from_ballot(ballot), value)
+            }
+            Record::Chosen { slot, value } => self.put(slot, Evidence::Chosen, value),
             Record::ChosenRange { from, below } => {
-                for (_, (ballot, _)) in self.entries.range_mut(from..below.max(from)) {
-                    *ballot = None;
+                for (_, (evidence, _)) in self.entries.range_mut(from..below.max(from)) {
+                    *evidence = Evidence::Chosen;
                 }
             }
             // Create the log entry of this configuration again from this record, because the
             // original entry may already be deleted on all disks.
             Record::Configuration(configuration) => {
                 let (slot, id) = (configuration.slot, BatchId::default());
-                self.put(slot, None, Value::Configuration { id, configuration });
+                self.put(slot, Evidence::Chosen, Value::Configuration { id, configuration });
             }
             Record::TrimmedBelow(below) => self.trimmed_below = self.trimmed_below.max(below),
             Record::Promised(_) => {}
         }
     }
 
-    fn put(&mut self, slot: Slot, mut ballot: Option<Ballot>, value: Value) {
-        if let Some((Some(held), held_value)) = self.entries.get_mut(&slot)
-            && let Some(ballot) = &mut ballot
-            && *held_value == value
-        {
-            let configuration = held.configuration.min(ballot.configuration);
-            for ballot in [held, ballot] {
-                if *ballot == CONFIGURATION_UNKNOWN {
-                    ballot.configuration = configuration;
-                }
+    fn put(&mut self, slot: Slot, mut evidence: Evidence, value: Value) {
+        if let Some((held, held_value)) = self.entries.get_mut(&slot) {
+            if *held != Evidence::Chosen && *held_value == value {
+                held.complete_from(evidence);
+                evidence.complete_from(*held);
+            }
+            if *held >= evidence {
+                return;
             }
         }
-        // A chosen value from a damaged journal ranks above all values not known to be chosen.
-        let rank = |ballot: Ballot| (ballot.round == u64::MAX, ballot);
-        let stays = match (self.entries.get(&slot), ballot) {
-            (Some((None, _)), _) => true,
-            (Some((Some(held), _)), Some(ballot)) => rank(*held) >= rank(ballot),
-            _ => false,
-        };
-        if !stays {
-            self.entries.insert(slot, (ballot, value));
-        }
+        self.entries.insert(slot, (evidence, value));
     }
 
     fn records(&self, from: Slot) -> Vec<Record> {
-        let record = |(slot, (ballot, value)): (&Slot, &(Option<Ballot>, Value))| match *ballot {
-            Some(ballot) => Record::Accepted { slot: *slot, ballot, value: value.clone() },
-            None => Record::Chosen { slot: *slot, value: value.clone() },
+        let record = |(slot, (evidence, value)): (&Slot, &(Evidence, Value))| {
+            evidence.record(*slot, value.clone())
         };
         let trimmed = (self.trimmed_below > from).then(|| Record::TrimmedBelow(self.trimmed_below));
         self.entries.range(from..).map(record).chain(trimmed).collect()
@@ -122,18 +109,20 @@ impl Log {
         // never chosen.
         let first_of = |configuration| Ballot { configuration, ..Ballot::ZERO };
         let mut lowest_ballot = first_of(number);
-        for (slot, (ballot, value)) in self.entries.split_off(&from) {
-            // A chosen value from a damaged journal can be used if its configuration is known. It
-            // is known if the ballot contains it, or if the slot before is decided. After a missing
-            // slot it is unknown, because that slot may have held a new configuration.
-            let ballot = ballot.filter(|ballot| {
-                ballot.round < u64::MAX || (ballot.configuration > number && slot != end)
-            });
-            if ballot.is_some_and(|ballot| ballot < lowest_ballot) {
-                continue;
-            }
+        for (slot, (evidence, value)) in self.entries.split_off(&from) {
+            // The ballot is `None` if the value is known to be chosen.
+            let (ballot, is_configuration_known) = match evidence {
+                Evidence::Accepted(ballot) if ballot < lowest_ballot => continue,
+                Evidence::Accepted(ballot) => (Some(ballot), ballot.configuration <= number),
+                // The configuration is also known if the slot before is decided. A missing slot
+                // may have held a new configuration.
+                Evidence::Salvaged(accepted_in) => {
+                    (None, accepted_in <= AcceptedIn::Configuration(number) || slot == end)
+                }
+                Evidence::Chosen => (None, true),
+            };
             merged.below = merged.below.max(slot.next().0);
-            if ballot.is_some_and(|ballot| ballot.configuration > number) {
+            if !is_configuration_known {
                 merged.unusable += 1;
                 continue;
             }
@@ -169,8 +158,8 @@ impl<F: FnMut(Vec<(Slot, Value)>) -> Result<()>> Stream<F> {
     fn add(&mut self, record: Record) -> Result<()> {
         self.rest.add(record);
         while let Some(first) = self.rest.entries.first_entry() {
-            let (slot, (ballot, _)) = (*first.key(), first.get());
-            if slot > self.next || (slot == self.next && ballot.is_some()) {
+            let (slot, (evidence, _)) = (*first.key(), first.get());
+            if slot > self.next || (slot == self.next && *evidence != Evidence::Chosen) {
                 break;
             }
             let (_, value) = first.remove();
@@ -268,7 +257,7 @@ fn salvaged(record: Record) -> Option<Record> {
         // are in the damaged part, the record could wrongly confirm older values.
         Record::ChosenRange { .. } => None,
         Record::Chosen { slot, value } => {
-            Some(Record::Accepted { slot, ballot: CONFIGURATION_UNKNOWN, value })
+            Some(Evidence::Salvaged(AcceptedIn::Unknown).record(slot, value))
         }
         record => Some(record),
     }
