@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use proof::client::Target;
 use proof::load::{Load, Spec};
+use redis_client::Target;
 
 use crate::common::Context;
 

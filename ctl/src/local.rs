@@ -20,7 +20,7 @@ use config::{
 };
 use deploy::facts::Identity;
 use monitoring::status::{self, NodeStatus};
-use proof::client::Target;
+use redis_client::Target;
 use tokio::time::Instant;
 
 pub use self::gateway::LocalGateway;

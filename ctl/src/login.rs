@@ -7,9 +7,7 @@ use deploy::route::{Port, Routes};
 use deploy::ssh::{quote, quote_path};
 use hosts::{Host, Inventory};
 use monitoring::format::harmless_text;
-use proof::client::Target;
-use proof::connection::Lost;
-use proof::stream::Tls;
+use redis_client::{Lost, Target, Tls};
 
 use crate::error::{Error, Kind, Result};
 

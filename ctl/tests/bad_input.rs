@@ -15,10 +15,10 @@ use crate::local_cluster::{
 use crate::node_program::node_binary;
 use crate::{show, skipped};
 use ctl::local::{LocalCluster, last_lines};
-use proof::client::Client;
-use proof::resp::Reply;
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
+use redis_client::Client;
+use redis_client::resp::Reply;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -221,7 +221,7 @@ async fn value_above_the_limit_is_refused_and_never_retried() {
     let fits = vec![b'x'; MOST - 200];
     assert_eq!(call(&mut client, &[b"SET", b"big", &fits]).await, Reply::Simple("OK".into()));
     let result = client.call(&[b"SET", b"big", &vec![b'y'; MOST + 1]]).await;
-    assert!(!matches!(result, proof::client::CommandResult::Done(_)), "{result:?}");
+    assert!(!matches!(result, redis_client::CommandResult::Done(_)), "{result:?}");
     others_are_served(&cluster, "too big").await;
     let mut client = Client::new(cluster.target(), 0);
     assert_eq!(call(&mut client, &[b"GET", b"big"]).await, Reply::Bulk(fits.into()));
@@ -253,7 +253,7 @@ async fn commands_before_authentication_are_refused() {
     target.credentials = Some(("reader".into(), password.into()));
     let mut reader = Client::new(target, leader as usize - 1);
     assert_eq!(call(&mut reader, &[b"GET", b"k"]).await, Reply::Bulk("v".into()));
-    let refused = proof::client::CommandResult::Refused("NOPERM".into());
+    let refused = redis_client::CommandResult::Refused("NOPERM".into());
     assert_eq!(reader.call(&[b"SET", b"k", b"w"]).await, refused);
     assert_eq!(call(&mut app, &[b"GET", b"k"]).await, Reply::Bulk("v".into()));
 }

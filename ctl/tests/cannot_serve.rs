@@ -4,9 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use monitoring::http;
-use proof::client::Client;
-use proof::connection::{Connection, Lost};
-use proof::resp::Reply;
+use redis_client::resp::Reply;
+use redis_client::{Client, Connection, Lost};
 
 use crate::clients::{Program, python, script};
 use crate::local_cluster::{

@@ -8,9 +8,9 @@ use crate::local_cluster::{
     SOON, TestCluster, admin, assert_no_lost_writes, call, start, status_of, wait_for_writes,
 };
 use crate::show;
-use proof::client::{Client, CommandResult};
 use proof::load::{Load, Spec as LoadSpec};
-use proof::resp::Reply;
+use redis_client::resp::Reply;
+use redis_client::{Client, CommandResult};
 use wait::until;
 
 const SLOWER_MS: u64 = 1_000;

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use crate::local_cluster::{SOON, TestCluster, counter, start};
 use crate::skipped;
-use proof::client::Client;
 use redis::cluster::ClusterClientBuilder;
+use redis_client::Client;
 use wait::until;
 
 /// Number of acknowledged increments that each client makes, with a pause of a few milliseconds

@@ -13,8 +13,8 @@ use crate::local_cluster::{
 };
 use crate::skipped;
 use ctl::local::last_lines;
-use proof::client::Client;
 use proof::load::{Load, Spec as LoadSpec};
+use redis_client::Client;
 use wait::until;
 
 /// The exit code of `paxos-node` if its data is damaged. A supervisor such as systemd must not

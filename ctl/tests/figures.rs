@@ -1,7 +1,7 @@
 //! Compares leader changes, chosen slots and replication lag with what a test counts from outside.
 
 use ctl::local::{LocalCluster, metric};
-use proof::client::{Client, CommandResult, Target};
+use redis_client::{Client, CommandResult, Target};
 use serde_json::Value;
 use wait::until;
 

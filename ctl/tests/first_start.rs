@@ -33,7 +33,7 @@ async fn first_start_completes_an_interrupted_format() {
     fs::remove_file(&in_the_way).unwrap();
     cluster.node(1).start().unwrap();
     cluster.wait_for_leader(SOON, |_| true).await.unwrap();
-    let mut client = proof::client::Client::new(cluster.target(), 0);
+    let mut client = redis_client::Client::new(cluster.target(), 0);
     call(&mut client, &[b"SET", b"k", b"v"]).await;
     cluster.node(1).kill();
 

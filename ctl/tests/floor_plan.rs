@@ -5,18 +5,42 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const CRATES: [(&str, &str, &[&str]); 23] = [
-    ("ctl", "ctl", &["deploy", "gateway", "migration", "monitoring", "hosts", "config", "proof"]),
+const CRATES: [(&str, &str, &[&str]); 24] = [
+    (
+        "ctl",
+        "ctl",
+        &[
+            "deploy",
+            "gateway",
+            "migration",
+            "monitoring",
+            "hosts",
+            "config",
+            "proof",
+            "redis-client",
+        ],
+    ),
+    ("ctl/client", "redis-client", &[]),
     ("ctl/gateway", "gateway", &["gateway-core", "certificate", "monitoring"]),
     ("ctl/gateway/core", "gateway-core", &["resp", "rules"]),
-    ("ctl/migration", "migration", &["proof", "resp"]),
-    ("ctl/proof", "proof", &[]),
+    ("ctl/migration", "migration", &["redis-client", "resp"]),
+    ("ctl/proof", "proof", &["redis-client"]),
     (
         "ctl/dev",
         "paxos-dev",
-        &["ctl", "bench", "lab", "deploy", "monitoring", "hosts", "config", "proof"],
+        &[
+            "ctl",
+            "bench",
+            "lab",
+            "deploy",
+            "monitoring",
+            "hosts",
+            "config",
+            "proof",
+            "redis-client",
+        ],
     ),
-    ("ctl/dev/bench", "bench", &["proof"]),
+    ("ctl/dev/bench", "bench", &["proof", "redis-client"]),
     ("ctl/dev/lab", "lab", &["hosts", "config"]),
     ("ctl/dev/wait", "wait", &[]),
     ("deploy", "deploy", &["hosts", "config", "certificate", "monitoring", "paxos-host"]),

@@ -10,8 +10,8 @@ use crate::local_cluster::{SOON, TestCluster, ask_node, counter, start};
 use crate::show;
 use ctl::local::LocalNode;
 use monitoring::exposition::metric_value;
-use proof::client::Client;
 use redis::cluster_read_routing::RandomReplicaStrategy;
+use redis_client::Client;
 use wait::until;
 
 /// Number of rounds in each test. A round is one write and one read. After a third of the rounds,

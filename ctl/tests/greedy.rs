@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::local_cluster::{SOON, admin, as_by_default, start, status_of};
 use bench::greedy::{self, KINDS};
 use config::Behaviour;
-use proof::connection::Connection;
-use proof::resp::Reply;
+use redis_client::Connection;
+use redis_client::resp::Reply;
 
 /// PITFALLS 46: the data threads of all nodes stand still for two seconds, as behind a long write.
 /// That is more than ten times the silence after which followers replace their leader.

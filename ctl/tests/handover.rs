@@ -15,8 +15,8 @@ use crate::local_cluster::{
 use crate::node_program::node_binary;
 use crate::show;
 use monitoring::metrics::FAILOVERS;
-use proof::client::Target;
 use proof::load::{Load, Spec as LoadSpec};
+use redis_client::Target;
 use wait::until;
 
 const CLOSE_SLOTS: u64 = 200;

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use crate::local_cluster::{SOON, TestCluster, call, start, within};
 use crate::show;
-use proof::client::{Client, Command, CommandResult};
-use proof::resp::Reply;
+use redis_client::resp::Reply;
+use redis_client::{Client, Command, CommandResult};
 use wait::until;
 
 /// Time to live of the lock: ten minutes, so that it does not expire during the test.

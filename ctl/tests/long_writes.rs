@@ -2,8 +2,8 @@
 //! virtual time.
 
 use ctl::local::Spec;
-use proof::connection::Connection;
-use proof::resp::Reply;
+use redis_client::Connection;
+use redis_client::resp::Reply;
 use wait::until;
 
 use crate::local_cluster::{SOON, TestCluster, admin, as_by_default, start, status_of};

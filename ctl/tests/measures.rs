@@ -19,11 +19,10 @@ use crate::show;
 use bytes::BytesMut;
 use monitoring::status::Ballot;
 use proof::check::{Limits, Verdict};
-use proof::client::Client;
-use proof::connection::Connection;
 use proof::load::{Load, Mix, Spec as LoadSpec};
-use proof::resp::{self, Reply};
 use proof::stats::Stats;
+use redis_client::resp::{self, Reply};
+use redis_client::{Client, Connection};
 use wait::until;
 
 const KEY_BYTES: usize = 17;

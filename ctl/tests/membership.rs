@@ -17,8 +17,8 @@ use crate::show;
 use config::{MemberConfig, Members, PeerSecurity};
 use ctl::local::{LocalCluster, last_lines};
 use monitoring::status::{MemberRole, Role};
-use proof::client::{Client, Target};
 use proof::load::{Load, Spec as LoadSpec};
+use redis_client::{Client, Target};
 use serde_json::Value;
 use wait::until;
 

@@ -14,9 +14,9 @@ use crate::local_cluster::{
 use crate::show;
 use arrivals::Arrivals;
 use ctl::local::{last_lines, metric};
-use proof::client::{Client, CommandResult};
 use proof::load::{Load, Mix, Spec as LoadSpec};
-use proof::resp::Reply;
+use redis_client::resp::Reply;
+use redis_client::{Client, CommandResult};
 use wait::until;
 
 const MIB: usize = 1 << 20;

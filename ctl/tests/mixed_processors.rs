@@ -7,11 +7,11 @@ use ctl::local::{LocalGateway, metric};
 use gateway::Options;
 use monitoring::http;
 use proof::check::Verdict;
-use proof::client::{Client, Target};
 use proof::delivery::Actors;
 use proof::load::{Load, Spec};
 use proof::mixed_load::Clients;
 use proof::routes::Routes;
+use redis_client::{Client, Target};
 use tokio::runtime::Handle;
 use wait::until;
 

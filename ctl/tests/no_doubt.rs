@@ -15,11 +15,10 @@ use crate::local_cluster::{
 use crate::show;
 use ctl::faults::{Fault, topology};
 use ctl::local::metric;
-use proof::client::{Client, Command};
-use proof::connection::{Connection, Lost};
-use proof::resp::Reply;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use redis_client::resp::Reply;
+use redis_client::{Client, Command, Connection, Lost};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use wait::until;

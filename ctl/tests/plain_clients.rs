@@ -11,7 +11,7 @@ use crate::clients::{
 use crate::local_cluster::{
     APP, PASSWORD, SOON, TestCluster, admin, call, counter, start, start_patient, start_with_users,
 };
-use proof::client::Client;
+use redis_client::Client;
 use wait::until;
 
 async fn transfer(cluster: &mut TestCluster) {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::local_cluster::{SOON, TestCluster, bytes_below, call, start, status_of};
 use ctl::local::{Spec, last_lines};
-use proof::client::{Client, CommandResult};
-use proof::resp::Reply;
+use redis_client::resp::Reply;
+use redis_client::{Client, CommandResult};
 use wait::until;
 
 const MIB: usize = 1 << 20;

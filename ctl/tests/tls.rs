@@ -10,9 +10,8 @@ use std::time::{Duration, SystemTime};
 use config::NodeConfig;
 use ctl::local::metric;
 use deploy::certificates::{Authority, Pair, Trust};
-use proof::connection::{Connection, Lost, command};
-use proof::resp::Reply;
-use proof::stream::Tls;
+use redis_client::resp::Reply;
+use redis_client::{Connection, Lost, Tls, command};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use proof::client::Target;
 use proof::stats::Stats;
+use redis_client::Target;
 use serde_json::json;
 
 use ctl::cli::duration;

@@ -9,8 +9,8 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use proof::connection::{Connection, Lost, command};
-use proof::resp::Reply;
+use redis_client::resp::Reply;
+use redis_client::{Connection, Lost, command};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::{Error, Result};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use proof::connection::Lost;
+use redis_client::Lost;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use proof::resp::Reply;
+use redis_client::resp::Reply;
 
 use crate::error::{Error, Result, Side, Unsupported};
 use crate::replies::{self, Parsed, field};

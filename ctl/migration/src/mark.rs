@@ -4,7 +4,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use proof::resp::Reply;
+use redis_client::resp::Reply;
 
 use crate::error::{Error, Result, Side};
 use crate::plan::Plan;

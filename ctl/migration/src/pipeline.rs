@@ -24,7 +24,7 @@ impl Pipeline {
     }
 
     pub(crate) fn push(&mut self, words: &[&[u8]]) {
-        proof::resp::encode(&mut self.bytes, words);
+        redis_client::resp::encode(&mut self.bytes, words);
         self.ends.push((self.slot, self.bytes.len()));
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use proof::stream::Tls;
+use redis_client::Tls;
 
 use crate::error::Unsupported;
 

@@ -3,7 +3,7 @@
 //! A key can change between its pages. The source then reports it, and it is read again.
 
 use bytes::Bytes;
-use proof::resp::Reply;
+use redis_client::resp::Reply;
 
 use crate::error::Result;
 use crate::pipeline::{Pipeline, word};

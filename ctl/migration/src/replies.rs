@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use bytes::Bytes;
-use proof::resp::Reply;
+use redis_client::resp::Reply;
 
 /// The result of parsing a reply. The error is the server's error text, or says that the reply has
 /// an unknown form.

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use proof::connection::{Connection, Lost};
-use proof::resp::Reply;
+use redis_client::resp::Reply;
+use redis_client::{Connection, Lost};
 
 use crate::error::{Error, Result, Side};
 use crate::pipeline::{Pipeline, word};

@@ -8,7 +8,7 @@ use std::hash::Hash;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use proof::resp::Reply;
+use redis_client::resp::Reply;
 
 use crate::pipeline::{Pipeline, word};
 use crate::replies::{self, Parsed, array, field, first, integer, parse, string};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proof::resp::Reply;
+use redis_client::resp::Reply;
 
 use crate::changes::Feed;
 use crate::conditions::Conditions;

@@ -1,7 +1,7 @@
 //! Does one task for a batch of keys, with its own connections to both sides.
 
 use futures_util::future::try_join;
-use proof::resp::Reply;
+use redis_client::resp::Reply;
 
 use crate::digest::Digest;
 use crate::error::Result;

@@ -2,11 +2,11 @@
 //! A key holds a string, unless its name ends like one of the [`encodings`].
 
 use bytes::Bytes;
+use redis_client::Command;
+use redis_client::resp::Reply;
 
-use crate::client::Command;
 use crate::encodings;
 use crate::history::{Action, Answer};
-use crate::resp::Reply;
 
 /// Returns the command for an action. Panics for [`Action::All`], which is not a single command.
 pub fn command(key: &Bytes, action: &Action) -> Command {

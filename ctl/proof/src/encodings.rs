@@ -5,10 +5,10 @@
 //! reordered write of each type. The end of a key names its encoding: `visits@list`.
 
 use bytes::Bytes;
+use redis_client::Command;
+use redis_client::resp::Reply;
 
-use crate::client::Command;
 use crate::history::{Action, Answer};
-use crate::resp::Reply;
 
 /// The words of a command. `$key`, `$value` and `$expected` stand for the arguments of an action.
 type Template = &'static [&'static str];

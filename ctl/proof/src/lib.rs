@@ -1,9 +1,7 @@
 //! Test clients and checkers for the cluster. They show whether acknowledged writes were lost,
-//! executed twice or read out of order.
+//! executed twice or read out of order. They use [`redis_client`], which never retries a command
+//! with an unknown outcome.
 //!
-//! * [`resp`], [`connection`], [`client`]: a small Redis client. Other client libraries retry
-//!   writes by themselves when a connection closes, so a checker that counts increments cannot use
-//!   them. This client never retries a command with an unknown outcome.
 //! * [`load`], [`ledger`], [`history`]: the test workload, and two records of the results. The
 //!   ledger holds the values that each key may have at the end, and covers the whole workload. The
 //!   history holds every operation with its times, for short runs.
@@ -19,9 +17,7 @@
 //! * [`speed`]: clients that measure throughput and latency, and check nothing.
 
 pub mod check;
-pub mod client;
 pub mod commands;
-pub mod connection;
 pub mod delivery;
 pub mod encodings;
 pub mod history;
@@ -29,11 +25,9 @@ pub mod latencies;
 pub mod ledger;
 pub mod load;
 pub mod mixed_load;
-pub mod resp;
 pub mod routes;
 pub mod speed;
 pub mod stats;
-pub mod stream;
 pub mod transactions;
 pub mod variety;
 pub mod verify;

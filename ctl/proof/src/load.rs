@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use redis_client::{Client, Command, CommandResult, Target};
 use tokio::task::JoinSet;
 
-use crate::client::{Client, Command, CommandResult, Target};
 use crate::commands;
 use crate::history::{Action, History, Operation, Outcome};
 use crate::ledger::Ledger;

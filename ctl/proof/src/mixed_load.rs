@@ -11,15 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use redis_client::resp::Reply;
+use redis_client::{Client, CommandResult, Connection, may_pass, result_of};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use crate::client::{Client, CommandResult, may_pass, result_of};
 use crate::commands;
-use crate::connection::Connection;
 use crate::encodings::{self, COUNTERS, Encoding, REGISTERS};
 use crate::history::{Action, Answer, History, Operation, Outcome};
-use crate::resp::Reply;
 use crate::routes::{Route, Routes, Trouble};
 use crate::transactions;
 use crate::variety::Variety;
@@ -222,7 +221,7 @@ impl Worker {
             let pause = Duration::from_millis(self.rng.random_range(0..THINKS_MS));
             tokio::time::sleep(pause).await;
             // The client would replace this connection without a word.
-            if self.client.connection.as_ref().is_some_and(|it| !it.is_open()) {
+            if self.client.has_closed_connection() {
                 self.shared.routes.note_trouble(self.route, Trouble::Error, "CLOSED", since_ns);
             }
         }

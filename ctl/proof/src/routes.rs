@@ -8,8 +8,9 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use redis_client::Target;
+
 use crate::check::Verdict;
-use crate::client::Target;
 use crate::stats::Stats;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

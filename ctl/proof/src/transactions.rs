@@ -6,10 +6,11 @@
 //! abandons the whole transaction. Only `EXEC` has an effect: if the connection ends before the
 //! client has sent `EXEC`, nothing was executed.
 
-use crate::client::{Client, Command, CommandResult, REDIRECTS_MAX, is_cut_off, result_of};
-use crate::connection::{Connection, Lost};
-use crate::resp::Reply;
 use bytes::Bytes;
+use redis_client::resp::Reply;
+use redis_client::{
+    Client, Command, CommandResult, Connection, Lost, REDIRECTS_MAX, is_cut_off, result_of,
+};
 
 /// The result of one attempt to run a transaction at one node.
 enum Attempt {
@@ -52,7 +53,7 @@ pub async fn guarded(
             }
         };
         match &result {
-            CommandResult::Done(_) => client.connection = Some(connection),
+            CommandResult::Done(_) => client.put_back(connection),
             // Do not use this connection again. The server may still watch the key for this
             // connection, and the next transaction could then fail.
             CommandResult::Refused(word) => {

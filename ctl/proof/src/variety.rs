@@ -8,9 +8,9 @@
 mod table;
 
 use bytes::Bytes;
+use redis_client::Command;
+use redis_client::resp::Reply;
 
-use crate::client::Command;
-use crate::resp::Reply;
 use table::{Expect, Learn, ROWS, Row};
 
 /// Returns a random number below its argument.

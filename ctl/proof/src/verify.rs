@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use bytes::Bytes;
+use redis_client::{Client, Command, CommandResult, Target};
 use tokio::time::Instant;
 
 use crate::check::{self, Limits, Verdict};
-use crate::client::{Client, Command, CommandResult, Target};
 use crate::commands;
 use crate::history::{Action, Answer, History, Operation, Outcome};
 use crate::ledger::Audit;

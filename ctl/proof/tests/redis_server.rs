@@ -12,17 +12,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proof::check::{Limits, Verdict, linearizable};
-use proof::client::{Client, CommandResult, Target};
 use proof::commands;
 use proof::delivery::{Actors, Effect};
 use proof::encodings::{COUNTERS, REGISTERS};
 use proof::history::{Action, History, Operation, Outcome};
 use proof::load::{Load, Mix, Spec};
-use proof::resp::Reply;
 use proof::routes::Routes;
 use proof::stats::Stats;
 use proof::transactions;
 use proof::verify::{Proof, read_back};
+use redis_client::resp::Reply;
+use redis_client::{Client, CommandResult, Target};
 
 struct Redis {
     child: Child,

@@ -2,10 +2,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use monitoring::format::{grouped, harmless_text, mebibytes};
-use proof::client::{Client, CommandResult, Target, find_redirect};
-use proof::connection::Command;
-use proof::resp::Reply;
 use proof::speed::{self, Length, Measured, Server, Workload};
+use redis_client::resp::Reply;
+use redis_client::{Client, Command, CommandResult, Target, find_redirect};
 use serde_json::{Value, json};
 
 use super::call::Cluster;

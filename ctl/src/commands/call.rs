@@ -4,9 +4,8 @@
 use std::time::Duration;
 
 use monitoring::format::harmless_text;
-use proof::client::{REDIRECTS_MAX, Target, find_redirect, is_cut_off, word_of};
-use proof::connection::{Connection, Lost};
-use proof::resp::Reply;
+use redis_client::resp::Reply;
+use redis_client::{Connection, Lost, REDIRECTS_MAX, Target, find_redirect, is_cut_off, word_of};
 
 use crate::cli::Source;
 use crate::common::{self, Context};

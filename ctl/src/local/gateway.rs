@@ -6,7 +6,7 @@ use std::time::Duration;
 use deploy::{Error, Result};
 use gateway::{Options, Running};
 use monitoring::exposition::metric_value;
-use proof::client::Target;
+use redis_client::Target;
 
 /// It stops when this value is dropped.
 pub struct LocalGateway {

@@ -5,9 +5,9 @@ use std::fs;
 use std::time::Duration;
 
 use ctl::local::{LocalCluster, Spec, last_lines};
-use proof::client::{Client, CommandResult};
 use proof::load::{Load, Spec as LoadSpec};
-use proof::resp::Reply;
+use redis_client::resp::Reply;
+use redis_client::{Client, CommandResult};
 use tempfile::TempDir;
 
 use crate::local_cluster::{

@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use bytes::BytesMut;
 use ctl::local::LocalCluster;
-use proof::client::{Client, Target};
-use proof::resp::{self, Reply};
+use redis_client::resp::{self, Reply};
+use redis_client::{Client, Target};
 use tempfile::TempDir;
 
 use super::{has_redis_cli, has_ruby_redis, node_js, python, redis_rs_builder};

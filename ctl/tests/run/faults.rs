@@ -7,7 +7,7 @@ use super::{args, lines_until, nodes_of, paxosctl, start};
 use crate::local_cluster::call;
 use crate::make_target::free_base_port;
 use crate::node_program::node_that_can_break_rules;
-use proof::client::{Client, Target};
+use redis_client::{Client, Target};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Its first faults kill, freeze and cut off the leader, which the gateway uses. Then all nodes are killed.

@@ -15,8 +15,8 @@ use crate::local_cluster::{
     SOON, assert_no_lost_writes, is_strict, number_from_env, show_times, wait_for_writes, within,
 };
 use crate::show;
-use proof::client::Target;
 use proof::load::{Load, Spec as LoadSpec};
+use redis_client::Target;
 use serde_json::Value;
 use wait::blocking::eventually;
 

@@ -15,8 +15,8 @@ use crate::lab_site::{HEALTHY, Said, Site};
 use crate::local_cluster::SOON;
 use crate::show;
 use proof::check::{Limits, Verdict};
-use proof::client::Target;
 use proof::load::{Finished, Load, Spec as LoadSpec};
+use redis_client::Target;
 use wait::blocking::eventually;
 use wait::until;
 

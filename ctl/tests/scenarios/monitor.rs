@@ -17,8 +17,8 @@ use crate::make_target::free_base_port;
 use crate::node_program::paxosctl_binary;
 use crate::skipped;
 use monitoring::monitor::{DETAILS, OVERVIEW};
-use proof::client::Target;
 use proof::load::{Load, Spec};
+use redis_client::Target;
 use serde_json::Value;
 use wait::blocking::eventually;
 

@@ -46,7 +46,6 @@ use fleet::Fleet;
 use guardian::Guardian;
 use judge::LIES;
 use proof::check::{Limits, Verdict, linearizable};
-use proof::client::{Client, CommandResult, Target};
 use proof::delivery::{Actors, Record};
 use proof::history::{History, Operation, Outcome};
 use proof::mixed_load::{Clients, Shared};
@@ -55,6 +54,7 @@ use proof::stats::Stats;
 use proof::verify;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use redis_client::{Client, CommandResult, Target};
 use wait::blocking::within;
 
 const VOTERS: u32 = 5;
@@ -331,7 +331,7 @@ fn meddling_is_found(fleet: &Fleet, shared: &Shared, target: &Target, history: H
                 deleted = meddler.call(&[b"DEL", &key]).await;
             }
         }
-        assert_eq!(deleted, CommandResult::Done(proof::resp::Reply::Integer(1)));
+        assert_eq!(deleted, CommandResult::Done(redis_client::resp::Reply::Integer(1)));
         read_back(shared, target, &mut object).await;
     });
     let verdict = linearizable(&object, Limits { ok_min: 1, ..LIMITS });

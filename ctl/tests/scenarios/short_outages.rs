@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use proof::connection::Connection;
-use proof::resp::Reply;
+use redis_client::Connection;
+use redis_client::resp::Reply;
 
 use crate::lab_site::{HEALTHY, Site, TABLE};
 use crate::local_cluster::{SOON, show_times, within};

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use deploy::certificates::Trust;
-use proof::client::Target;
 use proof::load::{Load, Spec};
+use redis_client::Target;
 
 use super::issue;
 use crate::lab_site::{Said, Site};

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::BytesMut;
 use paxos::NodeId;
 use proof::delivery::{Actor, Effect, Finding, GATEWAY, Record};
-use proof::resp::{self, Reply};
+use redis_client::resp::{self, Reply};
 use store::Reading;
 use store::resp::Protocol;
 

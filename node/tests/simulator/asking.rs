@@ -2,10 +2,10 @@
 //! without `WATCH`, keys with a time to live, and commands of all types.
 
 use bytes::{Bytes, BytesMut};
-use proof::client::Command;
 use proof::encodings::{COUNTERS, Encoding, REGISTERS};
 use proof::history::{Action, Operation, Outcome};
-use proof::resp;
+use redis_client::Command;
+use redis_client::resp;
 
 use super::broken::Broken;
 use super::chance::Chance;

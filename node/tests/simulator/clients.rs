@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::{Bytes, BytesMut};
 use paxos::{Ballot, NodeId};
 use proof::history::{Action, Answer, Operation, Outcome};
-use proof::resp::{self, Reply};
 use proof::variety::{Request, Variety};
 use proof::{commands, encodings};
+use redis_client::resp::{self, Reply};
 
 use super::broken::Broken;
 use super::coverage::{Coverage, Rare};

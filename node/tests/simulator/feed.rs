@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 
 use bytes::BytesMut;
-use proof::resp;
+use redis_client::resp;
 use store::resp::Command;
 
 use super::MS;

@@ -3,9 +3,9 @@
 //! The times come from `INFO commandstats`. So they include neither the network nor the log.
 
 use bytes::BytesMut;
-use proof::connection::Connection;
-use proof::resp::{self, Reply};
 use proof::speed::{Result, Server, block_on};
+use redis_client::Connection;
+use redis_client::resp::{self, Reply};
 
 use crate::greedy::{Client, command, complete};
 

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::runtime::Builder;
 
 use proof::latencies::Latencies;
-use proof::resp;
+use redis_client::resp;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Greedy {

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::BytesMut;
-use proof::connection::Connection;
 use proof::latencies::Latencies;
-use proof::resp::{self, Reply};
 use proof::speed::{Result, block_on, succeeded};
+use redis_client::Connection;
+use redis_client::resp::{self, Reply};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -12,10 +12,9 @@ use std::time::Duration;
 use bench::relay::Relay;
 use config::{Members, PeerSecurity};
 use monitoring::metrics::{JOURNAL_SYNC_DURATION, SNAPSHOT_SLOT};
-use proof::client::Target;
-use proof::connection::Connection;
-use proof::resp::Reply;
 use proof::speed::{self, Wait, succeeded};
+use redis_client::resp::Reply;
+use redis_client::{Connection, Target};
 use tokio::time::Instant;
 
 use super::Args;

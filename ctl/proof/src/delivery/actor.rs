@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use redis_client::resp::Reply;
+use redis_client::{Command, may_pass, word_of};
 
 use super::{
     CHANNELS, Element, Outcome, Pop, Publish, Push, Queue, Record, Request, Round, Subscriber,
     Subscription,
 };
-use crate::client::{Command, may_pass, word_of};
-use crate::resp::Reply;
 use crate::routes::Trouble;
 use crate::variety::Below;
 

@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use redis_client::resp::Reply;
+use redis_client::{Client, CommandResult, Connection, Lost, Target, may_pass, word_of};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Actor, Finding, GATEWAY, Record, route_to};
 use crate::check::Verdict;
-use crate::client::{Client, CommandResult, Target, may_pass, word_of};
-use crate::connection::{Connection, Lost};
-use crate::resp::Reply;
 use crate::routes::{Route, Routes, Trouble};
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(150);

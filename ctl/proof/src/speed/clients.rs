@@ -6,12 +6,11 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::BytesMut;
+use redis_client::resp::{self, Reply};
+use redis_client::{Connection, Target};
 
 use super::requests::Requests;
 use super::{Length, Measured, Result, Stopwatch, Workload, block_on};
-use crate::client::Target;
-use crate::connection::Connection;
-use crate::resp::{self, Reply};
 
 /// [`Server::fill`] sends pipelines of about this many bytes.
 const FILL_BYTES: usize = 256 << 10;

@@ -5,9 +5,9 @@ use std::ops::Range;
 use bytes::BytesMut;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use redis_client::resp;
 
 use super::{Workload, Write};
-use crate::resp;
 
 const ELEMENTS: u32 = 100;
 

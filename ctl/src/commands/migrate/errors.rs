@@ -3,7 +3,7 @@
 use deploy::certificates::Obstacle;
 use migration::{Error as Failure, Plan, Side};
 use monitoring::format::{counted, harmless_text};
-use proof::connection::Lost;
+use redis_client::Lost;
 
 use crate::error::{Error, Kind};
 use crate::login;

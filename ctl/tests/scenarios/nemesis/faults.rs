@@ -7,8 +7,8 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use ctl::faults::{Fault, topology};
-use proof::client::{Client, CommandResult};
 use rand::Rng;
+use redis_client::{Client, CommandResult};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::fleet::{DISK, Fleet, SOON};

@@ -12,9 +12,9 @@ use config::{
 };
 use ctl::local::{random_uuid, status};
 use monitoring::status::{MemberRole, NodeStatus};
-use proof::client::Target;
 use rand::Rng;
 use rand::rngs::SmallRng;
+use redis_client::Target;
 use tokio::runtime::Runtime;
 
 use crate::lab_site::Site;

@@ -18,13 +18,13 @@ use ctl::agreement::compare_states;
 use ctl::local;
 use monitoring::status::NodeStatus;
 use proof::check::{Verdict, linearizable};
-use proof::client::Target;
 use proof::delivery::Actors;
 use proof::history::History;
 use proof::mixed_load::{Clients, Shared};
 use proof::routes::{Route, Routes};
 use proof::stats::Stats;
 use proof::verify;
+use redis_client::Target;
 use tokio::runtime::Runtime;
 use wait::blocking::{eventually, until};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use proof::resp::Reply;
+use redis_client::resp::Reply;
 
 pub const COUNT_KEY: &str = "feed:count";
 /// It has no spaces, because spaces separate the words of a command here.

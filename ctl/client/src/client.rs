@@ -9,8 +9,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use crate::connection::Command;
-use crate::connection::{Connection, Lost, command};
+use crate::connection::{Command, Connection, Lost, command};
 use crate::resp::{REPLY_BYTES_MAX, Reply};
 use crate::stream::Tls;
 
@@ -80,7 +79,7 @@ pub struct Client {
     /// named.
     address: String,
     next_node: usize,
-    pub(crate) connection: Option<Connection>,
+    connection: Option<Connection>,
     reply_bytes_max: usize,
     database: u32,
 }
@@ -187,7 +186,7 @@ impl Client {
 
     /// Returns the open connection, or opens a new one. If opening fails, the next call tries
     /// another node. The error is a single word, such as `AUTH`.
-    pub(crate) async fn connected(&mut self) -> Result<Connection, String> {
+    pub async fn connected(&mut self) -> Result<Connection, String> {
         match self.connection.take() {
             Some(connection) if connection.is_open() => return Ok(connection),
             // The node has stopped. A command on this connection would have an unknown outcome.
@@ -199,6 +198,16 @@ impl Client {
             self.turn_to_next_node();
         }
         opened
+    }
+
+    /// Takes back the connection from [`Client::connected`], for the next commands.
+    pub fn put_back(&mut self, connection: Connection) {
+        self.connection = Some(connection);
+    }
+
+    /// Returns true if the client has a connection, and the node has closed it.
+    pub fn has_closed_connection(&self) -> bool {
+        self.connection.as_ref().is_some_and(|connection| !connection.is_open())
     }
 
     async fn open(&self) -> Result<Connection, String> {
@@ -222,7 +231,7 @@ impl Client {
     }
 
     /// Follows a redirect. If the address is not allowed, tries the next node instead.
-    pub(crate) fn follow(&mut self, address: String) {
+    pub fn follow(&mut self, address: String) {
         let allowed = match &self.target.redirects {
             Some(known) => find_redirect(known, &address).cloned(),
             None => Some(address),
@@ -233,7 +242,7 @@ impl Client {
         }
     }
 
-    pub(crate) fn turn_to_next_node(&mut self) {
+    pub fn turn_to_next_node(&mut self) {
         self.next_node = (self.next_node + 1) % self.target.nodes.len();
         self.address = self.target.nodes[self.next_node].clone();
     }
@@ -253,7 +262,7 @@ pub fn is_cut_off(word: &str) -> bool {
 }
 
 /// Returns true for temporary errors, after which a retry may succeed.
-pub(crate) fn may_pass(word: &str) -> bool {
+pub fn may_pass(word: &str) -> bool {
     const BY_STATE: [&str; 5] = ["CLUSTERDOWN", "TRYAGAIN", "MOVED", "OOM", "CONNECT"];
     const BY_ACCESS: [&str; 5] = [MAXCLIENTS, "NOAUTH", "WRONGPASS", "NOPERM", "AUTH"];
     BY_STATE.contains(&word) || BY_ACCESS.contains(&word)

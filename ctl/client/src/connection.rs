@@ -134,7 +134,7 @@ impl Connection {
 
     /// Lets the kernel probe an idle connection. Otherwise a client that only listens does not notice
     /// that its node has ended during a partition.
-    pub(crate) fn keep_alive(&self) -> io::Result<()> {
+    pub fn keep_alive(&self) -> io::Result<()> {
         sockopt::set_tcp_keepidle(self.stream.socket(), KEEPALIVE_INTERVAL)?;
         sockopt::set_tcp_keepintvl(self.stream.socket(), KEEPALIVE_INTERVAL)?;
         Ok(sockopt::set_socket_keepalive(self.stream.socket(), true)?)
