@@ -100,6 +100,11 @@ impl Data {
         let frames = Some(Vec::new());
         let mut progress = Progress { head, frames, reply_bytes: 0, write_steps: 0, read_steps: 0 };
         if !self.write_in_chunk(source, &mut progress, body.first, &body.answered) {
+            assert!(
+                progress.frames.as_ref().is_some_and(Vec::is_empty),
+                "{:?} sleeps and may be executed again, but it already has a reply",
+                head.id
+            );
             return rule!(
                 EmptyAttemptKeepsItsNumber,
                 (),
@@ -116,6 +121,11 @@ impl Data {
                 break;
             }
         }
+        assert!(
+            progress.frames.as_ref().is_none_or(|frames| !frames.is_empty()),
+            "{:?} was executed but has no reply, so its gateway would send it again",
+            head.id
+        );
         match progress.frames {
             Some(frames) => self.kept_replies.keep(head.id, frames, &self.clients),
             None => self.kept_replies.forget(head.id.session),

@@ -304,11 +304,13 @@ impl Client {
     /// Sends the first unsent command and the commands behind it as a chunk. If no session is free,
     /// only asks the node to open one.
     fn send_chunk(&mut self, shared: &mut Shared) {
+        assert!(self.chunk.is_none(), "a chunk is sent while the last one has no known outcome");
         let link = self.link.as_mut().expect("the caller has a link");
         let Some(id) = shared.sessions.take() else {
             let id = shared.sessions.new_id();
             return link.ask(&Request::Open(id), Some(Awaited::Open(id)), &mut shared.sockets);
         };
+        assert!(id.number > 0, "a chunk has the number 0, which the store never executes");
         let waited_us = shared.now_us - *self.first_sent_us.get_or_insert(shared.now_us);
         let mut chunk = Chunk { id, waited_ms: waited_us / 1_000, further: Vec::new() };
         let mut unsent = (link.awaited.len()..).map_while(|index| self.requests.get(index));
@@ -346,7 +348,13 @@ impl Client {
             _ => link.awaited.front().copied(),
         };
         match (awaited, frame) {
-            (Some(Awaited::Plain), Frame::Reply(reply)) => self.answer(reply, shared),
+            (Some(Awaited::Plain), Frame::Reply(reply)) => {
+                assert!(
+                    required!(ChunkWaitsForEarlierReplies, self.chunk.is_none()),
+                    "a chunk was sent before the reply to an earlier command had arrived"
+                );
+                self.answer(reply, shared);
+            }
             (Some(Awaited::Chunk), Frame::Reply(reply)) => {
                 self.on_executed(reply, shared);
                 self.end_chunk(false, shared);
@@ -414,6 +422,10 @@ impl Client {
 
     fn on_executed(&mut self, reply: &[u8], shared: &mut Shared) {
         let chunk = self.chunk.as_mut().expect("a chunk is awaited");
+        assert!(
+            chunk.received_count <= chunk.answered_count,
+            "the gateway has received a reply to a chunk, but has not passed it on to the client"
+        );
         chunk.is_blocked = false;
         chunk.received_count += 1;
         if rule!(SettledRepliesArePassedOnOnce, chunk.received_count <= chunk.answered_count) {
@@ -430,6 +442,10 @@ impl Client {
     /// them again.
     fn end_chunk(&mut self, is_settled: bool, shared: &mut Shared) {
         let Some(chunk) = self.chunk.take() else { return };
+        assert!(
+            chunk.answered_count <= chunk.command_count,
+            "the client has got more replies to a chunk than the chunk has commands"
+        );
         let was_executed = chunk.received_count > 0;
         if is_settled {
             shared.sockets.report(Event::Settled { was_executed });

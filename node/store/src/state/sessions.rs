@@ -97,6 +97,10 @@ impl Store {
 
     /// Call this when commands of an [accepted](Store::accepts_chunk) chunk were executed.
     pub fn note_executed_chunk(&mut self, id: ChunkId) {
+        assert!(
+            self.accepts_chunk(id),
+            "{id:?} was executed, but its session is missing or has already used this number"
+        );
         self.use_number(id, true);
     }
 
@@ -125,6 +129,20 @@ impl Store {
     }
 
     fn use_number(&mut self, id: ChunkId, was_executed: bool) {
+        if let Some(former) = self.session(id.session) {
+            let is_repeated =
+                id.number == former.last_number && was_executed == former.was_executed;
+            let is_allowed = id.number > former.last_number || is_repeated;
+            // Tests break these two rules to show the harm to clients, so the node must go on.
+            assert!(
+                required!(
+                    OpenKeepsExistingSession,
+                    required!(OnlyHigherNumberIsExecuted, is_allowed)
+                ),
+                "{id:?} would lower the number {} of its session, or change a final outcome",
+                former.last_number
+            );
+        }
         let session =
             Session { id: id.session, last_number: id.number, was_executed, used_ms: self.time_ms };
         self.sessions.put(self.keyspace.secret, session);
@@ -229,6 +247,15 @@ mod tests {
         }
         assert!(copy.accepts_chunk(chunk(7, 5)));
         assert_ne!(copy.state_hash(), store.state_hash());
+    }
+
+    #[test]
+    #[should_panic(expected = "has already used this number")]
+    fn execution_of_a_void_chunk_stops_the_node() {
+        let mut store = Store::new();
+        store.open_session(SessionId(7)).unwrap();
+        store.settle_chunk(chunk(7, 1));
+        store.note_executed_chunk(chunk(7, 1));
     }
 
     #[test]
