@@ -3,20 +3,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use deploy::cluster_state;
 use deploy::execute::under_lock;
-use deploy::facts::{self, AllFacts, survey};
+use deploy::facts::{AllFacts, survey};
 use deploy::fleet::Fleet;
 use deploy::lock::{self, Holder};
-use deploy::plan::{self, Plan, Risk, lost_cluster};
+use deploy::plan::{self, Plan, Risk};
 use deploy::progress::Progress;
 use deploy::run::Run;
 use hosts::Inventory;
 use serde_json::{Value, json};
 
 use crate::common::{self, Context, merge};
-use crate::created;
 use crate::error::{self, Error, Kind, Result};
+use crate::passes::{self, UpOptions};
 use crate::ui::{Style, Ui};
 
 const RETRY_LOCK_AFTER: Duration = Duration::from_secs(2);
@@ -120,6 +119,11 @@ pub trait Change {
     /// `errors` holds one error for each host that could not be reached or read.
     fn plan(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan>;
 
+    /// `up` returns its options here, so that its own [`passes`] run too.
+    fn up_options(&self) -> Option<UpOptions<'_>> {
+        None
+    }
+
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
         confirm_restarts(&context.ui, plan)
     }
@@ -211,14 +215,9 @@ fn make_plan(
     facts: &AllFacts,
     unasked: &[Error],
 ) -> Result<Plan> {
-    let plan = change.plan(facts, unasked);
-    let mut plan =
-        plan.map_err(|error| cluster_state::explain(error, &facts::by_node(facts), unasked))?;
-    plan.refuse_troubles(inventory, facts)?;
-    plan.refuse_half_skipped(facts)?;
-    plan.find_risks(inventory, facts, &context.global.node);
-    let empty_cluster = lost_cluster::risk(&plan, facts, created::is_recorded(context, inventory));
-    plan.risks.extend(empty_cluster);
+    let input = passes::Input { context, inventory, facts, unasked, up: change.up_options() };
+    let mut plan = change.plan(facts, unasked).map_err(|error| input.explain(error))?;
+    passes::run(&mut plan, &input)?;
     if facts.is_empty() {
         // Without any answer, an empty plan does not mean that nothing is left to do.
         Error::merge(unasked.to_vec())?;

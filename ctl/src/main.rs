@@ -9,6 +9,7 @@ mod commands;
 mod created;
 mod help;
 mod marks;
+mod passes;
 mod run_cluster;
 
 use std::process::ExitCode;

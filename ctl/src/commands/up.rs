@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use deploy::audit;
 use deploy::facts::{self, AllFacts};
 use deploy::fleet::Fleet;
 use deploy::plan::{DesiredState, HostPlan, Plan, Step};
@@ -18,6 +17,7 @@ use crate::commands::{monitor, start, user};
 use crate::common::{self, Context};
 use crate::created;
 use crate::error::{Error, Kind, Result};
+use crate::passes::{self, UpOptions};
 use saved::Saved;
 
 /// Install, start and update the nodes of the inventory.
@@ -159,25 +159,19 @@ impl Up<'_> {
         common::of_selected(&self.selected, errors.to_vec())
     }
 
-    fn plan_selected(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
-        common::refuse_skipped(&self.selected, errors, self.skip_unreachable)?;
-        let mut plan = authority::plan(&self.desired, facts, self.is_dry_run).map_err(|error| {
-            // A dry run skips hosts although the user has not asked for it. A skipped host is
-            // probably why there is no plan, so return the error of this host.
-            Error::merge(self.skipped(errors)).err().filter(|_| self.is_dry_run).unwrap_or(error)
-        })?;
-        plan.limit_to(&self.selected, facts)?;
-        if self.no_restart {
-            plan.limit_to_reloads(facts)?;
+    fn options(&self) -> UpOptions<'_> {
+        UpOptions {
+            selected: &self.selected,
+            no_restart: self.no_restart,
+            saved_pins: self.saved.as_ref().map(|saved| &saved.pins),
         }
-        plan.refuse_unfit_releases(facts)?;
-        plan.review(&audit::operator(), facts);
-        Ok(plan)
     }
 
     async fn check_result(&self, fleet: &Fleet) -> Result<()> {
         let (facts, errors) = facts::survey(fleet).await;
-        let left = self.plan_selected(&facts, &errors)?;
+        let mut left = self.plan(&facts, &errors)?;
+        // This run has changed the hosts, so they no longer match a saved plan.
+        passes::run_only_up(&mut left, &UpOptions { saved_pins: None, ..self.options() }, &facts)?;
         if left.is_empty() {
             return Ok(());
         }
@@ -189,17 +183,16 @@ impl Up<'_> {
 
 impl Change for Up<'_> {
     fn plan(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
-        let plan = self.plan_selected(facts, errors)?;
-        let changes = self.saved.as_ref().map(|saved| plan.changes_since(&saved.pins));
-        match changes.filter(|changes| !changes.is_empty()) {
-            None => Ok(plan),
-            Some(changes) => Err(Error::new(Kind::Guard, "cannot execute the saved plan")
-                .because(format!(
-                    "these items have changed since the plan was made: {}",
-                    changes.join(", ")
-                ))
-                .hint("nothing was done; `paxosctl up --dry-run --out FILE` makes a new plan")),
-        }
+        common::refuse_skipped(&self.selected, errors, self.skip_unreachable)?;
+        authority::plan(&self.desired, facts, self.is_dry_run).map_err(|error| {
+            // A dry run skips hosts although the user has not asked for it. A skipped host is
+            // probably why there is no plan, so return the error of this host.
+            Error::merge(self.skipped(errors)).err().filter(|_| self.is_dry_run).unwrap_or(error)
+        })
+    }
+
+    fn up_options(&self) -> Option<UpOptions<'_>> {
+        Some(self.options())
     }
 
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
