@@ -11,6 +11,7 @@ use deploy::release::Release;
 pub use monitoring::backup::series;
 use monitoring::backup::{BackupFacts, CheckedBackup};
 use monitoring::date::rfc3339;
+use monitoring::format::mebibytes;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use tokio::fs::File;
 
@@ -169,10 +170,10 @@ async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Opti
 }
 
 pub fn describe(facts: &BackupFacts) -> String {
-    let mebibytes = facts.bytes as f64 / 1048576.0;
+    let size = mebibytes(facts.bytes);
     match last_write(facts) {
         None => "no data".to_owned(),
-        Some(time) => format!("{} keys, {mebibytes:.1} MiB, last write at {time}", facts.keys),
+        Some(time) => format!("{} keys, {size}, last write at {time}", facts.keys),
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use deploy::bundle::{self, Item};
 use deploy::route::{Port, Routes};
 use hosts::Host;
+use monitoring::format::mebibytes;
 use serde_json::json;
 
 use crate::backup_file;
@@ -56,10 +57,9 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     }
     context.ui.data(path.display().to_string());
     context.ui.say(format!(
-        "saved {count} files of {} hosts, {:.1} MiB; PROBLEMS.txt lists {} missing or incomplete \
-         items",
+        "saved {count} files of {} hosts, {}; PROBLEMS.txt lists {} missing or incomplete items",
         hosts.len(),
-        bytes as f64 / 1048576.0,
+        mebibytes(bytes as u64),
         problems.len()
     ));
     Ok(())
