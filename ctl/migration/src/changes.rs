@@ -49,10 +49,10 @@ pub(crate) struct Changes {
     pub(crate) has_pushes: bool,
 }
 
-type Request = oneshot::Sender<Result<Changes, Lost>>;
+type ChangesSender = oneshot::Sender<Result<Changes, Lost>>;
 
 pub(crate) struct Feed {
-    listeners: Vec<mpsc::Sender<Request>>,
+    listeners: Vec<mpsc::Sender<ChangesSender>>,
     /// The section `commandstats` at the last look.
     statistics: Info,
     /// False if the changes come from `CLIENT TRACKING`.
@@ -172,7 +172,7 @@ struct Listener {
 }
 
 impl Listener {
-    async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
+    async fn run(mut self, mut requests: mpsc::Receiver<ChangesSender>) {
         let mut probes = tokio::time::interval(PROBE_AFTER);
         let lost = loop {
             let result = tokio::select! {

@@ -86,7 +86,7 @@ struct Found<'a, N> {
 }
 
 /// A change that is ready to be sent.
-struct Request {
+struct PreparedChange {
     change: Change,
     /// The new password. The nodes get only its digest.
     password: Option<String>,
@@ -173,7 +173,7 @@ async fn prepare(
     action: Action,
     found: &Found<'_, impl Node>,
     context: &Context,
-) -> Result<Option<Request>> {
+) -> Result<Option<PreparedChange>> {
     let list = &found.users.list;
     let password = common::random(32)?;
     let digest = digest::of_bytes(password.as_bytes());
@@ -204,7 +204,7 @@ async fn prepare(
     }
     if !context.global.dry_run {
         confirm_risks(context, &risks)?;
-        return Ok(Some(Request { change, password }));
+        return Ok(Some(PreparedChange { change, password }));
     }
     let json = json!({ "result": "ok", "dry_run": true, "user": name, "risks": risks });
     if !context.print_result(json) {
@@ -237,7 +237,7 @@ fn show(users: &[User], connections: &Connections, context: &Context) {
     context.print(json, context.ui.table(&["USER", "PASSWORDS", "CONNECTIONS", "RULES"], rows));
 }
 
-impl Request {
+impl PreparedChange {
     /// Makes the change and reports it. Prints the password also if the outcome is unknown, because
     /// it may be valid, and nobody else has it.
     async fn send(
@@ -247,7 +247,7 @@ impl Request {
         audit_id: Option<&str>,
         context: &Context,
     ) -> Result<()> {
-        let Request { change, password } = self;
+        let PreparedChange { change, password } = self;
         let outcome = tokio::select! {
             outcome = nodes.change(users, change) => outcome,
             () = context.interrupt.requested() => {

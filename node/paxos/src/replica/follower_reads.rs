@@ -14,14 +14,14 @@ use crate::settings::Now;
 #[derive(Clone, Debug, Default)]
 pub(super) struct FollowerReads {
     /// Reads for which the leader has not answered yet.
-    requested: BTreeMap<ReadId, Request>,
+    requested: BTreeMap<ReadId, IndexRequest>,
     /// Reads with the slot that the leader has named. They wait until this node knows that this
     /// slot is chosen.
     indexed: Vec<(ReadId, Slot)>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Request {
+struct IndexRequest {
     leader: NodeId,
     first_sent_us: u64,
     sent_us: u64,
@@ -52,7 +52,7 @@ impl Replica {
                 return Err(Refusal::NotLeading { leader: replica.leader() });
             };
             let now_us = replica.now.mono_us;
-            let request = Request { leader, first_sent_us: now_us, sent_us: now_us };
+            let request = IndexRequest { leader, first_sent_us: now_us, sent_us: now_us };
             replica.follower_reads.requested.insert(id, request);
             replica.send(leader, Message::ReadIndex { read: id.0 });
             Ok(())

@@ -34,7 +34,7 @@ pub(super) struct Machine {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, BorshSerialize, BorshDeserialize)]
-struct Request {
+struct RecordedRequest {
     /// 0 stands for no request.
     slot: u64,
     /// The other fields of the [`Position`], and the wall time of the entry.
@@ -51,15 +51,15 @@ pub(super) struct Record {
     ending: u64,
     /// How many processes have ended in `crashed`. It becomes 0 when this slot is applied.
     crash_count: u64,
-    applying: Request,
-    crashed: Request,
+    applying: RecordedRequest,
+    crashed: RecordedRequest,
     crash_ending: u64,
     uncertain_before_ms: u64,
     /// The machine at the start of the last process.
     machine: Machine,
 }
 
-impl Request {
+impl RecordedRequest {
     fn position(&self) -> Position {
         let [node, start, batch, index, _] = self.details;
         Position { slot: self.slot, node, start, batch, index }
@@ -76,7 +76,7 @@ impl Record {
         let mut record = Record::deserialize(&mut bytes).ok().filter(|it| it.version == VERSION)?;
         if record.machine.boot_id != machine.boot_id {
             // After a power cut, the file may be outdated. Only changes of `crash_count` are synced.
-            record.applying = Request::default();
+            record.applying = RecordedRequest::default();
             if record.crash_count == 0 {
                 record.uncertain_before_ms = machine.boot_ms;
             }
@@ -100,7 +100,7 @@ impl Record {
         }
     }
 
-    fn count_crash(&mut self, request: Request, ending: u64) {
+    fn count_crash(&mut self, request: RecordedRequest, ending: u64) {
         let is_kill = ending == ending::KILLED;
         let had_fault = self.crash_count > 0 && self.crash_ending != ending::KILLED;
         // An operator who stops a crashing node must neither hide the cause nor confirm it.
@@ -125,7 +125,7 @@ impl Record {
             ending::OUT_OF_MEMORY => (Cause::OutOfMemory, CRASHES_MIN),
             signal => (Cause::Signal(signal as u8), CRASHES_MIN),
         };
-        let Request { name, details: [.., time_ms], .. } = self.crashed;
+        let RecordedRequest { name, details: [.., time_ms], .. } = self.crashed;
         let command = String::from_utf8_lossy(&name).trim_end_matches('\0').to_ascii_uppercase();
         let position = self.crashed.position();
         (self.crash_count >= count_min).then_some(Crash { position, command, time_ms, cause })
