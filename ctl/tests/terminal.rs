@@ -87,7 +87,12 @@ fn run_fits_each_width_follows_resizes_and_leaves_its_last_view() {
     for columns in WIDTHS {
         terminal.resize(columns);
         terminal.until(&format!("one view in {columns} columns"), |screen| {
-            fits(screen, columns, &texts) && screen.contains("APPLIED") == (columns == 200)
+            // Until tmux reports its new width, it cuts the rows of the former view. They fit too.
+            let last_title = if columns == 200 { " FSYNC p99" } else { " LAG" };
+            let is_whole = |line: &str| line.starts_with("NODE ") && line.ends_with(last_title);
+            fits(screen, columns, &texts)
+                && screen.lines().map(str::trim_end).any(is_whole)
+                && screen.contains("APPLIED") == (columns == 200)
         });
     }
     let screen = stop_run(&terminal);
