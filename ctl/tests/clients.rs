@@ -22,8 +22,6 @@ use wait::until;
 /// Number of acknowledged increments that each client makes, with a pause of a few milliseconds
 /// after each. So the clients are still busy when the leader changes.
 const INCREMENTS: i64 = 300;
-/// Timeout for a client to make all increments.
-const PATIENCE: Duration = Duration::from_secs(300);
 
 /// A running client program. It is killed when this value is dropped.
 pub(crate) struct Program {
@@ -52,8 +50,9 @@ impl Program {
         let lines = tokio::task::spawn_blocking(move || {
             out.lines().map_while(Result::ok).last().unwrap_or_default()
         });
-        let last = tokio::time::timeout(PATIENCE, lines).await;
-        let last = last.unwrap_or_else(|_| panic!("{name} did not end within {PATIENCE:?}"));
+        let last = tokio::time::timeout(wait::patience(), lines).await;
+        let last =
+            last.unwrap_or_else(|_| panic!("{name} did not end within {:?}", wait::patience()));
         let status = self.child.wait().unwrap();
         assert!(status.success(), "{name}: {status}");
         last.unwrap()
@@ -248,7 +247,7 @@ async fn redis_rs() {
         }
     });
     let leader = kill_leader_when_a_third_is_done(&mut cluster, "counter:redis-rs").await;
-    tokio::time::timeout(PATIENCE, work).await.expect("it goes on").unwrap();
+    tokio::time::timeout(wait::patience(), work).await.expect("it goes on").unwrap();
     check_counter(&mut cluster, leader, "counter:redis-rs").await;
 }
 

@@ -17,7 +17,6 @@ use wait::until;
 /// Number of rounds in each test. A round is one write and one read. After a third of the rounds,
 /// the test pauses the leader once.
 const ROUNDS: i64 = 200;
-const PATIENCE: Duration = Duration::from_secs(300);
 
 /// Checks that the followers have served reads, according to the metrics of all nodes. One read is
 /// enough, because the number depends on the client. node-redis, for example, may stop reading from
@@ -51,7 +50,7 @@ async fn through_a_leader_change(name: &str, mut command: Command) {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
     let mut child = tokio::process::Command::from(command).kill_on_drop(true).spawn().unwrap();
     change_the_leader(&mut cluster, &key).await;
-    let status = tokio::time::timeout(PATIENCE, child.wait()).await;
+    let status = tokio::time::timeout(wait::patience(), child.wait()).await;
     assert!(status.expect("it ends").unwrap().success(), "{name}");
     followers_have_served_reads(&cluster, name);
 }
@@ -103,6 +102,6 @@ async fn redis_rs_reads_what_was_written() {
         }
     });
     change_the_leader(&mut cluster, "read:redis-rs").await;
-    tokio::time::timeout(PATIENCE, work).await.expect("it goes on").unwrap();
+    tokio::time::timeout(wait::patience(), work).await.expect("it goes on").unwrap();
     followers_have_served_reads(&cluster, "redis-rs");
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crate::lab_site::Said;
 use crate::make_target::{documented, free_base_port, make};
-use wait::PATIENCE;
 use wait::blocking::{until, within};
+use wait::patience;
 
 const SERVERS: u32 = 5;
 
@@ -69,7 +69,7 @@ impl Project {
 
     /// Waits until `count` nodes report the same leader, and this leader is not `former`.
     fn wait_for_leader(&self, count: usize, former: Option<u64>) -> u64 {
-        let agreed = within(PATIENCE, || {
+        let agreed = within(patience(), || {
             let leaders = Vec::from_iter(self.leaders().into_values().flatten());
             let votes = |id: u64| leaders.iter().filter(|leader| **leader == id).count();
             leaders.iter().copied().find(|id| Some(*id) != former && votes(*id) >= count)

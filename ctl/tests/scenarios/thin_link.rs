@@ -18,7 +18,7 @@ use redis_client::{Client, CommandResult, Target};
 use serde_json::Value;
 use tokio::task::JoinHandle;
 use wait::blocking::eventually;
-use wait::{PATIENCE, until};
+use wait::{patience, until};
 
 const LINE_BYTES_PER_S: u64 = 2_000_000;
 const VALUE_BYTES: usize = 8 << 10;
@@ -145,7 +145,7 @@ async fn fill(target: &Target) {
         let commands: Vec<_> = (first..first + PIPELINE)
             .map(|key| vec!["SET".into(), key_of(key).into(), value(key as u64).into()])
             .collect();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + patience();
         while !client
             .run(&commands)
             .await

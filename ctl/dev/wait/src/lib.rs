@@ -5,22 +5,28 @@
 
 use std::time::{Duration, Instant};
 
-/// The time limit of a wait. Only a failing test waits this long.
-pub const PATIENCE: Duration = Duration::from_secs(300);
+/// Returns the time limit of a wait: one minute, or `PAXOS_PATIENCE_SECONDS`. Only a failing test waits this
+/// long. The full suite raises it, because six of its tests share the processors.
+pub fn patience() -> Duration {
+    let seconds = std::env::var("PAXOS_PATIENCE_SECONDS")
+        .map_or(60, |text| text.parse().expect("PAXOS_PATIENCE_SECONDS must be a whole number"));
+    Duration::from_secs(seconds)
+}
+
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Waits until `is_done` returns true. Panics with `what` after [`PATIENCE`].
+/// Waits until `is_done` returns true. Panics with `what` after [`patience`].
 pub async fn until(what: &str, mut is_done: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
+    let (began, patience) = (Instant::now(), patience());
     while !is_done().await {
-        assert!(began.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+        assert!(began.elapsed() < patience, "not within {patience:?}: {what}");
         tokio::time::sleep(PAUSE).await;
     }
 }
 
 /// Waits that block their thread.
 pub mod blocking {
-    use super::{Duration, Instant, PATIENCE, PAUSE};
+    use super::{Duration, Instant, PAUSE, patience};
 
     /// Calls `ask` until it returns a value. Returns `None` after `patience`.
     pub fn within<T>(patience: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
@@ -35,16 +41,16 @@ pub mod blocking {
         }
     }
 
-    /// Calls `ask` until it returns a value. Panics with `what` after [`PATIENCE`].
+    /// Calls `ask` until it returns a value. Panics with `what` after [`patience`].
     #[track_caller]
     pub fn eventually<T>(what: &str, ask: impl FnMut() -> Option<T>) -> T {
-        match within(PATIENCE, ask) {
+        match within(patience(), ask) {
             Some(answer) => answer,
-            None => panic!("not within {PATIENCE:?}: {what}"),
+            None => panic!("not within {:?}: {what}", patience()),
         }
     }
 
-    /// Waits until `is_done` returns true. Panics with `what` after [`PATIENCE`].
+    /// Waits until `is_done` returns true. Panics with `what` after [`patience`].
     #[track_caller]
     pub fn until(what: &str, mut is_done: impl FnMut() -> bool) {
         eventually(what, || is_done().then_some(()));
