@@ -157,7 +157,7 @@ greedy: compile-dev ## measure how each kind of greedy client affects a normal c
 	@$(DEV) greedy $(if $(DURATION),--duration '$(DURATION)') $(if $(ONLY),--only '$(ONLY)') \
 	  $(if $(BASE_PORT),--base-port '$(BASE_PORT)' --dir '.run/greedy-$(BASE_PORT)')
 
-# The tests run the programs that `make compile-dev` has built.
+# The full suite runs the programs that `make compile-dev` has built.
 export PAXOS_PROGRAMS := $(CURDIR)/$(BIN)
 
 # The measurements run one after the other, because each needs the whole machine. They need root, to drop
@@ -212,7 +212,7 @@ lints: ## check the lints of clippy
 
 check: style lints docs ## check format, lints and docs, without running tests
 
-test: quick-setup $(if $(TESTS),compile-dev,compile) ## run the quick suite: unit tests, simulators, killed nodes, a cluster over ssh; TESTS=text runs any tests with this name instead
+test: quick-setup $(if $(TESTS),compile-dev) ## run the quick suite: unit tests, simulators, killed nodes, a cluster over ssh; TESTS=text runs any tests with this name instead
 	@$(if $(TESTS),.ci/skips .ci/tests $(TESTS),.ci/quick-tests)
 
 # Skipped tests are listed at the end, with the reasons. With PAXOS_REQUIRE=all, a skipped test is a failure.

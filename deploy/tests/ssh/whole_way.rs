@@ -38,7 +38,7 @@ impl Operator {
 
     /// Returns the exit code of `paxosctl`, and all that it has printed.
     fn run(&self, words: &str) -> (Option<i32>, String) {
-        // `make test` names the programs that users get. Otherwise those of `cargo build` are used.
+        // `make test-full` names the programs that users get. Otherwise those of `cargo build` are used.
         let programs = std::env::var_os("PAXOS_PROGRAMS").map(PathBuf::from);
         let programs = programs.unwrap_or_else(|| host_program().with_file_name(""));
         let mut paxosctl = Command::new(programs.join("paxosctl"));
