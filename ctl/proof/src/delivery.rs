@@ -69,7 +69,7 @@ enum Outcome<T> {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Request<T> {
+struct Attempt<T> {
     node: usize,
     invoked_ns: u64,
     /// `u64::MAX` while the outcome is `Waiting`.
@@ -77,9 +77,9 @@ struct Request<T> {
     outcome: Outcome<T>,
 }
 
-impl<T> Request<T> {
-    fn new(node: usize, invoked_ns: u64) -> Request<T> {
-        Request { node, invoked_ns, ended_ns: u64::MAX, outcome: Outcome::Waiting }
+impl<T> Attempt<T> {
+    fn new(node: usize, invoked_ns: u64) -> Attempt<T> {
+        Attempt { node, invoked_ns, ended_ns: u64::MAX, outcome: Outcome::Waiting }
     }
 
     fn end(&mut self, now_ns: u64, outcome: Outcome<T>) {
@@ -103,7 +103,7 @@ impl<T> Request<T> {
 #[derive(Clone, Debug)]
 struct Push {
     queue: Queue,
-    request: Request<()>,
+    request: Attempt<()>,
 }
 
 #[derive(Clone, Debug)]
@@ -112,7 +112,7 @@ struct Pop {
     /// 0 for no limit.
     timeout_ms: u64,
     /// The result is `None` if the pop has timed out.
-    request: Request<Option<(Queue, Element)>>,
+    request: Attempt<Option<(Queue, Element)>>,
 }
 
 impl Pop {
@@ -148,7 +148,7 @@ impl Round {
 struct Publish {
     channel: &'static str,
     /// The result is the number of subscribers.
-    request: Request<usize>,
+    request: Attempt<usize>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -164,7 +164,7 @@ struct Subscription {
 #[derive(Clone, Debug)]
 struct Subscriber {
     subscription: Subscription,
-    request: Request<()>,
+    request: Attempt<()>,
     is_connected: bool,
     messages: Vec<Message>,
     last_message_ns: u64,

@@ -31,13 +31,13 @@ pub struct Variety {
 }
 
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct Sample {
     row: usize,
     /// Several commands must be sent as one transaction.
     pub commands: Vec<Command>,
 }
 
-impl Request {
+impl Sample {
     pub fn is_read(&self) -> bool {
         ROWS[self.row].is_read
     }
@@ -66,7 +66,7 @@ impl Default for Variety {
 
 impl Variety {
     /// Draws a request. Prefers rows that had no effect yet, so that short runs cover the table too.
-    pub fn draw(&self, below: Below<'_>) -> Request {
+    pub fn draw(&self, below: Below<'_>) -> Sample {
         let mut rows: Vec<usize> = self.rows_without_effect().collect();
         if rows.is_empty() || below(2) == 0 {
             rows = (0..ROWS.len()).collect();
@@ -76,7 +76,7 @@ impl Variety {
             text.split_whitespace().map(|word| self.fill(&ROWS[row], word, below)).collect()
         };
         match ROWS[row].text.split(';').map(command).collect() {
-            Some(commands) => Request { row, commands },
+            Some(commands) => Sample { row, commands },
             None => self.draw(below),
         }
     }
@@ -108,7 +108,7 @@ impl Variety {
 
     /// Records the reply to a request, or to its `EXEC`. Do not pass the refusals of a cluster, such as
     /// `CLUSTERDOWN`. Returns an error if a correct server never gives this reply.
-    pub fn answered(&mut self, request: &Request, reply: &Reply) -> Result<(), String> {
+    pub fn answered(&mut self, request: &Sample, reply: &Reply) -> Result<(), String> {
         let row = &ROWS[request.row];
         let replies = match reply {
             Reply::Array(replies) if request.commands.len() > 1 => &replies[..],
@@ -166,9 +166,9 @@ fn shows_effect(reply: &Reply) -> bool {
 mod tests {
     use super::*;
 
-    fn request(beginning: &str) -> Request {
+    fn request(beginning: &str) -> Sample {
         let row = ROWS.iter().position(|row| row.text.starts_with(beginning)).unwrap();
-        Request { row, commands: vec![Vec::new(); ROWS[row].text.split(';').count()] }
+        Sample { row, commands: vec![Vec::new(); ROWS[row].text.split(';').count()] }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use migration::Side;
 
-use super::migrate::{self, Options, Request};
+use super::migrate::{self, Migration, Options};
 use crate::common::Context;
 use crate::error::Result;
 
@@ -17,6 +17,6 @@ pub struct Args {
 }
 
 pub async fn run(Args { options }: Args, context: &Context) -> Result<()> {
-    let request = Request { cluster: Side::Source, options, block_source: false, missing: false };
+    let request = Migration { cluster: Side::Source, options, block_source: false, missing: false };
     migrate::run(request, context).await
 }

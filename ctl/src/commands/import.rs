@@ -2,7 +2,7 @@
 
 use migration::Side;
 
-use super::migrate::{self, Options, Request};
+use super::migrate::{self, Migration, Options};
 use crate::common::Context;
 use crate::error::Result;
 
@@ -27,5 +27,5 @@ pub struct Args {
 }
 
 pub async fn run(Args { options, block_source, missing }: Args, context: &Context) -> Result<()> {
-    migrate::run(Request { cluster: Side::Target, options, block_source, missing }, context).await
+    migrate::run(Migration { cluster: Side::Target, options, block_source, missing }, context).await
 }

@@ -61,7 +61,7 @@ fn time_or_zero(text: &str) -> Result<Duration, String> {
     if matches!(text, "0" | "0s") { Ok(Duration::ZERO) } else { crate::cli::duration(text) }
 }
 
-pub struct Request {
+pub struct Migration {
     /// The side on which the cluster is.
     pub cluster: Side,
     pub options: Options,
@@ -69,8 +69,8 @@ pub struct Request {
     pub missing: bool,
 }
 
-pub async fn run(request: Request, context: &Context) -> Result<()> {
-    let Request { cluster: side, options, .. } = &request;
+pub async fn run(request: Migration, context: &Context) -> Result<()> {
+    let Migration { cluster: side, options, .. } = &request;
     let verb = if *side == Side::Target { "import" } else { "export" };
     let terminal = Terminal::new(context, verb, request.block_source, options.watch);
     let mut work = Box::pin(execute(&request, verb, &terminal, context));
@@ -84,12 +84,12 @@ pub async fn run(request: Request, context: &Context) -> Result<()> {
 }
 
 async fn execute(
-    request: &Request,
+    request: &Migration,
     verb: &str,
     terminal: &Terminal<'_>,
     context: &Context,
 ) -> Result<()> {
-    let Request { cluster: side, options, missing, .. } = request;
+    let Migration { cluster: side, options, missing, .. } = request;
     let url = Url::parse(&options.url, url::password().is_some())
         .map_err(|why| Error::usage("cannot use the URL of the Redis server").because(why))?;
     let redis = url.endpoint(&options.tls)?;

@@ -10,7 +10,7 @@ use crate::failure::Result;
 use crate::files::Dir;
 use crate::layout::{FORMER_OUTPUT, OUTPUT, TRACE};
 use crate::node::SendData;
-use crate::protocol::{CHUNK_BYTES, ReadLogs};
+use crate::protocol::{PIECE_BYTES, ReadLogs};
 
 const READ_EVERY: Duration = Duration::from_millis(200);
 /// `follows` drops the older lines of a flood, because the node could fill the memory of this process.
@@ -42,7 +42,7 @@ pub(crate) fn send(
         let outputs = [FORMER_OUTPUT, OUTPUT].map(str::to_owned);
         for names in [&outputs[..], &trace_files(data)] {
             let lines = Vec::from(reader.new_lines(names, count)).concat();
-            lines.as_bytes().chunks(CHUNK_BYTES).try_for_each(|chunk| send(chunk, 0))?;
+            lines.as_bytes().chunks(PIECE_BYTES).try_for_each(|piece| send(piece, 0))?;
         }
         if !request.follows || has_ended() {
             return Ok(());

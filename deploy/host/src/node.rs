@@ -13,7 +13,7 @@ use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, is_same_file};
 use crate::layout;
 use crate::process;
-use crate::protocol::{CHUNK_BYTES, Downloaded, Failure, Output, Page};
+use crate::protocol::{Downloaded, Failure, Output, PIECE_BYTES, Page};
 use crate::site::{Rights, Site};
 use crate::state::State;
 use crate::watcher::link::{self, Answer, Order, Report, Running};
@@ -147,12 +147,12 @@ fn send_file(mut from: impl BufRead, send: SendData<'_>) -> Result<Downloaded> {
     let Some(total_bytes) = described["bytes"].as_u64() else {
         return fail("the node's program did not name the length of the file");
     };
-    let (mut buffer, mut left) = (vec![0; CHUNK_BYTES], total_bytes);
+    let (mut buffer, mut left) = (vec![0; PIECE_BYTES], total_bytes);
     while left > 0 {
-        let chunk = &mut buffer[..left.min(CHUNK_BYTES as u64) as usize];
-        from.read_exact(chunk).cannot(doing)?;
-        send(chunk, total_bytes)?;
-        left -= chunk.len() as u64;
+        let piece = &mut buffer[..left.min(PIECE_BYTES as u64) as usize];
+        from.read_exact(piece).cannot(doing)?;
+        send(piece, total_bytes)?;
+        left -= piece.len() as u64;
     }
     from.take(LINE_BYTES_MAX).read_line(&mut digest).cannot(doing)?;
     Ok(Downloaded { head, digest: digest.trim().to_owned() })

@@ -29,7 +29,7 @@ pub const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Minimum speed of a transfer. Time limits are computed from it.
 pub const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
 /// Maximum length of the bytes behind one [`Frame::Data`].
-pub const CHUNK_BYTES: usize = 256 << 10;
+pub const PIECE_BYTES: usize = 256 << 10;
 
 pub trait Request: Into<AnyRequest> {
     type Answer: Serialize + DeserializeOwned;

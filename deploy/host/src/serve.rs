@@ -16,7 +16,7 @@ use crate::failure::{Context, Result};
 use crate::files::{is_missing, last_lines};
 use crate::lock::{self, Lock};
 use crate::protocol::{
-    AnyRequest, CHUNK_BYTES, Exec, Failure, Folder, Frame, GREETING, Output, Place, Put, Reach,
+    AnyRequest, Exec, Failure, Folder, Frame, GREETING, Output, PIECE_BYTES, Place, Put, Reach,
     Request, SILENCE_MAX, VERSION,
 };
 use crate::site::{Rights, Site};
@@ -41,7 +41,7 @@ pub fn run(
     let mut site = Site::enter(rights, deploy_dir, data_dir);
     std::thread::spawn(await_end_of_connection);
     write_all(&[format!("\n{GREETING} {VERSION}\n").as_bytes()])?;
-    let mut input = BufReader::with_capacity(CHUNK_BYTES, io::stdin());
+    let mut input = BufReader::with_capacity(PIECE_BYTES, io::stdin());
     loop {
         end_after(if held().is_some() { SILENCE_MAX } else { Duration::ZERO });
         let mut line = String::new();
@@ -218,8 +218,8 @@ fn send_audit(site: &Site, lines: usize) -> Result<()> {
     };
     last_lines(&text, lines)
         .as_bytes()
-        .chunks(CHUNK_BYTES)
-        .try_for_each(|chunk| send_data(chunk, 0))
+        .chunks(PIECE_BYTES)
+        .try_for_each(|piece| send_data(piece, 0))
 }
 
 /// A lock file that exists also works on a full disk, so that the node can be stopped there.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use monitoring::format::harmless_text;
 use openssh::Stdio;
-use paxos_host::protocol::{AnyRequest, BYTES_PER_SECOND_MIN, CHUNK_BYTES, Failure, Frame};
+use paxos_host::protocol::{AnyRequest, BYTES_PER_SECOND_MIN, Failure, Frame, PIECE_BYTES};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
@@ -102,7 +102,7 @@ impl Channel {
         let line = serde_json::to_string(request)? + "\n";
         self.to.write_all(line.as_bytes()).await?;
         if let Some((source, on_sent)) = payload {
-            let (mut buffer, mut sent) = (vec![0; CHUNK_BYTES], 0);
+            let (mut buffer, mut sent) = (vec![0; PIECE_BYTES], 0);
             while let count @ 1.. = source.read(&mut buffer).await? {
                 self.to.write_all(&buffer[..count]).await?;
                 sent += count as u64;
@@ -175,7 +175,7 @@ impl Channel {
         let frame = frame.map_err(invalid)?;
         let mut data = Vec::new();
         if let Frame::Data { bytes, .. } = frame {
-            if !(1..=CHUNK_BYTES).contains(&bytes) {
+            if !(1..=PIECE_BYTES).contains(&bytes) {
                 return Err(io::Error::other(format!(
                     "the host has announced a frame of {bytes} bytes"
                 )));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::{Bytes, BytesMut};
 use paxos::{Ballot, NodeId};
 use proof::history::{Action, Answer, Operation, Outcome};
-use proof::variety::{Request, Variety};
+use proof::variety::{Sample, Variety};
 use proof::{commands, encodings};
 use redis_client::resp::{self, Reply};
 
@@ -91,7 +91,7 @@ pub(super) enum What {
     },
     /// A random command, or the `EXEC` of several. It is not in the history.
     Varied {
-        request: Request,
+        request: Sample,
         may_abort: bool,
     },
 }
@@ -360,7 +360,7 @@ impl Clients {
         None
     }
 
-    fn check_varied(&mut self, request: &Request, reply: &Reply) {
+    fn check_varied(&mut self, request: &Sample, reply: &Reply) {
         match self.variety.answered(request, reply) {
             Ok(()) => self.coverage.count(Rare::VariedDone),
             Err(text) => self.violation = Some(text),

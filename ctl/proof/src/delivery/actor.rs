@@ -8,7 +8,7 @@ use redis_client::resp::Reply;
 use redis_client::{Command, may_pass, word_of};
 
 use super::{
-    CHANNELS, Element, Outcome, Pop, Publish, Push, Queue, Record, Request, Round, Subscriber,
+    Attempt, CHANNELS, Element, Outcome, Pop, Publish, Push, Queue, Record, Round, Subscriber,
     Subscription,
 };
 use crate::routes::Trouble;
@@ -307,7 +307,7 @@ impl Actor {
     }
 }
 
-impl<T> Request<T> {
+impl<T> Attempt<T> {
     fn fail(&mut self, now_ns: u64, is_refused: bool) {
         if self.is_waiting() {
             self.end(now_ns, if is_refused { Outcome::Refused } else { Outcome::Unknown });
@@ -322,7 +322,7 @@ impl Record {
             Step::Push { round, queue } => {
                 let pushes = &mut self.rounds[round].pushes;
                 let (key, index) = (queue.key(round), pushes.len());
-                pushes.push(Push { queue, request: Request::new(node, now_ns) });
+                pushes.push(Push { queue, request: Attempt::new(node, now_ns) });
                 let text = match queue {
                     Queue::Sorted => format!("ZADD {key} {index} {round}.{index}"),
                     Queue::Stream => format!("XADD {key} * element {round}.{index}"),
@@ -332,7 +332,7 @@ impl Record {
             }
             Step::Pop { round, queues, timeout_ms } => {
                 let pops = &mut self.rounds[round].pops;
-                pops.push(Pop { queues, timeout_ms, request: Request::new(node, now_ns) });
+                pops.push(Pop { queues, timeout_ms, request: Attempt::new(node, now_ns) });
                 (Asked::Pop { round, index: pops.len() - 1 }, pop_text(round, queues, timeout_ms))
             }
             Step::CreateGroup { round } => {
@@ -342,13 +342,13 @@ impl Record {
             Step::Read => (Asked::Read, "EXISTS w:nothing".to_owned()),
             Step::Publish(channel) => {
                 let index = self.publishes.len();
-                self.publishes.push(Publish { channel, request: Request::new(node, now_ns) });
+                self.publishes.push(Publish { channel, request: Attempt::new(node, now_ns) });
                 (Asked::Publish(index), format!("PUBLISH {channel} {index}"))
             }
             Step::Subscribe(subscription) => {
                 self.subscribers.push(Subscriber {
                     subscription,
-                    request: Request::new(node, now_ns),
+                    request: Attempt::new(node, now_ns),
                     is_connected: true,
                     messages: Vec::new(),
                     last_message_ns: 0,

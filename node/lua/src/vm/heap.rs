@@ -1,41 +1,41 @@
 //! The allocator of a script. Its decisions depend only on the sequence of requests.
 //!
-//! The heap is a sequence of *heap chunks*, and above its `top` is unused memory. A freed chunk is
-//! merged with its free neighbours, or with the unused memory. Free chunks of similar size are in
+//! The heap is a sequence of *cells*, and above its `top` is unused memory. A freed cell is
+//! merged with its free neighbours, or with the unused memory. Free cells of similar size are in
 //! one list. No operation searches, so each has a fixed price in steps.
 
 use std::ptr;
 
-/// The offset of a heap chunk in the block.
-type Chunk = usize;
+/// The offset of a cell in the block.
+type Cell = usize;
 
-// The offsets of the fields of a heap chunk. Each field has 32 bits.
-/// The size of the heap chunk below, or 0 for the lowest chunk. This field also exists at the top.
+// The offsets of the fields of a cell. Each field has 32 bits.
+/// The size of the cell below, or 0 for the lowest cell. This field also exists at the top.
 const BYTES_BELOW: usize = 0;
-/// The size of the heap chunk with its header, plus `IS_FREE`.
+/// The size of the cell with its header, plus `IS_FREE`.
 const BYTES: usize = 4;
-/// The neighbours in the list. Only a free heap chunk has these two fields.
+/// The neighbours in the list. Only a free cell has these two fields.
 const NEXT: usize = 8;
 const PREVIOUS: usize = 12;
 
 const IS_FREE: usize = 1;
-const NO_CHUNK: Chunk = u32::MAX as usize;
+const NO_CELL: Cell = u32::MAX as usize;
 const HEADER_BYTES: usize = 8;
-const CHUNK_BYTES_MIN: usize = 16;
+const CELL_BYTES_MIN: usize = 16;
 
 /// A script with little live memory may allocate this much between two collections.
 const GARBAGE_BYTES_MIN: usize = 512 << 10;
 
 pub(super) struct Heap {
     block: *mut u8,
-    /// The offsets between which the heap chunks lie. Objects below `start` are never freed.
+    /// The offsets between which the cells lie. Objects below `start` are never freed.
     start: usize,
     end: usize,
     top: usize,
     highest_top: usize,
-    /// The sum of the heap chunks that are not free. It includes the garbage.
+    /// The sum of the cells that are not free. It includes the garbage.
     used_bytes: usize,
-    /// The first free heap chunk of each class of sizes.
+    /// The first free cell of each class of sizes.
     lists: [u32; 128],
     /// One bit for each list that is not empty.
     filled_lists: u128,
@@ -57,7 +57,7 @@ impl Heap {
     /// The heap must own the bytes from `start` to `end` of the block, and they must be zero.
     /// `block` and `start` must be multiples of 8.
     pub(super) unsafe fn new(block: *mut u8, start: usize, end: usize) -> Heap {
-        assert!(start <= end && end < NO_CHUNK, "the offsets of a heap must fit into 32 bits");
+        assert!(start <= end && end < NO_CELL, "the offsets of a heap must fit into 32 bits");
         let mut heap = Heap {
             block,
             start,
@@ -65,7 +65,7 @@ impl Heap {
             top: start,
             highest_top: start,
             used_bytes: 0,
-            lists: [NO_CHUNK as u32; 128],
+            lists: [NO_CELL as u32; 128],
             filled_lists: 0,
             collection_used_bytes: 0,
         };
@@ -93,7 +93,7 @@ impl Heap {
     pub(super) fn plan_collection(&mut self) {
         let mut free_bytes = self.end - self.top;
         if let Some(class) = self.filled_lists.checked_ilog2() {
-            free_bytes = free_bytes.max(self.size(self.lists[class as usize] as Chunk));
+            free_bytes = free_bytes.max(self.size(self.lists[class as usize] as Cell));
         }
         // With the lower bound, a full heap ends the script instead of using up its steps.
         let garbage_bytes_max = (free_bytes / 4).max((self.end - self.start) / 64);
@@ -104,38 +104,38 @@ impl Heap {
     /// Returns `None` if no free range is long enough.
     #[inline]
     pub(super) fn allocate(&mut self, object_bytes: usize) -> Option<*mut u8> {
-        let bytes = self.chunk_bytes(object_bytes)?;
-        let chunk = if let Some(chunk) = self.find_free(bytes) {
-            let found_bytes = self.unlink(chunk);
-            self.occupy(chunk, bytes, found_bytes);
-            chunk
+        let bytes = self.cell_bytes(object_bytes)?;
+        let cell = if let Some(cell) = self.find_free(bytes) {
+            let found_bytes = self.unlink(cell);
+            self.occupy(cell, bytes, found_bytes);
+            cell
         } else {
-            let chunk = self.top;
-            self.occupy_top(chunk, bytes)?;
-            chunk
+            let cell = self.top;
+            self.occupy_top(cell, bytes)?;
+            cell
         };
-        self.used_bytes += self.read(chunk + BYTES);
-        Some(self.block.wrapping_add(chunk + HEADER_BYTES))
+        self.used_bytes += self.read(cell + BYTES);
+        Some(self.block.wrapping_add(cell + HEADER_BYTES))
     }
 
     /// # Safety
     /// `object` must be an allocated object of the block. It must not be used afterwards.
     pub(super) unsafe fn free(&mut self, object: *mut u8) {
-        let Some(mut chunk) = self.chunk_of(object) else { return };
-        let mut bytes = self.read(chunk + BYTES);
+        let Some(mut cell) = self.cell_of(object) else { return };
+        let mut bytes = self.read(cell + BYTES);
         assert!(bytes & IS_FREE == 0, "Lua has freed an object twice");
         self.used_bytes -= bytes;
         if cfg!(debug_assertions) {
             // Tests and fuzzers shall notice the use of a freed object.
-            // SAFETY: These bytes belong to the heap chunk.
-            unsafe { self.block.add(chunk + BYTES).write_bytes(0xdb, bytes - BYTES) };
+            // SAFETY: These bytes belong to the cell.
+            unsafe { self.block.add(cell + BYTES).write_bytes(0xdb, bytes - BYTES) };
         }
-        let below = chunk - self.read(chunk + BYTES_BELOW);
-        if below < chunk && self.is_free(below) {
+        let below = cell - self.read(cell + BYTES_BELOW);
+        if below < cell && self.is_free(below) {
             bytes += self.unlink(below);
-            chunk = below;
+            cell = below;
         }
-        self.release(chunk, bytes);
+        self.release(cell, bytes);
     }
 
     /// Changes the size of an object. Moves it if there is no room behind it.
@@ -148,8 +148,8 @@ impl Heap {
         old_bytes: usize,
         new_bytes: usize,
     ) -> Option<*mut u8> {
-        if let Some(chunk) = self.chunk_of(object)
-            && self.resize_in_place(chunk, self.chunk_bytes(new_bytes)?).is_some()
+        if let Some(cell) = self.cell_of(object)
+            && self.resize_in_place(cell, self.cell_bytes(new_bytes)?).is_some()
         {
             return Some(object);
         }
@@ -162,122 +162,122 @@ impl Heap {
         Some(moved)
     }
 
-    fn resize_in_place(&mut self, chunk: Chunk, bytes: usize) -> Option<()> {
-        let old_bytes = self.read(chunk + BYTES);
-        let above = chunk + old_bytes;
+    fn resize_in_place(&mut self, cell: Cell, bytes: usize) -> Option<()> {
+        let old_bytes = self.read(cell + BYTES);
+        let above = cell + old_bytes;
         if bytes <= old_bytes {
-            self.occupy(chunk, bytes, old_bytes);
+            self.occupy(cell, bytes, old_bytes);
         } else if above == self.top {
-            self.occupy_top(chunk, bytes)?;
+            self.occupy_top(cell, bytes)?;
         } else if self.is_free(above) && old_bytes + self.size(above) >= bytes {
             let both_bytes = old_bytes + self.unlink(above);
-            self.occupy(chunk, bytes, both_bytes);
+            self.occupy(cell, bytes, both_bytes);
         } else {
             return None;
         }
-        self.used_bytes = self.used_bytes - old_bytes + self.size(chunk);
+        self.used_bytes = self.used_bytes - old_bytes + self.size(cell);
         Some(())
     }
 
-    fn chunk_bytes(&self, object_bytes: usize) -> Option<usize> {
+    fn cell_bytes(&self, object_bytes: usize) -> Option<usize> {
         (object_bytes < self.end).then(|| HEADER_BYTES + object_bytes.max(1).next_multiple_of(8))
     }
 
-    fn chunk_of(&self, object: *mut u8) -> Option<Chunk> {
-        let chunk = object.addr() - self.block.addr() - HEADER_BYTES;
-        (chunk >= self.start).then_some(chunk)
+    fn cell_of(&self, object: *mut u8) -> Option<Cell> {
+        let cell = object.addr() - self.block.addr() - HEADER_BYTES;
+        (cell >= self.start).then_some(cell)
     }
 
-    /// Takes the first heap chunk of the own class if it is long enough, or one of the next filled
+    /// Takes the first cell of the own class if it is long enough, or one of the next filled
     /// class.
-    fn find_free(&self, bytes: usize) -> Option<Chunk> {
+    fn find_free(&self, bytes: usize) -> Option<Cell> {
         if self.filled_lists == 0 {
             return None;
         }
         let class = class_of(bytes);
-        let first = self.lists[class] as Chunk;
-        if first != NO_CHUNK && self.size(first) >= bytes {
+        let first = self.lists[class] as Cell;
+        if first != NO_CELL && self.size(first) >= bytes {
             return Some(first);
         }
         let larger = self.filled_lists >> class & !1;
-        (larger != 0).then(|| self.lists[class + larger.trailing_zeros() as usize] as Chunk)
+        (larger != 0).then(|| self.lists[class + larger.trailing_zeros() as usize] as Cell)
     }
 
-    /// Makes a used heap chunk of the start of a range, and frees the rest.
-    fn occupy(&mut self, chunk: Chunk, bytes: usize, range_bytes: usize) {
-        if range_bytes - bytes < CHUNK_BYTES_MIN {
-            self.set_size(chunk, range_bytes);
+    /// Makes a used cell of the start of a range, and frees the rest.
+    fn occupy(&mut self, cell: Cell, bytes: usize, range_bytes: usize) {
+        if range_bytes - bytes < CELL_BYTES_MIN {
+            self.set_size(cell, range_bytes);
         } else {
-            self.set_size(chunk, bytes);
-            self.release(chunk + bytes, range_bytes - bytes);
+            self.set_size(cell, bytes);
+            self.release(cell + bytes, range_bytes - bytes);
         }
     }
 
-    /// Makes `chunk` the last heap chunk.
-    fn occupy_top(&mut self, chunk: Chunk, bytes: usize) -> Option<()> {
-        if chunk + bytes + HEADER_BYTES > self.end {
+    /// Makes `cell` the last cell.
+    fn occupy_top(&mut self, cell: Cell, bytes: usize) -> Option<()> {
+        if cell + bytes + HEADER_BYTES > self.end {
             return None;
         }
-        self.top = chunk + bytes;
+        self.top = cell + bytes;
         self.highest_top = self.highest_top.max(self.top);
-        self.set_size(chunk, bytes);
+        self.set_size(cell, bytes);
         Some(())
     }
 
-    /// Frees a range. The heap chunk below it must not be free.
-    fn release(&mut self, chunk: Chunk, mut bytes: usize) {
-        if chunk + bytes == self.top {
-            self.top = chunk;
+    /// Frees a range. The cell below it must not be free.
+    fn release(&mut self, cell: Cell, mut bytes: usize) {
+        if cell + bytes == self.top {
+            self.top = cell;
             return;
         }
-        if self.is_free(chunk + bytes) {
-            bytes += self.unlink(chunk + bytes);
+        if self.is_free(cell + bytes) {
+            bytes += self.unlink(cell + bytes);
         }
-        self.write(chunk + BYTES, bytes | IS_FREE);
-        self.write(chunk + bytes + BYTES_BELOW, bytes);
+        self.write(cell + BYTES, bytes | IS_FREE);
+        self.write(cell + bytes + BYTES_BELOW, bytes);
 
         let class = class_of(bytes);
-        let next = self.lists[class] as Chunk;
-        self.write(chunk + NEXT, next);
-        self.write(chunk + PREVIOUS, NO_CHUNK);
-        if next != NO_CHUNK {
-            self.write(next + PREVIOUS, chunk);
+        let next = self.lists[class] as Cell;
+        self.write(cell + NEXT, next);
+        self.write(cell + PREVIOUS, NO_CELL);
+        if next != NO_CELL {
+            self.write(next + PREVIOUS, cell);
         }
-        self.lists[class] = chunk as u32;
+        self.lists[class] = cell as u32;
         self.filled_lists |= 1 << class;
     }
 
-    /// Removes a free heap chunk from its list, and returns its size.
-    fn unlink(&mut self, chunk: Chunk) -> usize {
-        let bytes = self.size(chunk);
-        let next = self.read(chunk + NEXT);
-        let previous = self.read(chunk + PREVIOUS);
-        if next != NO_CHUNK {
+    /// Removes a free cell from its list, and returns its size.
+    fn unlink(&mut self, cell: Cell) -> usize {
+        let bytes = self.size(cell);
+        let next = self.read(cell + NEXT);
+        let previous = self.read(cell + PREVIOUS);
+        if next != NO_CELL {
             self.write(next + PREVIOUS, previous);
         }
-        if previous != NO_CHUNK {
+        if previous != NO_CELL {
             self.write(previous + NEXT, next);
         } else {
             let class = class_of(bytes);
             self.lists[class] = next as u32;
-            if next == NO_CHUNK {
+            if next == NO_CELL {
                 self.filled_lists &= !(1 << class);
             }
         }
         bytes
     }
 
-    fn is_free(&self, chunk: Chunk) -> bool {
-        self.read(chunk + BYTES) & IS_FREE != 0
+    fn is_free(&self, cell: Cell) -> bool {
+        self.read(cell + BYTES) & IS_FREE != 0
     }
 
-    fn size(&self, chunk: Chunk) -> usize {
-        self.read(chunk + BYTES) & !IS_FREE
+    fn size(&self, cell: Cell) -> usize {
+        self.read(cell + BYTES) & !IS_FREE
     }
 
-    fn set_size(&mut self, chunk: Chunk, bytes: usize) {
-        self.write(chunk + BYTES, bytes);
-        self.write(chunk + bytes + BYTES_BELOW, bytes);
+    fn set_size(&mut self, cell: Cell, bytes: usize) {
+        self.write(cell + BYTES, bytes);
+        self.write(cell + bytes + BYTES_BELOW, bytes);
     }
 
     fn read(&self, field: usize) -> usize {

@@ -51,7 +51,7 @@ impl<'a> BlockingCall<'a> {
         match spec.blocks? {
             Blocks::TimeoutLast(_) => timeout_ms(args.last()?).ok(),
             Blocks::TimeoutFirst(_) => timeout_ms(args.next()?).ok(),
-            Blocks::Streams => streams::Request::read(args, spec.is_write()).ok()?.timeout_ms,
+            Blocks::Streams => streams::StreamRead::read(args, spec.is_write()).ok()?.timeout_ms,
         }
     }
 
@@ -60,8 +60,8 @@ impl<'a> BlockingCall<'a> {
         self.spec.keys.iter().take(1).flat_map(move |keys| keys.of(self.command))
     }
 
-    fn stream_request(self) -> Option<streams::Request<'a>> {
-        streams::Request::read(self.spec.arguments(self.command), self.spec.is_write()).ok()
+    fn stream_request(self) -> Option<streams::StreamRead<'a>> {
+        streams::StreamRead::read(self.spec.arguments(self.command), self.spec.is_write()).ok()
     }
 }
 

@@ -1,15 +1,15 @@
 //! Hand-made records. Each wrong one stands beside a similar one that is correct.
 
 use super::super::actor::SUBSCRIPTIONS;
-use super::super::{CHANNELS, Publish, Push, Request};
+use super::super::{Attempt, CHANNELS, Publish, Push};
 use super::*;
 use Outcome::{Done, Refused, Unknown, Waiting};
 use Queue::{First, Second, Source};
 
 const MS: u64 = 1_000_000;
 
-fn request<T>(invoked_ms: u64, ended_ms: u64, outcome: Outcome<T>) -> Request<T> {
-    Request { node: 0, invoked_ns: invoked_ms * MS, ended_ns: ended_ms * MS, outcome }
+fn request<T>(invoked_ms: u64, ended_ms: u64, outcome: Outcome<T>) -> Attempt<T> {
+    Attempt { node: 0, invoked_ns: invoked_ms * MS, ended_ns: ended_ms * MS, outcome }
 }
 
 /// A pop without a timeout.

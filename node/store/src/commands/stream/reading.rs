@@ -10,7 +10,7 @@ use crate::commands::prelude::*;
 /// `CLAIM` stops after this many pending entries that were deleted. The next call continues behind them.
 const DELETED_MAX: usize = 10_000;
 
-pub(in crate::commands) struct Request<'a> {
+pub(in crate::commands) struct StreamRead<'a> {
     /// The most entries from each stream.
     count: usize,
     /// The option `BLOCK`.
@@ -32,8 +32,11 @@ struct Served {
     body: ReplyWriter,
 }
 
-impl<'a> Request<'a> {
-    pub(in crate::commands) fn read(mut args: Args<'a>, has_group: bool) -> Outcome<Request<'a>> {
+impl<'a> StreamRead<'a> {
+    pub(in crate::commands) fn read(
+        mut args: Args<'a>,
+        has_group: bool,
+    ) -> Outcome<StreamRead<'a>> {
         let (mut count, mut timeout_ms, mut needs_ack, mut names) = (0, None, true, None);
         let mut idle_ms_min = None;
         loop {
@@ -70,7 +73,7 @@ impl<'a> Request<'a> {
         }
         let [group, consumer] = names.unwrap_or_default();
         let count = if count == 0 { usize::MAX } else { count };
-        Ok(Request {
+        Ok(StreamRead {
             count,
             timeout_ms,
             idle_ms_min,
@@ -148,7 +151,7 @@ impl Served {
 
 /// `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key …] id|$|+ [id|$|+ …]`
 pub(super) fn xread(args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let request = Request::read(args, false)?;
+    let request = StreamRead::read(args, false)?;
     let (view, mut served) = (view.open()?, Served::new(reply));
     for (key, id) in request.streams() {
         let stream = Stream::open(view, key)?;
@@ -177,7 +180,7 @@ pub(super) fn read_start(stream: Stream<'_>, text: &[u8]) -> Outcome<Id> {
 /// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK]
 /// STREAMS key [key …] id|> [id|> …]`
 pub(super) fn xreadgroup(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outcome {
-    let request = Request::read(args, true)?;
+    let request = StreamRead::read(args, true)?;
     let (mut db, mut served) = (db.open()?, Served::new(reply));
     for (key, id) in request.streams() {
         edit_as_consumer(&mut db, key, |editor| {
@@ -209,7 +212,7 @@ pub(super) fn history_start(text: &[u8]) -> Outcome<Option<Id>> {
 /// Gives the consumer the entries that it claims, and then new ones.
 fn deliver(
     editor: &mut StreamEditor<'_, '_>,
-    request: &Request<'_>,
+    request: &StreamRead<'_>,
     group: Group,
     key: &[u8],
     served: &mut Served,
@@ -239,7 +242,7 @@ fn deliver(
 /// pending, but leave the index. So no later call passes them, and they wake no waiting client.
 fn idle_ids(
     editor: &mut StreamEditor<'_, '_>,
-    request: &Request<'_>,
+    request: &StreamRead<'_>,
     group: Group,
 ) -> Outcome<Vec<Id>> {
     let Some(idle_ms_min) = request.idle_ms_min else { return Ok(Vec::new()) };
@@ -260,7 +263,7 @@ fn idle_ids(
 
 fn claim(
     editor: &mut StreamEditor<'_, '_>,
-    request: &Request<'_>,
+    request: &StreamRead<'_>,
     group: Group,
     id: Id,
     reply: &mut ReplyWriter,
@@ -279,7 +282,7 @@ fn claim(
 /// Writes an entry. With `CLAIM`, its idle time and the number of its earlier deliveries follow.
 fn write_delivery(
     editor: &StreamEditor<'_, '_>,
-    request: &Request<'_>,
+    request: &StreamRead<'_>,
     entry: Entry<'_>,
     earlier: Option<Pending>,
     reply: &mut ReplyWriter,
@@ -297,7 +300,7 @@ fn write_delivery(
 /// Moves the group behind these new entries, and makes them pending.
 fn record_delivery(
     editor: &mut StreamEditor<'_, '_>,
-    request: &Request<'_>,
+    request: &StreamRead<'_>,
     mut group: Group,
     ids: &[Id],
 ) -> Outcome {
@@ -319,7 +322,7 @@ fn record_delivery(
 /// Writes the pending entries of the consumer that follow `after`.
 fn deliver_again(
     editor: &mut StreamEditor<'_, '_>,
-    request: &Request<'_>,
+    request: &StreamRead<'_>,
     group: Group,
     after: Id,
     reply: &mut ReplyWriter,

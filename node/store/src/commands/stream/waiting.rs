@@ -1,7 +1,7 @@
 //! What a node needs to know about an `XREAD` or `XREADGROUP` that waits.
 
 use super::layout::{Stream, damaged};
-use super::reading::{Request, history_start, read_start};
+use super::reading::{StreamRead, history_start, read_start};
 use crate::commands::prelude::*;
 use crate::resp::{Command, CommandBuf};
 
@@ -21,7 +21,7 @@ pub(in crate::commands) enum Supply {
 /// Looks at one stream at the log time `now_ms`.
 pub(in crate::commands) fn supply(
     view: View<'_>,
-    request: &Request<'_>,
+    request: &StreamRead<'_>,
     (key, id): (&[u8], &[u8]),
     now_ms: u64,
 ) -> Outcome<Supply> {
@@ -52,7 +52,7 @@ pub(in crate::commands) fn supply(
 /// Whether one of the streams does not know the consumer, or has not seen it for some time.
 pub(in crate::commands) fn has_unseen_consumer(
     view: View<'_>,
-    request: &Request<'_>,
+    request: &StreamRead<'_>,
     now_ms: u64,
 ) -> Outcome<bool> {
     let old_ms = (-SEEN_INTERVAL_MS).saturating_add_unsigned(now_ms);
@@ -84,7 +84,7 @@ pub(in crate::commands) fn without_block(command: Command<'_>) -> CommandBuf {
 pub(in crate::commands) fn pinned(
     view: View<'_>,
     command: Command<'_>,
-    request: &Request<'_>,
+    request: &StreamRead<'_>,
 ) -> Option<CommandBuf> {
     let id_count = request.streams().count();
     let mut pinned = CommandBuf::of(command.words().take(command.len() - id_count));
