@@ -118,29 +118,10 @@ fn the_protocol_has_no_io_no_clock_and_no_threads() {
 
 /// The files with the state machine and everything that it calls. This code computes the effect of
 /// a log entry.
-const APPLY: [&str; 6] = [
-    "node/lua/src",
-    "node/store/src",
-    "node/src/log",
-    "node/src/wire.rs",
-    "node/src/data/apply.rs",
-    "node/src/data/chunks.rs",
-];
+const APPLY: [&str; 4] = ["node/lua/src", "node/store/src", "node/src/log", "node/src/wire.rs"];
 
-/// The modules of `node` that the files in [`APPLY`] may import. This test does not search
-/// the last seven for forbidden words, so only replies may depend on them, and never the store.
-const APPLY_MAY_NAME: [&str; 10] = [
-    "wire",
-    "log",
-    "chunks",
-    "os",
-    "exchange",
-    "clients",
-    "batching",
-    "blocking",
-    "kept_replies",
-    "status",
-];
+/// The modules of `node` that the files in [`APPLY`] may import.
+const APPLY_MAY_NAME: [&str; 2] = ["wire", "log"];
 
 /// Words that the files in [`APPLY`] must not contain, except for the uses in [`ALLOWED`]. Each
 /// word names something, such as a clock, that could make two nodes compute different states from
@@ -168,17 +149,13 @@ const NOT_THE_SAME_EVERYWHERE: [(&str, &[&str]); 6] = [
 
 /// Uses of forbidden words that are allowed. Each entry has the file, the word, and the reason why
 /// this use does not affect the state.
-const ALLOWED: [(&str, &str, &str); 10] = [
+const ALLOWED: [(&str, &str, &str); 6] = [
     ("node/store/src/commands/client.rs", "thread", "the name of a field of `CLIENT LIST`"),
     ("node/lua/src/vm/value.rs", "thread", "the name of a type of Lua"),
     ("node/lua/src/replies.rs", "std::io", "formats text into memory"),
     ("node/store/src/keyspace/table.rs", "thread", "only frees memory"),
     ("node/store/src/keyspace/table.rs", "spawn", "only frees memory"),
     ("node/store/src/spec/context.rs", "std::time", "how long a connection waits"),
-    ("node/src/data/apply.rs", "mono_us", "when to wake the blocked clients of this node"),
-    ("node/src/data/apply.rs", "rand", "the seed of a read, which changes nothing"),
-    ("node/src/data/apply.rs", "wall_ms", "a fault made by hand, which no build that runs has"),
-    ("node/src/data/chunks.rs", "wall_ms", "the time of the entry, for the report of a crash"),
 ];
 
 /// Replaces comment lines, and items that are only compiled for tests, by empty lines.
@@ -239,11 +216,7 @@ fn apply_code_uses_nothing_that_differs_between_nodes() {
         if !name.starts_with("node/src/") {
             continue;
         }
-        // Files in the folder `data` import their neighbour modules through `super::` instead of
-        // `crate::`. Check these imports too, because a neighbour module may work differently on
-        // each node.
-        let beside = if name.contains("/data/") { "super::" } else { "crate::" };
-        for (_, module) in names_behind("crate::", &code).chain(names_behind(beside, &code)) {
+        for (_, module) in names_behind("crate::", &code) {
             assert!(
                 APPLY_MAY_NAME.contains(&module) || module.starts_with(char::is_uppercase),
                 "{name} uses the module {module}: check that it works in the same way on every node"

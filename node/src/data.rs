@@ -14,8 +14,7 @@
 //! - A command such as `BLPOP` sleeps until a log entry changes its key (`blocking.rs`). Subscribers get
 //!   the messages of each log entry (`messages.rs`).
 //! - Clients that cache replies are told when their keys change (`tracking.rs`).
-//! - A gateway's write and the commands behind it are one numbered log command (`chunk_plan.rs`,
-//!   `chunks.rs`).
+//! - A gateway's write and the commands behind it are one numbered log command (`chunk_plan.rs`).
 //! - Operators change the users through the log (`users.rs`).
 //! - Gateways put their own requests between the commands of their clients (`gateway.rs`).
 //!
@@ -29,7 +28,6 @@ mod batching;
 mod blocking;
 mod changes;
 mod chunk_plan;
-mod chunks;
 pub mod clients;
 mod confirmed_reads;
 mod dispatch;
@@ -165,7 +163,7 @@ impl Data {
     /// `store` contains the slots below `below`.
     pub fn new(below: Slot, store: Store, behaviour: Behaviour, seed: u64) -> Data {
         let mut clients = Clients::default();
-        clients.limit_bytes(behaviour.clients_bytes_max);
+        clients.table.memory.limit_bytes(behaviour.clients_bytes_max);
         let mut data = Data {
             store: Store::new(),
             clients,
@@ -200,14 +198,14 @@ impl Data {
     /// Removes a connection. Drops its waiting requests too, because the memory limit no longer counts
     /// them. Its requests in batches may still be executed, without a reply.
     pub fn close(&mut self, id: ClientId) {
-        let Some(client) = self.clients.remove(id) else { return };
+        let Some(client) = self.clients.table.remove(id) else { return };
         if client.is_reading() {
             self.reads.forget(id);
         }
         self.blocking.forget_waiter(id);
-        self.trackers.update(&mut self.clients, id);
+        self.trackers.update(&mut self.clients.table, id);
         if client.subscribed_bytes > 0 && !self.batches.has_update_of(id) {
-            self.messages.unsubscribe_all(&mut self.clients, id);
+            self.messages.unsubscribe_all(&mut self.clients.table, id);
         }
     }
 
@@ -221,7 +219,7 @@ impl Data {
     }
 
     pub fn is_blocked(&self, id: ClientId) -> bool {
-        self.clients.is_blocked(id)
+        self.clients.table.is_blocked(id)
     }
 
     pub fn blocked_count(&self) -> usize {
@@ -234,7 +232,7 @@ impl Data {
     }
 
     pub fn close_sleepers(&mut self) {
-        self.blocking.close_sleepers(&mut self.clients);
+        self.blocking.close_sleepers(&mut self.clients.table);
     }
 
     /// Returns the number of subscribers, and the number of their names for each topic.
@@ -244,7 +242,7 @@ impl Data {
 
     /// Sends the message `+switch-master` to the Sentinel clients.
     pub fn announce_master(&mut self, text: &str) {
-        self.messages.announce_master(&mut self.clients, text);
+        self.messages.announce_master(&mut self.clients.table, text);
     }
 
     pub fn tracking_figures(&self) -> TrackingFigures {
@@ -260,7 +258,7 @@ impl Data {
     pub fn next_due_us(&self, is_stopping: bool) -> u64 {
         let waits = is_stopping
             || self.clients.holding_count() > 0
-            || self.clients.wait_for_tick()
+            || self.clients.table.wait_for_tick()
             || self.reads.count() > 0
             || self.reads.has_waiting()
             || self.blocking.has_delays()
@@ -283,7 +281,7 @@ impl Data {
         }
         self.wake_waiters();
         if self.standing.service.serves() {
-            self.messages.log_own_update(&self.clients, &mut self.batches);
+            self.messages.log_own_update(&self.clients.table, &mut self.batches);
         }
         self.retry_held();
         let mut reply_bytes_left = confirmed_reads::ITERATION_BYTES;
@@ -308,8 +306,8 @@ impl Data {
         let messages = self.messages.take_counts();
         self.counts.messages_delivered += messages.delivered;
         self.counts.subscribers_closed += messages.subscribers_closed;
-        self.monitors.send_lines(&mut self.clients);
-        self.clients.take_dirty(&mut effects.dirty);
+        self.monitors.send_lines(&mut self.clients.table, &mut self.clients.statistics.activity);
+        self.clients.table.take_dirty(&mut effects.dirty);
         effects.sent_away = std::mem::take(&mut self.sent_away);
         if self.has_listeners() {
             self.listens_until_us = now.mono_us + LISTENS_US;
@@ -321,7 +319,7 @@ impl Data {
             store: self.store.figures(),
             next_deadline_ms: self.store.next_deadline_ms(),
             last_closed_round: self.reads.last_closed_round(),
-            client_bytes: self.clients.bytes() as u64,
+            client_bytes: self.clients.table.memory.bytes() as u64,
             has_listeners: now.mono_us < self.listens_until_us,
         };
     }
@@ -340,7 +338,7 @@ impl Data {
             return false;
         }
         if !self.standing.service.serves() {
-            self.reads.restart_unconfirmed(&mut self.clients);
+            self.restart_unconfirmed_reads();
         } else if let Some(round) = self.reads.confirm_waiting(now, lease) {
             self.to_consensus.round = Some(round);
         }
@@ -353,9 +351,9 @@ impl Data {
         self.clients.check_invariants();
         self.batches.check_invariants(self.behaviour.window_batches);
         self.reads.check_invariants();
-        self.blocking.check_invariants(&self.clients);
+        self.blocking.check_invariants(&self.clients.table);
         self.messages.check_invariants(self.batches.update_count());
-        self.trackers.check_invariants(&self.clients);
+        self.trackers.check_invariants(&self.clients.table);
 
         // Each unanswered request is in exactly one place, which its stage names.
         let waiting = self.clients.held_ids().chain(self.blocking.sleeping_ids());
@@ -368,16 +366,20 @@ impl Data {
         match event {
             Event::Chosen { slot, entry } => self.apply(now, slot, entry),
             Event::StoreVersion(version) => self.store.set_version(version),
-            Event::NewLeader => self.reads.restart_all(&mut self.clients),
+            Event::NewLeader => self.restart_reads(),
             Event::RoundConfirmed { round, clock_ms } => {
                 self.reads.confirm_round(round, clock_ms, self.standing.service.leads())
             }
-            Event::RoundRefused(round) => self.reads.refuse_round(&mut self.clients, round),
+            Event::RoundRefused(round) => {
+                if self.reads.waits_for_round(round) {
+                    self.restart_unconfirmed_reads();
+                }
+            }
             Event::GaveUp { unknown } => self.give_up_batches(unknown),
             Event::RepliesLost => self.close_oldest_batch(),
             Event::CopyStore => self.to_consensus.store_copy = Some(self.store.clone()),
             Event::DropStore => {
-                self.reads.restart_all(&mut self.clients);
+                self.restart_reads();
                 rule!(SnapshotClosesSubscribers, self.close_listeners(SNAPSHOT));
                 // New requests are still checked against the version.
                 let version = std::mem::take(&mut self.store).version();
@@ -400,8 +402,11 @@ impl Data {
 
     /// Call this if the node may miss writes.
     fn close_listeners(&mut self, because: &str) {
-        self.messages.close_subscribers(&mut self.clients, because);
-        rule!(TrackerThatMissesWritesIsClosed, self.trackers.close_all(&mut self.clients, because));
+        self.messages.close_subscribers(&mut self.clients.table, because);
+        rule!(
+            TrackerThatMissesWritesIsClosed,
+            self.trackers.close_all(&mut self.clients.table, because)
+        );
     }
 
     /// How long blocked clients and subscribers stay at a node that cannot serve. It is longer than the
@@ -418,29 +423,36 @@ impl Data {
     fn tick(&mut self, now: Now, spare_bytes: Option<u64>) {
         self.last_tick_us = now.mono_us;
         self.reads.confirmed.retry_set_aside();
-        if !self.standing.service.leads() {
-            self.reads.restart_overdue(&mut self.clients, &self.behaviour, now);
+        if !self.standing.service.leads()
+            && self.reads.has_overdue(&self.clients.table, &self.behaviour, now)
+        {
+            self.restart_reads();
         }
         self.blocking.end_overdue_turns(now.mono_us);
         self.refuse_overdue(now);
         if self.standing.service.serves() {
-            self.kept_replies.tick(now.mono_us, &mut self.clients);
+            self.kept_replies.tick(now.mono_us, &mut self.clients.table.memory);
         }
-        rule!(IdlePositionAdvances, self.messages.announce_position(&mut self.clients));
+        rule!(IdlePositionAdvances, self.messages.announce_position(&mut self.clients.table));
         let has_waiting = self.has_listeners() || self.messages.has_strangers();
         if has_waiting && now.mono_us > self.served_us + self.patience_us() {
             self.close_sleepers();
             self.close_listeners("this node has lost the contact to the cluster");
         }
         // Clients that wait for memory must not be closed because the cluster is slow.
-        if self.clients.is_at_limit() && self.batches.has_large_write(&self.clients) {
-            self.clients.note_progress();
+        if self.clients.table.memory.is_reached()
+            && self.batches.has_large_write(&self.clients.table)
+        {
+            self.clients.table.note_progress();
         }
         if let Some(spare_bytes) = spare_bytes {
             // The limit always leaves enough memory for the longest command and its reply.
             let least = 2 * self.behaviour.command_bytes();
-            let most = spare_bytes.saturating_add(self.clients.bytes() as u64);
-            self.clients.limit_bytes(most.max(least).min(self.behaviour.clients_bytes_max));
+            let most = spare_bytes.saturating_add(self.clients.table.memory.bytes() as u64);
+            self.clients
+                .table
+                .memory
+                .limit_bytes(most.max(least).min(self.behaviour.clients_bytes_max));
         }
     }
 }

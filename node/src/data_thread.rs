@@ -102,9 +102,9 @@ pub fn start(
 impl Handle {
     pub fn new(setup: Setup) -> Rc<Handle> {
         let Setup { mut data, behaviour, is_open, tls, latest_status, mailboxes } = setup;
-        data.clients.metrics = Some(Arc::clone(&latest_status.metrics));
-        data.clients.request_counts = Some(latest_status.metrics.request_counts());
-        data.clients.activity = Activity::new(clock::mono_us);
+        data.clients.statistics.metrics = Some(Arc::clone(&latest_status.metrics));
+        data.clients.statistics.request_counts = Some(latest_status.metrics.request_counts());
+        data.clients.statistics.activity = Activity::new(clock::mono_us);
         data.profile.is_open = is_open;
         let thread = DataThread {
             data,
@@ -198,13 +198,13 @@ impl DataThread {
             mailboxes.wake_consensus.notify_one();
         }
         // A client that has its reply also finds its request in the metrics.
-        if let Some(counts) = &self.data.clients.request_counts {
+        if let Some(counts) = &self.data.clients.statistics.request_counts {
             counts.flush();
         }
         self.announce_new_leader();
         self.close_sent_away();
         let mut dirty = std::mem::take(&mut self.effects.dirty);
-        self.data.clients.take_dirty(&mut dirty);
+        self.data.clients.table.take_dirty(&mut dirty);
         dirty.drain(..).for_each(|id| self.flush_replies(id));
         self.effects.dirty = dirty;
         let publish_us = *self.publish_us.get_or_insert(now.mono_us + PUBLISH_US);
@@ -222,19 +222,19 @@ impl DataThread {
             Some(_) => self.connections.plain().count(),
             None => self.connections.sockets.len(),
         };
-        let (e, clients) = (&self.latest_status.metrics.exposition, &self.data.clients);
+        let (e, memory) = (&self.latest_status.metrics.exposition, &self.data.clients.table.memory);
         for (metric, value) in [
             (&table::CLIENT_CONNECTIONS, self.connections.sockets.len()),
             (&table::CLIENT_PLAIN_CONNECTIONS, plain_count),
-            (&table::CLIENT_MEMORY, clients.bytes()),
-            (&table::CLIENT_MEMORY_LIMIT, clients.bytes_max()),
+            (&table::CLIENT_MEMORY, memory.bytes()),
+            (&table::CLIENT_MEMORY_LIMIT, memory.bytes_max()),
             (&table::CLIENT_INFLIGHT, self.data.pending_count()),
             (&table::BLOCKED_CLIENTS, self.data.blocked_count()),
             (&table::SUBSCRIBERS, self.data.subscriber_counts().0),
         ] {
             e.gauge(metric).set(value as f64);
         }
-        raise(&e.counter(&table::CLIENT_EVICTIONS), clients.evictions());
+        raise(&e.counter(&table::CLIENT_EVICTIONS), memory.evictions());
         let counts = &self.data.counts;
         raise(&e.counter_with(&table::READS, &["quorum"]), counts.reads_served);
         raise(&e.counter_with(&table::READS, &["lease"]), counts.reads_leased);
@@ -250,7 +250,7 @@ impl DataThread {
         raise(&e.counter(&table::FAILED_LOGINS), counts.failed_logins);
         let closed = |reason| e.counter_with(&table::SUBSCRIBERS_CLOSED, &[reason]);
         raise(&closed("gap"), counts.subscribers_closed);
-        raise(&closed("memory"), clients.subscriber_evictions());
+        raise(&closed("memory"), memory.subscriber_evictions());
     }
 }
 

@@ -3,6 +3,5 @@
 pub mod batch;
 pub mod entry;
 pub mod order;
-pub mod session_command;
 pub mod skip;
 pub mod time;

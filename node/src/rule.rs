@@ -46,7 +46,6 @@ rules::names! {
     ReadIndexCarriesClock,
     WritersAreThrottledForPeer,
     KeptRepliesBelongToOneNumber,
-    EmptyAttemptKeepsItsNumber,
     LinkWritesOnlyInChunks,
     ChunkCarriesAnsweredReplies,
     ChunkEndsBeforeBlockingCommand,

@@ -79,7 +79,6 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     WritersAreThrottledForPeer: pace::throttled_writers_let_a_peer_catch_up_with_one_snapshot,
     KeptRepliesBelongToOneNumber:
         chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
-    EmptyAttemptKeepsItsNumber: chunks::pop_that_finds_nothing_in_the_log_keeps_its_number,
     LinkWritesOnlyInChunks: chunks::write_outside_a_chunk_ends_the_link_behind_the_earlier_replies,
     ChunkCarriesAnsweredReplies: chunks::transaction_has_all_its_replies_at_every_node,
     ChunkEndsBeforeBlockingCommand:
@@ -130,6 +129,7 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     OpenKeepsExistingSession: chunks::late_copy_of_a_settled_chunk_is_not_executed,
     OnlyHigherNumberIsExecuted: chunks::late_copy_of_a_settled_chunk_is_not_executed,
     SettleMakesNumberVoid: chunks::late_copy_of_a_settled_chunk_is_not_executed,
+    EmptyAttemptKeepsItsNumber: chunks::pop_that_finds_nothing_in_the_log_keeps_its_number,
     UnknownSessionExecutesNothing: chunks::removed_session_executes_nothing_and_has_no_outcome,
     UnknownSessionHasUnknownOutcome: chunks::removed_session_executes_nothing_and_has_no_outcome,
     ExpiryTouchesKey: exactly_once::write_or_expiry_of_a_watched_key_aborts_the_transaction,

@@ -49,7 +49,7 @@ pub(crate) fn request_behind_a_queued_select_uses_the_new_database() {
     cluster.send(leader, client, "MULTI; SELECT 1; INCR k; EXEC");
     // A real node reads the next request as soon as the connection has room.
     for _ in 0..1_000 {
-        if cluster.nodes[leader].data.clients.get(client).expect("it is open").has_room() {
+        if cluster.nodes[leader].data.clients.table.get(client).expect("it is open").has_room() {
             break;
         }
         cluster.step();

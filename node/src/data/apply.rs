@@ -1,23 +1,28 @@
-//! Applies chosen slots and answers the requests in them.
+//! Passes the chosen slots to the store, and answers the requests in them. [`store::apply`] decides all that
+//! must be equal on all nodes. This file only does what each [`Applied`] asks of this node.
 
+use monitoring::crash::Position;
 use paxos::{NodeId, Now, Slot};
 use rand::RngCore;
 use rules::rule;
+use store::activity::CallLog;
+use store::apply::{Applied, EntryFacts, LogCommand, Origin, Output, PREFETCHED, Run};
+use store::commands::{Answered, Transaction};
+use store::resp::gateway::{ChunkId, Frame};
+use store::resp::{Command, Reply};
+use store::{Applying, Joined, KeyList, Limit, Reading, Settled};
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind};
-use super::chunks::{PREFETCHED, Source};
 use super::clients::{
     Client, ClientRequest, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REFUSE, OwnedCommand, RequestId,
 };
+use super::kept_replies::ChunkReplies;
 use crate::exchange::ValidEntry;
-use crate::log::batch::{Batch, LoggedCommand};
-use crate::log::session_command::{SessionAction, first_command};
+use crate::log::batch::{Batch, BatchedCommand};
 use crate::log::skip;
 use crate::os::crash;
-use store::commands::{SubscriberUpdate, Transaction};
-use store::resp::{Command, Reply};
-use store::{Applying, Joined, Limit, Part, Reading, UsersRequest};
+use crate::status::metrics::Op;
 
 /// The reply to a read that is not executed, because there are too many unread replies.
 const TOO_LONG: &str =
@@ -26,19 +31,58 @@ const TOO_LONG: &str =
 const PARTS_ARE_LOST: &str = "OOM the long command was not executed: disks were full, or long commands of \
      other nodes took the free memory (store_bytes_max). Try again";
 
+/// What this node knows about the log command that it applies.
+struct Current {
+    origin: Origin,
+    /// The position and the wall time for a crash report.
+    position: Position,
+    wall_ms: u64,
+    /// `None` if this process has not sent the command.
+    request: Option<BatchedRequest>,
+    /// `None` unless the command is a chunk.
+    chunk: Option<ChunkReplies>,
+}
+
+impl Current {
+    fn id(&self) -> RequestId {
+        self.request.as_ref().map_or(NOBODY, |request| request.id)
+    }
+
+    fn kind(&self) -> Option<&RequestKind> {
+        self.request.as_ref().map(|request| &request.kind)
+    }
+
+    fn answered(&self) -> &[Answered] {
+        match self.kind() {
+            Some(RequestKind::Exec(exec)) => &exec.queue.answered,
+            _ => &[],
+        }
+    }
+
+    /// Returns the error for a write or a transaction that was not executed.
+    fn refusal(&self, text: &str) -> Reply {
+        match self.kind() {
+            Some(RequestKind::Exec(_)) => Transaction::discarded(text),
+            _ => Reply::error(text.to_owned()),
+        }
+    }
+}
+
 impl Data {
     pub(super) fn apply(&mut self, now: Now, slot: Slot, entry: Option<ValidEntry>) {
         assert_eq!(slot, self.first_unapplied, "slots must be applied in order");
         if let Some(ValidEntry { head, batches }) = entry {
-            let _timer = self.clients.metrics.as_ref().map(|it| it.apply_seconds.start_timer());
-            let log_time_ms = head.stamp_ms.max(rule!(LogTimeNeverGoesBack, self.store.time_ms()));
-            let time_ms = rule!(ApplyUsesLogTime, log_time_ms, instead_of = now.wall_ms);
-            let applying = Applying { slot: slot.0, time_ms, seed: head.seed };
-            self.store.set_behind_ms(head.behind_ms);
-            self.store.set_limits(head.limits);
+            let metrics = self.clients.statistics.metrics.as_ref();
+            let _timer = metrics.map(|it| it.apply_seconds.start_timer());
             self.choose_recording();
-            self.store.mark_time(applying);
-            self.blocking.learn_time(now.mono_us, time_ms);
+            let applying = self.store.begin_entry(EntryFacts {
+                slot: slot.0,
+                stamp_ms: rule!(ApplyUsesLogTime, head.stamp_ms, instead_of = now.wall_ms),
+                behind_ms: head.behind_ms,
+                seed: head.seed,
+                limits: head.limits,
+            });
+            self.blocking.learn_time(now.mono_us, applying.time_ms);
             self.pass_on_changes(None);
             for (batch, is_awaited) in batches {
                 let requests = if is_awaited { self.finish_batch(now) } else { Vec::new() };
@@ -47,7 +91,7 @@ impl Data {
             self.note_changed_keys(None);
             self.count_expired_keys();
         }
-        self.messages.end_slot(&mut self.clients, &mut self.store, slot);
+        self.messages.end_slot(&mut self.clients.table, &mut self.store, slot);
         crash::note_applied(slot.0);
         self.first_unapplied = slot.next();
         self.reads.confirmed.retry_past_deadline();
@@ -57,7 +101,7 @@ impl Data {
     /// Returns the requests of this node's oldest batch, which the store executes now.
     fn finish_batch(&mut self, now: Now) -> Vec<BatchedRequest> {
         let requests = self.batches.remove_executed(now, &self.behaviour);
-        if let Some(metrics) = &self.clients.metrics {
+        if let Some(metrics) = &self.clients.statistics.metrics {
             metrics.observe_batch(self.batches.last_took_us(), requests.len());
         }
         requests
@@ -74,56 +118,23 @@ impl Data {
                 && (index as usize).is_multiple_of(PREFETCHED)
             {
                 let next = ahead.take(PREFETCHED);
-                self.store.prefetch(next.map(|it| (it.mode.db, first_command(it.command))));
+                self.store.prefetch(next.map(|it| (it.mode.db, LogCommand::peek(it.command))));
             }
             while let Some(BatchedRequest { id, kind: RequestKind::Read(read) }) =
                 requests.next_if(is_read)
             {
                 self.read_in_batch(applying, id, &read);
             }
-            let Some(mut logged) = commands.next() else { break };
-            let (from, request) = (batch.name.node, requests.next());
-            let position = skip::position(applying.slot, batch.name, index);
-            if logged.command.name() == UsersRequest::NAME {
-                let _recorded = crash::Applying::begin(position, wall_ms, UsersRequest::NAME);
-                self.apply_users_request(applying, logged.command, request);
-                continue;
-            }
-            let whole;
-            if logged.command.name() == Part::NAME {
-                let _recorded = crash::Applying::begin(position, wall_ms, Part::NAME);
-                let Some(joined) = self.apply_part(from, logged.command, request.as_ref()) else {
-                    continue;
-                };
-                whole = joined;
-                logged.command = Command::decode(&whole);
-            }
-            let _recorded = crash::Applying::begin(position, wall_ms, logged.command.name());
-            if logged.command.name() == SubscriberUpdate::NAME {
-                self.messages.apply_update(
-                    &mut self.clients,
-                    &mut self.store,
-                    applying,
-                    (from, logged.command),
-                    request,
-                );
-                continue;
-            }
-            if let Some(action) = SessionAction::read(logged.command) {
-                let (mode, request) = (logged.mode, request.as_ref());
-                let source = Source { applying, position, wall_ms, node: from, mode, request };
-                self.apply_session_action(&source, action, logged.command);
-                continue;
-            }
-            // The leader has replaced this chunk, because disks are full.
-            if let Some(BatchedRequest { id, kind: RequestKind::MixedChunk(first) }) = request {
-                self.clients.update(id.client_id, Client::drop_further_commands);
-                self.clients.restart(id, ClientRequest::Command(first));
-                continue;
-            }
-            let client = request.as_ref().map(|request| request.id.client_id);
-            self.apply_command(applying, (from, logged), request);
-            self.pass_on_changes(client);
+            let Some(BatchedCommand { mode, command }) = commands.next() else { break };
+            let (node, sender, protocol) = (batch.name.node.0, mode.sender(), mode.protocol);
+            let mut current = Current {
+                origin: Origin { applying, node, sender, protocol },
+                position: skip::position(applying.slot, batch.name, index),
+                wall_ms,
+                request: requests.next(),
+                chunk: None,
+            };
+            self.apply_command(&mut current, command);
         }
         assert!(
             requests.next().is_none(),
@@ -132,86 +143,159 @@ impl Data {
         );
     }
 
-    /// Returns the whole write if this is its last part. Only that part has the request of a client.
-    fn apply_part(
-        &mut self,
-        from: NodeId,
-        part: Command<'_>,
-        request: Option<&BatchedRequest>,
-    ) -> Option<Vec<u8>> {
-        match (self.store.add_part(from.0, part), request) {
-            (Joined::Whole(encoded), _) => return Some(encoded),
-            (Joined::Lost, Some(BatchedRequest { id, kind })) if *id != NOBODY => {
-                self.clients.count_refusal(Limit::Memory);
-                let reply = match kind {
-                    RequestKind::Exec(_) => Transaction::discarded(PARTS_ARE_LOST),
-                    _ => Reply::error(PARTS_ARE_LOST),
-                };
-                self.clients.complete(*id, &reply);
-            }
-            (Joined::Lost | Joined::Unfinished, _) => {}
+    fn apply_command(&mut self, current: &mut Current, command: Command<'_>) {
+        let command = LogCommand::decode(command);
+        if let LogCommand::Chunk(chunk) = &command {
+            current.chunk = Some(ChunkReplies::new(chunk.head, &self.clients.table.memory));
         }
-        None
-    }
-
-    /// Executes a write. `request` is `None` if the write comes from a client of another node.
-    fn apply_command(
-        &mut self,
-        applying: Applying,
-        (from, logged): (NodeId, LoggedCommand<'_>),
-        request: Option<BatchedRequest>,
-    ) {
-        let LoggedCommand { mode, command } = logged;
-        let room_bytes =
-            request.as_ref().map_or(0, |it| self.clients.room_for_reply_bytes(it.id.client_id));
-        let exec = request.as_ref().and_then(|request| match &request.kind {
-            RequestKind::Exec(exec) => Some(&exec.queue),
-            _ => None,
-        });
-        let mut log = match &request {
-            Some(request) => self.trackers.call_log_for(&self.clients, request.id),
-            None => self.clients.activity.call_log(),
-        };
-        let reply = &mut self.reply;
-        reply.restart(mode.protocol, room_bytes);
-        // The leader has refused a command without arguments.
-        if command.is_empty() {
-            log.note_refusal(Limit::Disk);
-            let text = self.store.refusal(Limit::Disk);
-            match exec {
-                Some(_) => Transaction::discarded(&text).write(reply),
-                None => reply.error(&text),
-            }
-        } else {
-            let answered = exec.map_or(&[][..], |queue| &queue.answered);
-            self.store.apply_command(applying, (mode.sender(), command), answered, &log, reply);
-        }
-        let other_node = request.is_none().then_some(from);
-        self.blocking.note_turn(
-            &self.store,
-            other_node,
-            (mode.db, command),
-            self.reply.len_bytes(),
-        );
-        let Some(request) = request else { return self.count_execution(from, NOBODY, log) };
-        let (id, read_keys) = (request.id, log.take_read_keys());
-        self.note_own_write(&request, applying.slot);
-        if self.blocking.sleeps_after(&mut self.clients, &self.store, id, &self.reply) {
-            self.choose_recording();
-        } else {
-            self.count_execution(from, id, log);
-            self.clients.complete_or_close(id, &mut self.reply);
-        }
-        if let Some(keys) = rule!(ReadInWriteIsTracked, read_keys) {
-            self.trackers.track(&mut self.clients, id.client_id, &keys, None);
+        let (id, mut run) = (current.id(), Run::new(current.origin, command));
+        while let Some(name) = run.next_name() {
+            let _recorded = crash::Applying::begin(current.position, current.wall_ms, name);
+            let log = self.call_log_for(id);
+            let room_bytes = self.clients.table.room_for_reply_bytes(id.client_id);
+            let kept_bytes = current.chunk.as_ref().map_or(0, ChunkReplies::bytes_max);
+            let output = Output {
+                reply: &mut self.reply,
+                reply_bytes_max: room_bytes.max(kept_bytes),
+                answered: current.answered(),
+                log: &log,
+            };
+            let applied = run.step(&mut self.store, output);
+            self.react(current, applied, log);
         }
     }
 
+    /// Does what one step asks of this node.
+    fn react(&mut self, current: &mut Current, applied: Applied<'_>, log: CallLog) {
+        let id = current.id();
+        match applied {
+            Applied::Write(command, _) => {
+                self.note_write(current, command);
+                // The log does not say whether the command of a direct client may sleep.
+                let sleeps = current.chunk.is_none()
+                    && self.blocking.sleeps_after(&mut self.clients, &self.store, id, &self.reply);
+                match sleeps {
+                    true => self.choose_recording(),
+                    false => self.answer_from_log(current, Op::Write, log),
+                }
+                self.pass_on_changes(Some(id.client_id));
+            }
+            Applied::Read => {
+                self.counts.reads_served += u64::from(current.request.is_some());
+                self.answer_from_log(current, Op::Read, log);
+            }
+            Applied::EmptyAttempt(pop) => {
+                self.note_write(current, pop);
+                self.blocking.sleep(&mut self.clients, &self.store, id);
+                self.choose_recording();
+                self.pass_on_changes(Some(id.client_id));
+            }
+            Applied::ChunkEnded => {
+                let replies = current.chunk.take().expect("only a chunk ends");
+                self.kept_replies.keep(replies, &self.clients.table.memory);
+                // No limit counts a long reply that stays in the writer.
+                self.reply.truncate(0);
+                self.clients.complete_with_end(id);
+            }
+            Applied::VoidChunk(first) => {
+                // A void pop has had its turn. So the other nodes need not wait for it.
+                self.note_turn(current, first, usize::MAX);
+                self.clients.complete_with_end(id);
+            }
+            Applied::Refused => self.refuse_for_full_disks(current),
+            Applied::Part(Joined::Whole(write)) => {
+                self.apply_command(current, Command::decode(&write))
+            }
+            // Only the last part has the request of a client.
+            Applied::Part(Joined::Lost) if id != NOBODY => {
+                self.clients.statistics.count_refusal(Limit::Memory);
+                self.clients.complete(id, &current.refusal(PARTS_ARE_LOST));
+            }
+            Applied::Part(Joined::Lost | Joined::Unfinished) | Applied::SessionsCleared => {}
+            Applied::Users(outcome) => self.finish_users_request(outcome, current.request.take()),
+            Applied::Subscribers { has_effect } => {
+                let (clients, request) = (&mut self.clients, current.request.take());
+                self.messages.finish_update(clients, &mut self.store, has_effect, request);
+            }
+            Applied::SessionOpened(Ok(())) => self.clients.complete_with_end(id),
+            Applied::SessionOpened(Err(error)) => {
+                self.clients.complete(id, &Reply::error(error.to_string()));
+            }
+            Applied::Settled(chunk, settled) => self.answer_settle(id, chunk, settled),
+        }
+    }
+
+    /// Updates the turns of the nodes, and the connection whose write has made the current reply.
+    fn note_write(&mut self, current: &Current, command: Command<'_>) {
+        self.note_turn(current, command, self.reply.len_bytes());
+        let Some(client) = self.clients.table.get_mut(current.id().client_id) else { return };
+        client.last_write_slot = current.origin.applying.slot;
+        if let Some(RequestKind::Exec(exec)) = current.kind()
+            && let Some(db) = exec.queue.selected_db
+            && self.reply.is_array()
+        {
+            client.connection.db = db;
+        }
+    }
+
+    fn note_turn(&mut self, current: &Current, command: Command<'_>, reply_bytes: usize) {
+        let other_node = current.request.is_none().then_some(NodeId(current.origin.node));
+        let write = (current.origin.sender.db, command);
+        self.blocking.note_turn(&self.store, other_node, write, reply_bytes);
+    }
+
+    /// Counts a command of the log, and sends the current reply if its client is here.
+    fn answer_from_log(&mut self, current: &mut Current, op: Op, mut log: CallLog) {
+        let (id, read_keys) = (current.id(), log.take_read_keys());
+        // Only its own node counts a read, as for a direct client.
+        if current.request.is_some() || !matches!(op, Op::Read) {
+            self.count_execution(NodeId(current.origin.node), id, log);
+        }
+        match &mut current.chunk {
+            Some(replies) => {
+                replies.add(&mut self.reply);
+                self.clients.send_executed(id, op, &mut self.reply);
+            }
+            None => self.clients.complete_or_close(id, &mut self.reply),
+        }
+        self.track(id, rule!(ReadInWriteIsTracked, read_keys));
+    }
+
+    fn refuse_for_full_disks(&mut self, current: &mut Current) {
+        let id = current.id();
+        let refusal = current.refusal(&self.store.refusal(Limit::Disk));
+        match current.request.take().map(|request| request.kind) {
+            // Only the further commands of this chunk add data. So its first command tries again alone.
+            Some(RequestKind::MixedChunk(first)) => {
+                self.clients.table.update(id.client_id, Client::drop_further_commands);
+                self.clients.restart(id, ClientRequest::Command(first));
+            }
+            _ if self.clients.table.get(id.client_id).is_some() => {
+                self.clients.statistics.count_refusal(Limit::Disk);
+                self.clients.complete(id, &refusal);
+            }
+            _ => {}
+        }
+    }
+
+    fn answer_settle(&mut self, id: RequestId, chunk: ChunkId, settled: Settled) {
+        match (settled, self.kept_replies.get(chunk)) {
+            (Settled::Executed, Some(frames)) => self.clients.table.send_kept(id, frames),
+            (Settled::Void, _) => self.kept_replies.forget(chunk.session),
+            (Settled::Executed, None) | (Settled::Unknown, _) => {
+                return self.clients.complete_frame(id, &Frame::Unknown);
+            }
+        }
+        self.clients.complete_with_end(id);
+    }
+
+    /// Executes the read of a direct client behind its write. It is not in the log, so only this node does.
     fn read_in_batch(&mut self, applying: Applying, id: RequestId, read: &OwnedCommand) {
-        let Some(client) = self.clients.get(id.client_id) else { return };
+        let table = &self.clients.table;
+        let Some(client) = table.get(id.client_id) else { return };
         // An earlier write may have made the replies much longer than they were in the trial.
-        let is_far_above = self.clients.is_far_above_limit();
-        if (is_far_above && !self.clients.has_memory_for_short_reply(id.client_id))
+        let is_far_above = table.memory.is_far_above();
+        if (is_far_above && !table.has_memory_for_short_reply(id.client_id))
             || client.reply_bytes() >= OUT_BYTES_REFUSE
         {
             return self.clients.complete(id, &Reply::error(TOO_LONG));
@@ -220,15 +304,9 @@ impl Data {
         let reading = Reading { clock_ms: applying.time_ms, seed: self.random.next_u64() };
         let bytes_max = if is_far_above { LONG_REPLY_BYTES } else { self.store.reply_bytes_max() };
         self.reply.restart(mode.protocol, bytes_max);
-        let mut log = self.trackers.call_log_for(&self.clients, id);
+        let (mut log, read) = (self.call_log_for(id), (mode.sender(), read.call().command));
         self.store
-            .read_command(
-                reading,
-                (mode.sender(), read.call().command),
-                usize::MAX,
-                &log,
-                &mut self.reply,
-            )
+            .read_command(reading, read, usize::MAX, &log, &mut self.reply)
             .expect("no key is past its deadline by log time");
         if !self.reply.is_complete() {
             return self.clients.complete(id, &Reply::error(TOO_LONG));
@@ -237,8 +315,13 @@ impl Data {
         self.clients.executed(id.client_id, log);
         self.counts.reads_served += 1;
         self.clients.complete_written(id, &mut self.reply);
-        if let Some(keys) = rule!(ReadInBatchIsTracked, read_keys) {
-            self.trackers.track(&mut self.clients, id.client_id, &keys, None);
+        self.track(id, rule!(ReadInBatchIsTracked, read_keys));
+    }
+
+    /// Call this directly after a reply, with the keys that its client may cache.
+    fn track(&mut self, id: RequestId, read_keys: Option<KeyList>) {
+        if let Some(keys) = read_keys {
+            self.trackers.track(&mut self.clients.table, id.client_id, &keys, None);
         }
     }
 }

@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 
 use paxos::NodeId;
 use rules::rule;
+use store::apply::NULL_BYTES_MAX;
 use store::commands::{BlockingCall, Spec};
 use store::resp::{Command, Reply, ReplyWriter};
 use store::{KeyId, KeyList, Store};
@@ -29,7 +30,8 @@ use self::alarms::Alarms;
 use self::turns::{Origin, Turns};
 use self::waiters::Waiters;
 use super::clients::{
-    Call, ClientId, ClientRequest, Clients, OwnedCommand, RequestId, Stage, request_bytes,
+    Call, ClientId, ClientRequest, ClientTable, Clients, OwnedCommand, RequestId, Stage,
+    request_bytes,
 };
 use crate::status::metrics::Op;
 
@@ -42,8 +44,6 @@ const BYTES_MAX: usize = 128 << 10;
 const PLACE_BYTES: usize = 96;
 /// A node keeps track of turns for this long after its last waiter, because a worker returns after its job.
 const TURNS_KEPT_US: u64 = 600_000_000;
-/// The length of the longest null reply. Each other reply of a pop is longer.
-pub(super) const NULL_BYTES_MAX: usize = b"*-1\r\n".len();
 
 /// What a blocking command does next.
 pub(super) enum Attempt {
@@ -101,7 +101,7 @@ impl Blocking {
         self.waiters.sleeping_ids()
     }
 
-    pub(super) fn check_invariants(&self, clients: &Clients) {
+    pub(super) fn check_invariants(&self, clients: &ClientTable) {
         self.waiters.check_invariants(clients);
     }
 
@@ -115,10 +115,10 @@ impl Blocking {
         timeout_ms: u64,
     ) -> Option<RequestId> {
         self.forget_answered_waiters(clients);
-        let (spec, db) = (call.spec, clients.selected_db(client_id));
+        let (spec, db) = (call.spec, clients.table.selected_db(client_id));
         let key_count = BlockingCall { spec, db, command: call.command }.keys().count();
         if key_count > KEYS_MAX || call.command.len() > WORDS_MAX || call.len_bytes() > BYTES_MAX {
-            clients.count_refusal(store::Limit::Size);
+            clients.statistics.count_refusal(store::Limit::Size);
             let error = format!(
                 "ERR a command that waits can have at most {KEYS_MAX} keys, {WORDS_MAX} arguments \
                  and {BYTES_MAX} bytes"
@@ -127,14 +127,15 @@ impl Blocking {
             return None;
         }
         let bytes = 2 * request_bytes(call.command) + key_count * PLACE_BYTES;
-        let waited_ms = clients.get(client_id)?.announced_chunk().map_or(0, |it| it.waited_ms);
+        let waited_ms =
+            clients.table.get(client_id)?.announced_chunk().map_or(0, |it| it.waited_ms);
         let left_ms = timeout_ms.saturating_sub(waited_ms);
         let id = clients.add_request(client_id, op_of(spec), bytes)?;
         let deadline_us = match timeout_ms {
             0 => u64::MAX,
-            _ => clients.now_us.saturating_add(left_ms.saturating_mul(1_000)),
+            _ => clients.table.now_us.saturating_add(left_ms.saturating_mul(1_000)),
         };
-        self.turns_until_us = Some(clients.now_us + TURNS_KEPT_US);
+        self.turns_until_us = Some(clients.table.now_us + TURNS_KEPT_US);
         self.waiters.add(id, (db, call.into_owned()), deadline_us);
         clients.await_alone(id);
         Some(id)
@@ -186,7 +187,7 @@ impl Blocking {
         disks_are_full: bool,
     ) {
         let Some(waiter) = self.waiters.get(id) else { return };
-        let (call, log_ms) = (waiter.call(), self.alarms.log_ms(clients.now_us));
+        let (call, log_ms) = (waiter.call(), self.alarms.log_ms(clients.table.now_us));
         if !store.would_wait(call, log_ms) {
             return clients.restart(id, ClientRequest::Command(waiter.command.clone()));
         }
@@ -226,7 +227,7 @@ impl Blocking {
             OnlySleepersTimeOut,
             rule!(PopWithoutElementSleepsAgain, reply.is_null()),
             instead_of = reply.is_null()
-                || self.waiters.get(id).is_some_and(|it| it.deadline_us <= clients.now_us)
+                || self.waiters.get(id).is_some_and(|it| it.deadline_us <= clients.table.now_us)
         );
         let sleeps = has_nothing && self.waiters.get(id).is_some();
         if sleeps {
@@ -243,7 +244,7 @@ impl Blocking {
             KeysAreCheckedAtSleep,
             self.touched_keys.extend(waiter.keys().map(|key| (key, None)))
         );
-        clients.report_sleep(id, waiter.call().command);
+        clients.table.report_sleep(id, waiter.call().command);
         self.waiters.put_to_sleep(id.client_id);
         clients.set_stage(id, Stage::Waiting, 0);
         clients.set_blocked(id, true);
@@ -318,14 +319,14 @@ impl Blocking {
         write_us: u64,
     ) -> bool {
         self.forget_answered_waiters(clients);
-        while let Some(key) = self.alarms.take_due(clients.now_us) {
+        while let Some(key) = self.alarms.take_due(clients.table.now_us) {
             self.touched_keys.entry(key).or_default();
         }
         let mut has_woken = false;
         while let Some(store) = store
             && let Some((key, cause)) = self.touched_keys.pop_first()
         {
-            let now_us = clients.now_us;
+            let now_us = clients.table.now_us;
             let is_delayed = |awaited| self.turns.delays_wake_up(awaited, now_us, write_us);
             let woken = self.waiters.woken_by(key, store, self.alarms.log_ms(now_us), is_delayed);
             self.alarms.set(key, woken.alarm_ms);
@@ -337,7 +338,7 @@ impl Blocking {
             }
         }
         while let Some((deadline_us, id)) = self.waiters.first_deadline()
-            && deadline_us <= clients.now_us
+            && deadline_us <= clients.table.now_us
         {
             self.unblock(clients, id, &Reply::NullArray);
         }
@@ -352,7 +353,7 @@ impl Blocking {
 
     /// Makes a sleeping command an ordinary request again. Returns false if it is not asleep.
     fn wake(&mut self, clients: &mut Clients, id: ClientId, cause: Option<ClientId>) -> bool {
-        if !clients.is_blocked(id) {
+        if !clients.table.is_blocked(id) {
             return false;
         }
         let Some(waiter) = self.waiters.wake(id, cause) else { return false };
@@ -368,12 +369,13 @@ impl Blocking {
 
     /// Gives a sleeping command this reply.
     pub(super) fn unblock(&mut self, clients: &mut Clients, id: ClientId, reply: &Reply) {
-        let Some(waiter) = self.waiters.of_client(id).filter(|_| clients.is_blocked(id)) else {
+        let Some(waiter) = self.waiters.of_client(id).filter(|_| clients.table.is_blocked(id))
+        else {
             return;
         };
         let request = waiter.id;
         let (log, BlockingCall { spec, db, command }) =
-            (clients.activity.call_log(), waiter.call());
+            (clients.statistics.activity.call_log(), waiter.call());
         match reply.is_error() {
             true => log.note_failed(spec.label(), (db, command)),
             false => log.note(spec.label(), (db, command)),
@@ -386,7 +388,7 @@ impl Blocking {
 
     /// Closes the connections of all sleeping commands. All libraries then connect again, but an error
     /// would end the workers of Celery and RQ.
-    pub(super) fn close_sleepers(&mut self, clients: &mut Clients) {
+    pub(super) fn close_sleepers(&mut self, clients: &mut ClientTable) {
         while let Some((_, id)) = self.waiters.first_deadline() {
             self.forget_waiter(id);
             clients.close_after_ready_replies(id);

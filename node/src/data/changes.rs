@@ -6,42 +6,45 @@ use store::Recording;
 use store::activity::{CallLog, Caller};
 
 use super::Data;
-use super::batching::{BatchedRequest, RequestKind};
 use super::clients::{ClientId, RequestId};
 
 impl Data {
     /// Call this after each write of a log entry, behind its reply.
     pub(super) fn pass_on_changes(&mut self, client: Option<ClientId>) {
         self.note_changed_keys(client);
-        self.messages.deliver(&mut self.clients, &mut self.store);
+        self.messages.deliver(&mut self.clients.table, &mut self.store);
+    }
+
+    /// Returns the log for the execution of a request. It lists the read keys if the client may cache the
+    /// reply. Pass these keys to the trackers.
+    pub(super) fn call_log_for(&self, id: RequestId) -> CallLog {
+        let mut log = self.clients.statistics.activity.call_log();
+        if !self.trackers.is_empty()
+            && self
+                .clients
+                .table
+                .get(id.client_id)
+                .is_some_and(|it| it.may_cache_reply(id.sequence))
+        {
+            log.list_read_keys();
+        }
+        log
     }
 
     /// Counts an applied command for its client, or for its node if the client is not here.
     pub(super) fn count_execution(&mut self, node: NodeId, id: RequestId, log: CallLog) {
-        match self.clients.get(id.client_id) {
+        match self.clients.table.get(id.client_id) {
             Some(_) => self.clients.executed(id.client_id, log),
-            None => self.clients.activity.add(log, Caller::Node(node.0)),
-        }
-    }
-
-    /// Updates the connection whose write has made the current reply.
-    pub(super) fn note_own_write(&mut self, request: &BatchedRequest, slot: u64) {
-        let Some(client) = self.clients.get_mut(request.id.client_id) else { return };
-        client.last_write_slot = slot;
-        if let RequestKind::Exec(exec) = &request.kind
-            && let Some(db) = exec.queue.selected_db
-            && self.reply.is_array()
-        {
-            client.connection.db = db;
+            None => self.clients.statistics.activity.add(log, Caller::Node(node.0)),
         }
     }
 
     /// Returns how many expired keys and fields the store has removed since the last call.
     pub(super) fn count_expired_keys(&mut self) -> u64 {
         let count = self.store.take_expired_count();
-        self.clients.activity.totals.expired_keys += count;
+        self.clients.statistics.activity.totals.expired_keys += count;
         let field_count = self.store.take_expired_field_count();
-        self.clients.activity.totals.expired_fields += field_count;
+        self.clients.statistics.activity.totals.expired_fields += field_count;
         count + field_count
     }
 
@@ -63,7 +66,7 @@ impl Data {
             // A command also removes expired keys. Its client does not know that they have changed.
             let has_expired_keys = rule!(ExpiryIsNoOwnWrite, self.count_expired_keys() > 0);
             self.trackers.invalidate(
-                &mut self.clients,
+                &mut self.clients.table,
                 &changed,
                 client.filter(|_| !has_expired_keys),
             );

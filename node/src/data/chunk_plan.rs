@@ -4,6 +4,7 @@
 //! this command again. So no refusal and no reason to wait needs a second form for chunks.
 
 use rules::rule;
+use store::apply::ChunkHead;
 use store::commands::{self, Answered, BlockingCall};
 use store::resp::gateway::FURTHER_COUNT_MAX;
 use store::resp::{Command, CommandBuf};
@@ -12,7 +13,6 @@ use super::Data;
 use super::batching::{STEPS_MAX, own_steps};
 use super::clients::{Call, Client, Growth, RequestId};
 use crate::log::batch::Mode;
-use crate::log::session_command::{ChunkHead, OVERHEAD_BYTES, further_commands};
 
 /// What a chunk adds to its first command. For the write of a direct client, all fields are empty.
 #[derive(Default)]
@@ -40,9 +40,10 @@ impl Data {
             may_sleep || self.batches.has_begun(id) || client.is_singled_out(id.sequence);
         let count_max = if is_alone { 0 } else { FURTHER_COUNT_MAX };
         let (mut further, mut end) = (Load::default(), 0);
-        for command in further_commands(&chunk.further).take(count_max) {
+        for command in Command::decode(&chunk.further).words().map(Command::decode).take(count_max)
+        {
             let next_end = end + size_of::<u32>() + command.encoded().len();
-            let bytes = OVERHEAD_BYTES + first.len_bytes() + next_end;
+            let bytes = ChunkHead::OVERHEAD_BYTES + first.len_bytes() + next_end;
             let is_full = further.steps >= STEPS_MAX
                 || further.reply_bytes >= store::CHUNK_LIMITS.reply_bytes_max;
             if is_full || self.batches.is_long(bytes) || self.batches.holds_back(bytes) {
@@ -75,7 +76,7 @@ impl Data {
         }
         let steps = own_steps(command.len(), call.len_bytes());
         if spec.is_read() {
-            if self.clients.is_at_limit() {
+            if self.clients.table.memory.is_reached() {
                 return None;
             }
             let (read_steps, reply_bytes) = self.try_read(mode, command)?;

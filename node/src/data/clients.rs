@@ -6,6 +6,9 @@
 //!   are refused too.
 //! - The node stops reading from a connection that has too many or too large requests, and from all
 //!   but the modest ones if they take too much memory together (`memory_limit.rs`).
+//!
+//! Give a function the smallest of these parts that it needs: the [`MemoryLimit`], the [`Statistics`], the
+//! [`ClientTable`] of the connections, or all [`Clients`] if it adds or answers requests.
 
 mod call;
 mod chunks;
@@ -18,29 +21,31 @@ mod relief;
 mod replies;
 mod reply_buffer;
 mod resume;
+mod statistics;
+mod table;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use paxos::Now;
-use rustc_hash::FxHashMap;
 
-use crate::status::metrics::{Code, Metrics, Op, RequestCounts};
+use crate::status::metrics::{Code, Op};
 use store::LoginId;
-use store::activity::{Activity, CallLog};
+use store::activity::CallLog;
 use store::commands::{ConnectionState, Transaction};
 use store::resp::{Command, CommandBuf, Reply, ReplyWriter};
 
 pub use call::{Call, Growth, OwnedCommand};
 use chunks::LinkChunk;
-pub use held::{ClientRequest, HeldRequest, Request};
-use memory_limit::{ClientMemory, MemoryLimit};
+pub use held::{BorrowedRequest, ClientRequest, HeldRequest};
+use memory_limit::ClientMemory;
+pub use memory_limit::MemoryLimit;
 pub use queue::{Exec, Queue, Watches};
-use relief::Relief;
 pub use replies::Stage;
 use replies::{Pending, ReplyQueue};
 pub(super) use reply_buffer::SharedBytes;
 pub use resume::Resume;
+pub use statistics::Statistics;
+pub use table::ClientTable;
 
 /// Identifies one connection. An id is not used again while the process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -166,99 +171,39 @@ impl Client {
     }
 }
 
+/// The requests of all connections: their arrival, their stages and their replies.
 #[derive(Default)]
 pub struct Clients {
-    by_id: FxHashMap<ClientId, Client>,
-    next_id: u64,
-    /// Connections with new bytes to send.
-    dirty: Vec<ClientId>,
+    pub table: ClientTable,
+    pub statistics: Statistics,
     /// Connections with waiting requests, in the order in which they are retried. A connection stays
     /// here until its next retry, even if its requests were refused.
     holding: VecDeque<ClientId>,
     /// See [`Clients::take_answered_alone`].
     answered_alone: Vec<ClientId>,
-    /// `None` while the node loads its data, and in simulations.
-    pub metrics: Option<Arc<Metrics>>,
-    pub request_counts: Option<RequestCounts>,
-    /// What this node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
-    pub activity: Activity,
-    pub(super) budget: MemoryLimit,
-    relief: Relief,
-    /// When the data half was last called.
-    pub(super) now_us: u64,
 }
 
 impl Clients {
     pub(super) fn set_time(&mut self, now: Now) {
-        self.now_us = now.mono_us;
-        self.activity.set_time(now.wall_ms);
+        self.table.now_us = now.mono_us;
+        self.statistics.activity.set_time(now.wall_ms);
     }
 
     /// Counts the commands of a client's request, after their last execution.
     pub(super) fn executed(&mut self, id: ClientId, log: CallLog) {
         if let Some(limit) = log.refusal() {
-            self.count_refusal(limit);
+            self.statistics.count_refusal(limit);
         }
-        if let Some(client) = self.by_id.get(&id) {
-            self.activity.add(log, client.connection.caller());
-        }
-    }
-
-    pub fn count_refusal(&self, limit: store::Limit) {
-        if let Some(metrics) = &self.metrics {
-            metrics.refusals(limit).inc();
+        if let Some(client) = self.table.by_id.get(&id) {
+            self.statistics.activity.add(log, client.connection.caller());
         }
     }
 
     /// Counts a command that the store does not execute, such as `WATCH`.
     pub(super) fn executed_at_once(&mut self, id: ClientId, call: Call<'_>) {
-        let (log, db) = (self.activity.call_log(), self.selected_db(id));
+        let (log, db) = (self.statistics.activity.call_log(), self.table.selected_db(id));
         log.note(call.spec.label(), (db, call.command));
         self.executed(id, log);
-    }
-
-    pub(super) fn selected_db(&self, id: ClientId) -> u8 {
-        self.get(id).map_or(0, |client| client.connection.db)
-    }
-
-    /// Gives this node its own range of ids. So the id of a connection to another node, as in `CLIENT
-    /// TRACKING ON REDIRECT`, does not name a connection here.
-    pub fn use_ids_of(&mut self, node: u32) {
-        self.next_id = u64::from(node) * 1_000_000_000;
-    }
-
-    pub fn open(&mut self, make: impl FnOnce(u64) -> ConnectionState) -> ClientId {
-        self.next_id += 1;
-        let id = ClientId(self.next_id);
-        self.by_id.insert(id, Client { connection: make(id.0), ..Client::default() });
-        self.progressed(id);
-        id
-    }
-
-    pub(super) fn remove(&mut self, id: ClientId) -> Option<Client> {
-        let mut client = self.by_id.remove(&id)?;
-        // This may free shared messages, so it comes before the count.
-        client.close_now();
-        self.budget.count(client.memory.counted_bytes, 0);
-        Some(client)
-    }
-
-    pub fn get(&self, id: ClientId) -> Option<&Client> {
-        self.by_id.get(&id)
-    }
-
-    pub fn get_mut(&mut self, id: ClientId) -> Option<&mut Client> {
-        self.by_id.get_mut(&id)
-    }
-
-    pub fn iter(&self) -> impl Iterator<Item = (ClientId, &Client)> {
-        self.by_id.iter().map(|(id, client)| (*id, client))
-    }
-
-    /// The clients for `CLIENT LIST`, `CLIENT KILL` and `INFO`. A heartbeat is none of them, because its end
-    /// would make its gateway suspect this node.
-    pub fn listed(&self) -> impl Iterator<Item = &Client> {
-        self.by_id.values().filter(|client| !client.is_heartbeat)
     }
 
     /// Adds a new request to a connection. Returns `None` if the connection no longer exists.
@@ -275,11 +220,11 @@ impl Clients {
         client_id: ClientId,
         add: impl FnOnce(&mut Client, u64) -> Sequence,
     ) -> Option<RequestId> {
-        let now_us = self.now_us;
-        if self.relief.lets_finish(client_id) && self.get(client_id)?.queue.is_none() {
-            self.relief.note_complete_request();
+        let now_us = self.table.now_us;
+        if self.table.relief.lets_finish(client_id) && self.table.get(client_id)?.queue.is_none() {
+            self.table.relief.note_complete_request();
         }
-        let sequence = self.update(client_id, |client| add(client, now_us))?;
+        let sequence = self.table.update(client_id, |client| add(client, now_us))?;
         Some(RequestId { client_id, sequence })
     }
 
@@ -294,55 +239,50 @@ impl Clients {
         if id == NOBODY {
             return;
         }
-        let code = self.count_error(reply.error_code());
+        let code = self.statistics.count_error(reply.error_code());
         self.finish(id, code, |client| {
             let protocol = client.mode(id.sequence).protocol;
             client.complete(id.sequence, &reply.to_bytes(protocol));
         });
     }
 
+    /// Stores the reply to an executed write. It is too late to refuse the write. So if the reply had no
+    /// room, the connection is closed, and the client knows that the outcome is unknown.
+    pub fn complete_or_close(&mut self, id: RequestId, reply: &mut ReplyWriter) {
+        if reply.is_complete() {
+            return self.complete_written(id, reply);
+        }
+        if self.table.get(id.client_id).is_some_and(|client| !client.drops_replies) {
+            self.table.cut_off(id.client_id, "there is no memory for the reply to its next write");
+        }
+        self.complete(id, &Reply::Null);
+    }
+
+    /// Call this when a read or a transaction joins a batch.
+    pub(super) fn expect_value(&mut self, id: RequestId, reply_bytes: usize) {
+        self.table.memory.allows_one_reply &= self.table.has_memory_for_short_reply(id.client_id);
+        self.set_stage(id, Stage::ValueInBatch, reply_bytes);
+    }
+
     /// Like [`Clients::complete`], for a reply of the store. It must be complete.
     pub fn complete_written(&mut self, id: RequestId, reply: &mut ReplyWriter) {
-        let code = self.count_error(reply.error_code());
+        let code = self.statistics.count_error(reply.error_code());
         self.finish(id, code, |client| match reply.as_short() {
             Some(bytes) => client.complete(id.sequence, bytes),
             None => client.complete_long(id.sequence, reply.take_pieces()),
         });
     }
 
-    fn count_error(&mut self, error_code: Option<&str>) -> Code {
-        if let Some(code) = error_code {
-            self.activity.add_error(code);
-        }
-        code_of(error_code)
-    }
-
     fn finish(&mut self, id: RequestId, code: Code, complete: impl FnOnce(&mut Client)) {
-        let (now_us, client) = (self.now_us, self.by_id.get(&id.client_id));
-        if let (Some(counts), Some(client)) = (&self.request_counts, client) {
+        if let Some(client) = self.table.get(id.client_id) {
             let &Pending { op, arrived_us, .. } = client.unanswered(id.sequence);
-            counts.observe(op, code, now_us.saturating_sub(arrived_us));
+            self.statistics.count_answer(op, code, self.table.now_us.saturating_sub(arrived_us));
         }
         self.finish_uncounted(id, complete);
     }
 
-    /// Like [`Clients::change`], for replies.
-    fn add_output<T>(&mut self, id: ClientId, add: impl FnOnce(&mut Client) -> T) -> Option<T> {
-        if self.is_at_limit() && self.get(id).is_some_and(|client| !self.is_modest(client)) {
-            self.note_progress();
-        }
-        let clock_us = self.relief.clock_us();
-        self.change(id, |client| {
-            // The time in which a client should read begins with its first unread reply.
-            if !client.has_unsent() {
-                client.memory.active_us = clock_us;
-            }
-            add(client)
-        })
-    }
-
     fn finish_uncounted(&mut self, id: RequestId, complete: impl FnOnce(&mut Client)) {
-        let was_alone = self.add_output(id.client_id, |client| {
+        let was_alone = self.table.add_output(id.client_id, |client| {
             client.forget_chunk(id.sequence);
             complete(client);
             client.alone.take_if(|alone| *alone == id.sequence).is_some()
@@ -355,7 +295,7 @@ impl Clients {
     /// Makes a request the only one that its connection executes: it begins after all earlier replies, and
     /// the node reads no further request until it is answered.
     pub(super) fn await_alone(&mut self, id: RequestId) {
-        self.update(id.client_id, |client| {
+        self.table.update(id.client_id, |client| {
             client.pause_behind(id.sequence);
             client.alone = Some(id.sequence);
         });
@@ -369,8 +309,8 @@ impl Clients {
     /// Sets whether a request sleeps. Its time of sleep counts neither as a latency, nor as a wait for a
     /// leader.
     pub(super) fn set_blocked(&mut self, id: RequestId, is_blocked: bool) {
-        let now_us = self.now_us;
-        self.change(id.client_id, |client| {
+        let now_us = self.table.now_us;
+        self.table.change(id.client_id, |client| {
             client.connection.is_blocked = is_blocked;
             client.restart_request(id.sequence, now_us);
         });
@@ -386,102 +326,46 @@ impl Clients {
         });
     }
 
-    /// Closes a connection when the replies that are ready have been sent.
-    pub(super) fn close_after_ready_replies(&mut self, id: ClientId) {
-        self.change(id, |client| client.closing = true);
-        self.progressed(id);
-    }
-
-    /// Like [`Clients::close_after_ready_replies`], but leaves no write in doubt that is in a batch. It does
-    /// not wait for a blocking command, which may never end.
-    pub(super) fn close_after_sent_writes(&mut self, id: ClientId) {
-        match self.get(id).is_some_and(|it| it.count_in_batches() > 0 && it.alone.is_none()) {
-            true => self.close_after_replies(id),
-            false => self.close_after_ready_replies(id),
-        }
-    }
-
     /// Answers invalid bytes with an error, then closes the connection.
     pub fn refuse_protocol(&mut self, id: ClientId, bytes: &[u8]) {
         let Some(id) = self.add_request(id, Op::Invalid, 0) else { return };
         self.finish(id, Code::Error, |client| client.complete(id.sequence, bytes));
-        self.dismiss_after_replies(id.client_id);
-    }
-
-    pub fn close_after_replies(&mut self, id: ClientId) {
-        self.change(id, |client| client.closes_when_idle = true);
-        self.progressed(id);
+        self.table.dismiss_after_replies(id.client_id);
     }
 
     /// Closes a connection because the outcome of this request is unknown.
     pub fn close_with_unknown_outcome(&mut self, id: RequestId) {
         self.finish(id, Code::Unknown, |client| client.closing = true);
-        self.progressed(id.client_id);
+        self.table.progressed(id.client_id);
     }
 
     /// Stores what happens to a request now (its `stage`), and the expected size of values in its
     /// reply.
     pub fn set_stage(&mut self, id: RequestId, stage: Stage, reply_bytes: usize) {
-        self.update(id.client_id, |client| client.set_stage(id.sequence, stage, reply_bytes));
+        self.table.update(id.client_id, |client| client.set_stage(id.sequence, stage, reply_bytes));
     }
 
     pub(super) fn unwatch(&mut self, id: ClientId) {
-        self.update(id, |client| client.watches = Watches::default());
+        self.table.update(id, |client| client.watches = Watches::default());
     }
 
     /// Call this if a `WATCH` gets an error. The next `EXEC` then aborts, because the node would
     /// not notice changes of these keys.
     pub(super) fn watch_failed(&mut self, id: ClientId) {
-        self.update(id, |client| client.watches.failed = true);
+        self.table.update(id, |client| client.watches.failed = true);
     }
 
     /// Counts `MULTI` and `EXEC`. For a transaction in the log, the store does this.
     pub(super) fn count_transaction_without_log(&mut self, id: ClientId) {
-        let (log, db) = (self.activity.call_log(), self.selected_db(id));
+        let (log, db) = (self.statistics.activity.call_log(), self.table.selected_db(id));
         Transaction::note_multi(&log, db);
         Transaction::note_exec(&log, db);
         self.executed(id, log);
     }
 
-    pub(super) fn is_stranger(&self, id: ClientId) -> bool {
-        self.get(id).is_some_and(|client| client.connection.is_stranger())
-    }
-
-    pub(super) fn is_blocked(&self, id: ClientId) -> bool {
-        self.get(id).is_some_and(|client| client.connection.is_blocked)
-    }
-
-    /// Changes a connection, and updates the total memory.
-    pub fn update<T>(&mut self, id: ClientId, change: impl FnOnce(&mut Client) -> T) -> Option<T> {
-        let client = self.by_id.get_mut(&id)?;
-        let result = change(client);
-        self.budget.recount(client);
-        Some(result)
-    }
-
-    /// Like [`Clients::update`], but also marks the connection, because it may have new bytes to
-    /// send.
-    fn change<T>(&mut self, id: ClientId, change: impl FnOnce(&mut Client) -> T) -> Option<T> {
-        let (result, was_dirty) =
-            self.update(id, |client| (change(client), std::mem::replace(&mut client.dirty, true)))?;
-        if !was_dirty {
-            self.dirty.push(id);
-        }
-        Some(result)
-    }
-
-    pub fn take_dirty(&mut self, dirty: &mut Vec<ClientId>) {
-        for id in &self.dirty {
-            if let Some(client) = self.by_id.get_mut(id) {
-                client.dirty = false;
-            }
-        }
-        dirty.append(&mut self.dirty);
-    }
-
     pub(super) fn check_invariants(&self) {
-        self.budget.check_invariants(self.by_id.values());
-        for (id, client) in &self.by_id {
+        self.table.check_invariants();
+        for (id, client) in &self.table.by_id {
             client.replies.check_invariants();
             let is_in_order = client.held.iter().is_sorted_by_key(|held| held.id.sequence);
             assert!(is_in_order, "the held requests of {id:?} are out of order");
@@ -489,17 +373,17 @@ impl Clients {
                 !client.has_held() || self.holding.contains(id),
                 "the held requests of {id:?} are never retried"
             );
-            assert_eq!(client.dirty, self.dirty.contains(id), "{id:?} has a wrong flag `dirty`");
         }
     }
 
     /// Checks that `stored` has exactly the unanswered requests in these stages. Ignores closing
     /// connections, because a request with an unknown outcome is dropped without a reply.
     pub(super) fn check_stages(&self, stages: &[Stage], stored: impl Iterator<Item = RequestId>) {
-        let is_open = |id: &RequestId| self.get(id.client_id).is_some_and(|client| !client.closing);
+        let is_open =
+            |id: &RequestId| self.table.get(id.client_id).is_some_and(|client| !client.closing);
         let mut stored = Vec::from_iter(stored.filter(is_open));
         let mut unanswered = Vec::new();
-        for (client_id, client) in self.iter().filter(|(_, client)| !client.closing) {
+        for (client_id, client) in self.table.iter().filter(|(_, client)| !client.closing) {
             for sequence in client.replies.unanswered_in(stages) {
                 unanswered.push(RequestId { client_id, sequence });
             }
@@ -507,18 +391,5 @@ impl Clients {
         stored.sort_unstable();
         unanswered.sort_unstable();
         assert_eq!(stored, unanswered, "the stored requests differ from those in {stages:?}");
-    }
-}
-
-fn code_of(error_code: Option<&str>) -> Code {
-    match error_code {
-        None => Code::Ok,
-        Some("MOVED") => Code::Moved,
-        Some("CLUSTERDOWN") => Code::ClusterDown,
-        Some("TRYAGAIN") => Code::TryAgain,
-        Some("OOM") => Code::Oom,
-        Some("NOAUTH" | "WRONGPASS" | "NOPERM") => Code::NoAuth,
-        Some("WRONGTYPE") => Code::WrongType,
-        Some(_) => Code::Error,
     }
 }

@@ -3,13 +3,14 @@
 //! further reads wait. A read that needs many steps or has a long reply is given up, and another thread
 //! serves it from a copy of the store.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 
 use paxos::Slot;
 use rand::RngCore;
 
 use super::Data;
-use super::clients::{ClientId, OwnedCommand, REQUEST_BYTES};
+use super::clients::{ClientId, ClientRequest, OwnedCommand, REQUEST_BYTES};
 use super::reads::{Wait, WaitingRead};
 use crate::log::batch::Mode;
 use store::activity::CallLog;
@@ -61,6 +62,28 @@ impl LongRead {
 }
 
 impl Data {
+    /// Turns all reads into held requests again, which are routed again or refused.
+    pub(super) fn restart_reads(&mut self) {
+        let reads = self.reads.take_all();
+        self.hold_reads(reads);
+    }
+
+    pub(super) fn restart_unconfirmed_reads(&mut self) {
+        let reads = self.reads.take_unconfirmed();
+        self.hold_reads(reads);
+    }
+
+    /// This is safe, because a read changes no data.
+    fn hold_reads(&mut self, reads: impl Iterator<Item = WaitingRead>) {
+        let mut reads = Vec::from_iter(reads);
+        // Sort the newest first. Each request is then inserted at the front of its queue, which is fast.
+        reads.sort_by_key(|read| (read.id.client_id, Reverse(read.id.sequence)));
+        for WaitingRead { id, command, .. } in reads {
+            self.clients
+                .restart(id, command.map_or(ClientRequest::Barrier, ClientRequest::Command));
+        }
+    }
+
     /// Serves confirmed reads until `bytes_left` is 0. Returns false if no read was served.
     pub(super) fn serve_confirmed(&mut self, bytes_left: &mut usize) -> bool {
         let bytes_before = *bytes_left;
@@ -77,7 +100,7 @@ impl Data {
         let mut turn_bytes = TURN_BYTES;
         while let Some(mut read) = reads.pop_front() {
             let id = read.id.client_id;
-            let Some(client) = self.clients.get(id) else { return };
+            let Some(client) = self.clients.table.get(id) else { return };
             let mode = client.mode(read.id.sequence);
             let has_value = read.command.as_ref().is_some_and(|command| command.spec.is_read());
             let wait = if read.retry_after == Some(self.first_unapplied) {
@@ -87,7 +110,9 @@ impl Data {
                 Some(Wait::Turn)
             } else if !client.has_room_for_reply(read.id.sequence) {
                 Some(Wait::Client)
-            } else if read.is_long || (has_value && !self.clients.has_memory_for_short_reply(id)) {
+            } else if read.is_long
+                || (has_value && !self.clients.table.has_memory_for_short_reply(id))
+            {
                 // At the memory limit, `begin_long_read` decides which read gets memory first.
                 Some(Wait::OtherThread)
             } else {
@@ -147,17 +172,17 @@ impl Data {
         }
         // A blocking pop has only looked.
         if call.spec.is_write() {
-            self.blocking.learn_time(self.clients.now_us, reading.clock_ms);
+            self.blocking.learn_time(self.clients.table.now_us, reading.clock_ms);
             let disks_are_full = self.standing.disks_are_full;
             self.blocking.end_look(&mut self.clients, &self.store, read.id, disks_are_full);
             return Ok(command.len());
         }
-        let bytes_max = if self.clients.is_at_limit() {
-            self.clients.short_reply_bytes(read.id.client_id)
+        let bytes_max = if self.clients.table.memory.is_reached() {
+            self.clients.table.short_reply_bytes(read.id.client_id)
         } else {
             SHORT_BYTES_MAX
         };
-        let (log, reply) = (self.trackers.call_log_for(&self.clients, read.id), &mut self.reply);
+        let (log, reply) = (self.call_log_for(read.id), &mut self.reply);
         reply.restart(mode.protocol, bytes_max);
         let steps = self.store.read_command(
             reading,
@@ -191,19 +216,19 @@ impl Data {
             self.clients.complete_written(read.id, reply);
             if let Some(keys) = read_keys {
                 let old = (below < self.first_unapplied).then_some((&self.store, below));
-                self.trackers.track(&mut self.clients, read.id.client_id, &keys, old);
+                self.trackers.track(&mut self.clients.table, read.id.client_id, &keys, old);
             }
         }
     }
 
     /// Returns the next long read, if the other thread is free and there is memory for the reply.
     pub(super) fn begin_long_read(&mut self) -> Option<LongRead> {
-        let read = self.reads.confirmed.begin_long(|id| self.clients.admit_long_reply(id))?;
+        let read = self.reads.confirmed.begin_long(|id| self.clients.table.admit_long_reply(id))?;
         let (id, clock_ms) = (read.id, read.clock_ms);
         let command = read.command.clone().expect("a barrier is never long");
-        let mode = self.clients.get(id.client_id)?.mode(id.sequence);
+        let mode = self.clients.table.get(id.client_id)?.mode(id.sequence);
         let (store, reading) = (self.store.clone(), self.reading(clock_ms));
-        let log = self.trackers.call_log_for(&self.clients, id);
+        let log = self.call_log_for(id);
         let bytes_max = match self.behaviour.clients_bytes_max as usize {
             0 => store.reply_bytes_max(),
             clients_bytes_max => store.reply_bytes_max().min(clients_bytes_max),
@@ -229,7 +254,7 @@ impl Data {
         }
         self.reads.confirmed.put_back(reads, Wait::Turn);
         if self.has_dropped_store {
-            self.reads.restart_all(&mut self.clients);
+            self.restart_reads();
         }
     }
 
@@ -248,18 +273,20 @@ impl Data {
         // later deletion would abort the transaction. So the `WATCH` waits for a new time stamp.
         self.store.check_deadlines(reading, db, keys.clone())?;
         let slot = self.first_unapplied.previous().0;
-        self.clients.update(id, |client| keys.for_each(|key| client.watches.add(db, key, slot)));
+        self.clients
+            .table
+            .update(id, |client| keys.for_each(|key| client.watches.add(db, key, slot)));
         Ok(Reply::OK)
     }
 
     /// Returns an error if the client would watch too many or too long keys.
     fn refuse_watch(&mut self, id: ClientId, keys: Args<'_>) -> Option<Reply> {
         let bytes_max = self.command_bytes_max();
-        let watches = &self.clients.get(id)?.watches;
+        let watches = &self.clients.table.get(id)?.watches;
         if watches.bytes + keys.map(|key| key.len() + REQUEST_BYTES).sum::<usize>() <= bytes_max {
             return None;
         }
-        self.clients.count_refusal(Limit::Size);
+        self.clients.statistics.count_refusal(Limit::Size);
         let refusal = format!("ERR the watched keys are {}", longer_than(bytes_max));
         self.clients.watch_failed(id);
         Some(Reply::error(refusal))

@@ -1,18 +1,18 @@
 //! Sends a request on its [`Route`], or holds it. New requests and retries take the same way.
 
 use rules::rule;
+use store::apply::SessionAction;
 use store::resp::Reply;
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind, own_steps};
 use super::chunk_plan::ChunkPlan;
 use super::clients::{
-    Call, ClientId, ClientRequest, HeldRequest, Request, RequestId, Stage, request_bytes,
+    BorrowedRequest, Call, ClientId, ClientRequest, HeldRequest, RequestId, Stage, request_bytes,
 };
 use super::hold::Hold;
 use super::route::Route;
 use crate::log::batch::Mode;
-use crate::log::session_command::SessionAction;
 use crate::status::metrics::Op;
 
 impl Data {
@@ -29,7 +29,7 @@ impl Data {
         let op = if matches!(request, ClientRequest::Exec(_)) { Op::Write } else { Op::Local };
         let bytes = request.len_bytes();
         let Some(id) = self.clients.add_request(client_id, op, bytes) else { return };
-        let Some(client) = self.clients.get_mut(client_id) else { return };
+        let Some(client) = self.clients.table.get_mut(client_id) else { return };
         // The database of the next request depends on whether this transaction is executed.
         if matches!(&request, ClientRequest::Exec(exec) if exec.queue.selected_db.is_some()) {
             rule!(RequestWaitsForQueuedSelect, client.pause_behind(id.sequence));
@@ -46,7 +46,7 @@ impl Data {
 
     /// Like [`Data::begin`], but copies the command only if it is held.
     pub(super) fn begin_command(&mut self, id: RequestId, call: Call<'_>) {
-        if let Err(reason) = self.dispatch(id, Request::Command(call)) {
+        if let Err(reason) = self.dispatch(id, BorrowedRequest::Command(call)) {
             self.counts.held[reason as usize] += 1;
             let request = ClientRequest::Command(call.into_owned());
             self.clients.hold(HeldRequest { id, request, counted: Some(reason) });
@@ -74,7 +74,7 @@ impl Data {
     /// Moves the watched keys of a connection into its `EXEC`, as soon as no earlier `WATCH` can add more.
     pub(super) fn collect_watches(&mut self, held: &mut HeldRequest) {
         let ClientRequest::Exec(exec) = &mut held.request else { return };
-        self.clients.update(held.id.client_id, |client| {
+        self.clients.table.update(held.id.client_id, |client| {
             if exec.watches.is_none() && !client.has_held() && !client.is_reading() {
                 client.count_for(held.id.sequence, client.watches.bytes);
                 exec.watches = Some(std::mem::take(&mut client.watches));
@@ -82,9 +82,10 @@ impl Data {
         });
     }
 
-    fn dispatch(&mut self, id: RequestId, request: Request<'_>) -> Result<(), Hold> {
+    fn dispatch(&mut self, id: RequestId, request: BorrowedRequest<'_>) -> Result<(), Hold> {
         // Drop the request if the node has given up an earlier one, because it must not overtake it.
-        let Some(client) = self.clients.get(id.client_id).filter(|it| !it.is_closing()) else {
+        let Some(client) = self.clients.table.get(id.client_id).filter(|it| !it.is_closing())
+        else {
             return Ok(());
         };
         let (route, bytes_max) = (self.route(id, client, request)?, self.command_bytes_max());
@@ -93,7 +94,7 @@ impl Data {
             Route::Write { call, chunk: ChunkPlan { head, further }, mode, may_grow } => {
                 let parts = [head.as_command().encoded(), call.command.encoded()];
                 batches.add_write(
-                    clients,
+                    &clients.table,
                     random,
                     id,
                     mode,
@@ -123,7 +124,7 @@ impl Data {
                     head.as_command().encoded(),
                     &exec.queue.data,
                 ];
-                batches.add_write(clients, random, id, mode, &parts, may_grow)?;
+                batches.add_write(&clients.table, random, id, mode, &parts, may_grow)?;
                 clients.expect_value(id, 0);
                 // `bytes` includes the replies to queued commands such as `ECHO`, which the batch keeps.
                 let steps = own_steps(exec.queue.word_count, exec.queue.bytes);
@@ -137,7 +138,10 @@ impl Data {
                 let kind = RequestKind::Read(call.into_owned());
                 batches.add_request(BatchedRequest { id, kind }, steps);
             }
-            Route::Read(call) => self.reads.add(clients, id, call),
+            Route::Read(call) => {
+                clients.set_stage(id, Stage::Read, 0);
+                self.reads.add(id, call);
+            }
             Route::Subscription(call, change) => {
                 self.messages.request(clients, batches, id, call, change, bytes_max);
             }
@@ -164,7 +168,7 @@ impl Data {
                 clients.complete(id, &reply);
             }
             Route::Refuse(limit, reply) => {
-                clients.count_refusal(limit);
+                clients.statistics.count_refusal(limit);
                 clients.complete(id, &reply);
             }
         }

@@ -4,6 +4,7 @@
 //! These requests are not in the table of commands. So no statistic, monitor or error text shows them.
 
 use rules::rule;
+use store::apply::SessionAction;
 use store::commands;
 use store::resp::gateway::{Request, Resumption, Status, VERSION};
 use store::resp::{Command, Reply, longer_than};
@@ -11,7 +12,6 @@ use store::resp::{Command, Reply, longer_than};
 use super::Data;
 use super::clients::{ClientId, ClientRequest, Resume};
 use super::name_index::entry_bytes;
-use crate::log::session_command::SessionAction;
 use crate::status::metrics::Op;
 
 /// It does not repeat the argument, which may have the id of a session.
@@ -35,7 +35,7 @@ pub struct Profile {
 impl Data {
     /// Processes a command with the name `GATEWAY`.
     pub(super) fn gateway_request(&mut self, id: ClientId, command: Command<'_>) {
-        let Some(client) = self.clients.get_mut(id) else { return };
+        let Some(client) = self.clients.table.get_mut(id) else { return };
         let is_short = command.encoded().len() <= REQUEST_BYTES_MAX;
         let Some(request) = is_short.then(|| Request::read(command)).flatten() else {
             return self.refuse(id, &Reply::error(INVALID));
@@ -74,7 +74,7 @@ impl Data {
             }
             Request::Link { .. } | Request::Resume(_) => self.refuse(id, &Reply::error(INVALID)),
             Request::Open(session) => self.submit_session_action(id, SessionAction::Open(session)),
-            Request::Chunk(chunk) => self.clients.announce_chunk(id, chunk),
+            Request::Chunk(chunk) => self.clients.table.announce_chunk(id, chunk),
             Request::Settle(chunk) => self.submit_session_action(id, SessionAction::Settle(chunk)),
         }
     }

@@ -28,7 +28,7 @@ impl Data {
 
     /// Refuses all requests that are not in a sent batch, because this node is about to stop.
     pub fn refuse_unsent(&mut self) {
-        self.reads.restart_all(&mut self.clients);
+        self.restart_reads();
         self.refuse_open_batch();
         self.refuse_connections(|_, _| Some(Hold::NoLeader));
     }
@@ -42,7 +42,7 @@ impl Data {
     fn overdue_reason(&mut self, now: Now, held: &mut HeldRequest) -> Option<Hold> {
         self.collect_watches(held);
         let (client, hold_us) =
-            (self.clients.get(held.id.client_id)?, self.behaviour.hold_ms * 1_000);
+            (self.clients.table.get(held.id.client_id)?, self.behaviour.hold_ms * 1_000);
         let arrived_us = client.unanswered(held.id.sequence).arrived_us;
         // No reason has an earlier deadline.
         if now.mono_us < arrived_us + hold_us {
@@ -66,7 +66,8 @@ impl Data {
     fn refuse_connections(&mut self, why: impl Fn(&mut Data, &mut HeldRequest) -> Option<Hold>) {
         for _ in 0..self.clients.holding_count() {
             let Some((client_id, mut requests)) = self.clients.remove_next_held() else { break };
-            let is_idle = self.clients.get(client_id).is_some_and(|client| !client.is_at_work());
+            let is_idle =
+                self.clients.table.get(client_id).is_some_and(|client| !client.is_at_work());
             match requests.front_mut().filter(|_| is_idle).and_then(|first| why(self, first)) {
                 Some(reason) => {
                     let reply = reason.refusal(self.standing.service);
@@ -86,7 +87,7 @@ impl Data {
             return;
         }
         self.counts.held_refused += 1;
-        self.clients.end_link(id.client_id);
+        self.clients.table.end_link(id.client_id);
         if self.standing.service.sends_clients_away() {
             self.sent_away.insert(id.client_id);
         }
@@ -121,7 +122,9 @@ impl Data {
     fn give_up(&mut self, kind: RequestKind) {
         const UNKNOWN: &str = "this node got no answer from a leader, so a change may still take effect: list the users again";
         match kind {
-            RequestKind::Update(update) => self.messages.give_up_update(&mut self.clients, &update),
+            RequestKind::Update(update) => {
+                self.messages.give_up_update(&mut self.clients.table, &update)
+            }
             RequestKind::Users(answer) => answer.send(Err(UsersRefusal::TryAgain(UNKNOWN.into()))),
             RequestKind::Write
             | RequestKind::MixedChunk(_)
@@ -151,7 +154,7 @@ impl Data {
         for request in requests {
             self.give_up(request.kind);
             let id = request.id;
-            self.clients.end_link(id.client_id);
+            self.clients.table.end_link(id.client_id);
             self.clients.complete(id, &reply);
             for held in self.clients.remove_held(id.client_id) {
                 self.refuse_held(&held, &reply);

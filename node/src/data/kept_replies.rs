@@ -7,9 +7,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use store::resp::gateway::{ChunkId, SessionId};
+use store::apply::ChunkHead;
+use store::resp::ReplyWriter;
+use store::resp::gateway::{ChunkId, Frame, SessionId};
 
-use super::clients::{Clients, SharedBytes};
+use super::clients::{MemoryLimit, SharedBytes};
 
 /// Replies are dropped when the node has served for this many seconds since their chunk.
 const KEPT_SECONDS: u64 = 60;
@@ -39,8 +41,42 @@ impl Kept {
 
 /// The limit for the frames of one chunk, and for all frames after an eviction. The longest value takes at
 /// most a quarter of the memory for clients.
-pub(super) fn bytes_max(clients: &Clients) -> usize {
-    clients.bytes_max() / 3
+fn bytes_max(memory: &MemoryLimit) -> usize {
+    memory.bytes_max() / 3
+}
+
+/// The replies of the chunk that the node applies.
+pub(super) struct ChunkReplies {
+    head: ChunkHead,
+    /// `None` if the replies are too long to keep.
+    frames: Option<Vec<u8>>,
+    reply_bytes: usize,
+    bytes_max: usize,
+}
+
+impl ChunkReplies {
+    pub(super) fn new(head: ChunkHead, memory: &MemoryLimit) -> ChunkReplies {
+        let frames = Some(Vec::new());
+        ChunkReplies { head, frames, reply_bytes: 0, bytes_max: bytes_max(memory) }
+    }
+
+    /// A longer reply is not kept.
+    pub(super) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    pub(super) fn add(&mut self, reply: &mut ReplyWriter) {
+        self.reply_bytes += reply.len_bytes();
+        if self.reply_bytes > self.bytes_max {
+            self.frames = None;
+        }
+        if let Some(frames) = &mut self.frames {
+            let reply = if self.head.is_muted { b"" } else { reply.in_one_piece() };
+            // The header needs no allocation of its own.
+            frames.reserve(size_of::<u64>() + reply.len());
+            Frame::Executed(reply).put(frames);
+        }
+    }
 }
 
 impl KeptReplies {
@@ -51,13 +87,19 @@ impl KeptReplies {
     }
 
     /// Replaces the frames of a session. They count as memory of the clients.
-    pub(super) fn keep(&mut self, id: ChunkId, frames: Vec<u8>, clients: &Clients) {
-        let kept = Kept { number: id.number, second: self.second, frames: clients.share(frames) };
+    pub(super) fn keep(&mut self, replies: ChunkReplies, memory: &MemoryLimit) {
+        let id = replies.head.id;
+        let Some(frames) = replies.frames else { return self.forget(id.session) };
+        assert!(
+            !frames.is_empty(),
+            "{id:?} was executed but has no reply, so its gateway would send it again"
+        );
+        let kept = Kept { number: id.number, second: self.second, frames: memory.share(frames) };
         self.bytes += kept.bytes();
         if let Some(former) = self.by_session.insert(id.session, kept) {
             self.bytes -= former.bytes();
         }
-        self.evict(bytes_max(clients));
+        self.evict(bytes_max(memory));
     }
 
     pub(super) fn forget(&mut self, id: SessionId) {
@@ -67,7 +109,7 @@ impl KeptReplies {
     }
 
     /// Call this at each tick while the node serves.
-    pub(super) fn tick(&mut self, now_us: u64, clients: &mut Clients) {
+    pub(super) fn tick(&mut self, now_us: u64, memory: &mut MemoryLimit) {
         if now_us >= self.next_second_us {
             self.next_second_us = now_us + 1_000_000;
             self.second += 1;
@@ -76,8 +118,8 @@ impl KeptReplies {
                 self.forget(id);
             }
         }
-        self.evict(bytes_max(clients));
-        clients.recount_shared();
+        self.evict(bytes_max(memory));
+        memory.recount_shared();
     }
 
     /// Drops the replies with the highest product of size and age. So a long reply never pushes out a
@@ -106,20 +148,25 @@ mod tests {
         ChunkId { session: SessionId(session.into()), number: 1 }
     }
 
+    fn replies(session: u64, bytes: usize) -> ChunkReplies {
+        let head = ChunkHead { id: chunk(session), may_sleep: false, is_muted: false };
+        ChunkReplies { head, frames: Some(vec![0; bytes]), reply_bytes: bytes, bytes_max: bytes }
+    }
+
     #[test]
     fn long_replies_push_out_only_older_long_ones_and_all_end_after_a_minute() {
-        let (mut kept, mut clients) = (KeptReplies::default(), Clients::default());
-        clients.limit_bytes(4 << 20);
-        kept.keep(chunk(0), vec![0; 1_000], &clients);
+        let (mut kept, mut memory) = (KeptReplies::default(), MemoryLimit::default());
+        memory.limit_bytes(4 << 20);
+        kept.keep(replies(0, 1_000), &memory);
         for second in 1..=KEPT_SECONDS {
-            kept.keep(chunk(second), vec![0; 1 << 20], &clients);
-            kept.tick(second * 1_000_000, &mut clients);
+            kept.keep(replies(second, 1 << 20), &memory);
+            kept.tick(second * 1_000_000, &mut memory);
             assert!(kept.get(chunk(0)).is_some() && kept.get(chunk(second)).is_some());
-            assert_eq!(clients.bytes(), 1_000 + (1 << 20));
+            assert_eq!(memory.bytes(), 1_000 + (1 << 20));
         }
         for second in KEPT_SECONDS..=2 * KEPT_SECONDS {
-            kept.tick(second * 1_000_000, &mut clients);
+            kept.tick(second * 1_000_000, &mut memory);
         }
-        assert_eq!((kept.bytes, clients.bytes()), (0, 0));
+        assert_eq!((kept.bytes, memory.bytes()), (0, 0));
     }
 }

@@ -17,11 +17,11 @@ mod subscribers;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use paxos::{NodeId, Slot};
+use paxos::Slot;
 use rules::rule;
 use store::commands::{Handler, Spec, SubscriberUpdate, SubscriptionChange};
-use store::resp::{Command, Reply, ReplyWriter, longer_than};
-use store::{Applying, Limit, Store, Topic};
+use store::resp::{Reply, ReplyWriter, longer_than};
+use store::{Limit, Store, Topic};
 
 use self::resuming::Announcement;
 use self::ring::Ring;
@@ -29,7 +29,7 @@ use self::subscribers::Subscribers;
 use super::batching::{
     BatchedRequest, Batches, LARGE_BYTES, RequestKind, Update, UpdateCause, own_steps,
 };
-use super::clients::{Call, ClientId, Clients, NOBODY, RequestId, Stage};
+use super::clients::{Call, ClientId, ClientTable, Clients, NOBODY, RequestId, Stage, Statistics};
 use super::name_index::{Name, entry_bytes};
 use crate::log::batch::Mode;
 
@@ -119,9 +119,9 @@ impl Messages {
         change: SubscriptionChange,
         bytes_max: usize,
     ) {
-        if clients.is_stranger(id.client_id) {
+        if clients.table.is_stranger(id.client_id) {
             let is_allowed = sentinel::allows(self.strangers.bytes_of(id.client_id), call, change);
-            return match is_allowed && !clients.is_link(id.client_id) {
+            return match is_allowed && !clients.table.is_link(id.client_id) {
                 true => self.change_subscriptions(clients, id, call, change),
                 false => clients.complete(id, &Reply::error("NOAUTH Authentication required.")),
             };
@@ -139,7 +139,7 @@ impl Messages {
                 bytes += entry_bytes(name);
             }
             if bytes > bytes_max {
-                clients.count_refusal(Limit::Size);
+                clients.statistics.count_refusal(Limit::Size);
                 let error = format!("ERR the subscriptions would be {}", longer_than(bytes_max));
                 return clients.complete(id, &Reply::error(error));
             }
@@ -149,15 +149,21 @@ impl Messages {
         }
         let mut update = SubscriberUpdate::new(self.begins_numbers());
         names.into_iter().for_each(|name| update.push(change, name));
-        if let Err(error) = check_size(clients, &update) {
+        if let Err(error) = check_size(&clients.statistics, &update) {
             return clients.complete(id, &error);
         }
         clients.set_stage(id, Stage::InBatch, 0);
         rule!(
             SubscriptionBeginsAtApply,
-            self.log_update(clients, batches, id, &update, UpdateCause::Command(call.into_owned())),
+            self.log_update(
+                &clients.table,
+                batches,
+                id,
+                &update,
+                UpdateCause::Command(call.into_owned())
+            ),
             instead_of = {
-                self.log_update(clients, batches, NOBODY, &update, UpdateCause::Node);
+                self.log_update(&clients.table, batches, NOBODY, &update, UpdateCause::Node);
                 self.change_subscriptions(clients, id, call, change);
             }
         );
@@ -173,7 +179,7 @@ impl Messages {
 
     fn log_update(
         &mut self,
-        clients: &Clients,
+        clients: &ClientTable,
         batches: &mut Batches,
         id: RequestId,
         update: &SubscriberUpdate,
@@ -191,7 +197,7 @@ impl Messages {
     }
 
     /// Logs the subscriptions that have ended without a command, and renews the lease.
-    pub(super) fn log_own_update(&mut self, clients: &Clients, batches: &mut Batches) {
+    pub(super) fn log_own_update(&mut self, clients: &ClientTable, batches: &mut Batches) {
         let is_old = clients.now_us >= self.last_update_us + RENEWAL_US;
         let is_due = self.has_stale_numbers
             || !self.departed.is_empty()
@@ -208,25 +214,23 @@ impl Messages {
         self.log_update(clients, batches, NOBODY, &update, UpdateCause::Node);
     }
 
-    /// Applies an update of the node `from`. `request` is `None` if this process has not sent it.
-    pub(super) fn apply_update(
+    /// Call this when the store has applied an update. `request` is `None` if this process has not sent it.
+    pub(super) fn finish_update(
         &mut self,
         clients: &mut Clients,
         store: &mut Store,
-        applying: Applying,
-        (from, command): (NodeId, Command<'_>),
+        has_effect: bool,
         request: Option<BatchedRequest>,
     ) {
-        let is_applied = store.update_subscribers(applying, from.0, command);
-        self.deliver(clients, store);
+        self.deliver(&mut clients.table, store);
         let Some(BatchedRequest { id, kind: RequestKind::Update(update) }) = request else {
             return;
         };
         self.in_flight_count -= 1;
-        if is_applied {
-            self.lease_end_ms = applying.time_ms + SubscriberUpdate::LEASE_MS;
+        if has_effect {
+            self.lease_end_ms = store.time_ms() + SubscriberUpdate::LEASE_MS;
         } else if rule!(EndedLeaseClosesSubscribers, update.epoch == self.epoch) {
-            self.close_subscribers(clients, LEASE_ENDED);
+            self.close_subscribers(&mut clients.table, LEASE_ENDED);
         }
         match &update.cause {
             UpdateCause::Node => {}
@@ -237,11 +241,11 @@ impl Messages {
                 let change = change_of(call.spec).expect("only subscriptions have updates");
                 // The rules may have changed since the command arrived. The log counts it already.
                 if clients.check_rights(store.users(), id, call).is_err() {
-                    clients.dismiss_now(id.client_id);
+                    clients.table.dismiss_now(id.client_id);
                 }
                 self.change_subscriptions(clients, id, call, change);
-                if clients.get(id.client_id).is_none() {
-                    self.unsubscribe_all(clients, id.client_id);
+                if clients.table.get(id.client_id).is_none() {
+                    self.unsubscribe_all(&mut clients.table, id.client_id);
                 }
             }
         }
@@ -256,9 +260,9 @@ impl Messages {
         change: SubscriptionChange,
     ) {
         let (client_id, SubscriptionChange { topic, subscribes }) = (id.client_id, change);
-        let protocol = clients.get(client_id).map(|client| client.connection.protocol);
+        let protocol = clients.table.get(client_id).map(|client| client.connection.protocol);
         let mut confirmations = ReplyWriter::new(protocol.unwrap_or_default(), usize::MAX);
-        let subscribers = match clients.is_stranger(client_id) {
+        let subscribers = match clients.table.is_stranger(client_id) {
             true => &mut self.strangers,
             false => &mut self.subscribers,
         };
@@ -284,13 +288,13 @@ impl Messages {
             }
             confirm(subscribers, Some(name));
         }
-        self.count_subscriptions(clients, client_id);
+        self.count_subscriptions(&mut clients.table, client_id);
         clients.executed_at_once(client_id, call);
-        rule!(SubscriptionHasPosition, self.send_position(clients, client_id));
+        rule!(SubscriptionHasPosition, self.send_position(&mut clients.table, client_id));
         clients.complete_with_unasked(id, &confirmations.into_bytes());
     }
 
-    fn count_subscriptions(&mut self, clients: &mut Clients, id: ClientId) {
+    fn count_subscriptions(&mut self, clients: &mut ClientTable, id: ClientId) {
         let Messages { subscribers, strangers, .. } = &*self;
         let subscribers = if clients.is_stranger(id) { strangers } else { subscribers };
         clients.update(id, |client| {
@@ -301,7 +305,7 @@ impl Messages {
 
     /// Ends all subscriptions of a client without a reply, because it was closed or has sent `RESET`. If
     /// an update of the client is in flight, wait for it.
-    pub(super) fn unsubscribe_all(&mut self, clients: &mut Clients, id: ClientId) {
+    pub(super) fn unsubscribe_all(&mut self, clients: &mut ClientTable, id: ClientId) {
         for topic in Topic::ALL {
             self.strangers.of_mut(topic).remove_client(id);
             let names = self.subscribers.of_mut(topic).remove_client(id);
@@ -311,7 +315,7 @@ impl Messages {
     }
 
     /// Call this for an update that will not be applied here.
-    pub(super) fn give_up_update(&mut self, clients: &mut Clients, update: &Update) {
+    pub(super) fn give_up_update(&mut self, clients: &mut ClientTable, update: &Update) {
         self.in_flight_count -= 1;
         if rule!(LostUpdateClosesSubscribers, update.epoch == self.epoch) {
             self.close_subscribers(clients, "this node could not reach a leader");
@@ -319,7 +323,7 @@ impl Messages {
     }
 
     /// Closes all subscribers after the messages that they have got, and begins again with numbers of zero.
-    pub(super) fn close_subscribers(&mut self, clients: &mut Clients, because: &str) {
+    pub(super) fn close_subscribers(&mut self, clients: &mut ClientTable, because: &str) {
         let former = std::mem::take(self);
         let has_stale_numbers =
             former.has_stale_numbers || former.has_subscribers() || !former.departed.is_empty();
@@ -344,7 +348,7 @@ impl Messages {
     }
 
     /// `text` is `<master name> <old host> <old port> <new host> <new port>`.
-    pub(super) fn announce_master(&self, clients: &mut Clients, text: &str) {
+    pub(super) fn announce_master(&self, clients: &mut ClientTable, text: &str) {
         let message = sentinel::switch_master(text);
         for subscribers in [&self.subscribers, &self.strangers] {
             subscribers.deliver(&message, None, None, clients);
@@ -353,7 +357,7 @@ impl Messages {
     }
 
     /// Call this after each command of a log entry, and after its time mark, because keys expire there.
-    pub(super) fn deliver(&mut self, clients: &mut Clients, store: &mut Store) {
+    pub(super) fn deliver(&mut self, clients: &mut ClientTable, store: &mut Store) {
         let has_lost_events = store.take_has_lost_events();
         let has_gap = store.take_has_lost_unheard() || has_lost_events;
         let messages = store.take_messages();
@@ -387,7 +391,7 @@ impl Messages {
     }
 
     /// Call this after each slot. No message may remain for the next slot, because a snapshot would lack it.
-    pub(super) fn end_slot(&mut self, clients: &mut Clients, store: &mut Store, slot: Slot) {
+    pub(super) fn end_slot(&mut self, clients: &mut ClientTable, store: &mut Store, slot: Slot) {
         self.deliver(clients, store);
         self.ring.begin_slot(slot.next());
     }
@@ -399,11 +403,11 @@ impl Messages {
     }
 }
 
-fn check_size(clients: &Clients, update: &SubscriberUpdate) -> Result<(), Reply> {
+fn check_size(statistics: &Statistics, update: &SubscriberUpdate) -> Result<(), Reply> {
     if update.as_command().encoded().len() <= UPDATE_BYTES_MAX {
         return Ok(());
     }
-    clients.count_refusal(Limit::Size);
+    statistics.count_refusal(Limit::Size);
     Err(Reply::error(format!(
         "ERR the names have more than {UPDATE_BYTES_MAX} bytes: use several commands"
     )))

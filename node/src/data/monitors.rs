@@ -1,24 +1,26 @@
 //! Sends the executed commands to the clients that have sent `MONITOR`.
 
-use super::clients::{Client, ClientId, Clients};
+use store::activity::Activity;
+
+use super::clients::{Client, ClientId, ClientTable};
 
 #[derive(Debug, Default)]
 pub(super) struct Monitors(Vec<ClientId>);
 
 impl Monitors {
-    pub(super) fn add(&mut self, id: ClientId, clients: &mut Clients) {
+    pub(super) fn add(&mut self, id: ClientId, activity: &mut Activity) {
         if !self.0.contains(&id) {
             self.0.push(id);
         }
-        clients.activity.is_monitored = true;
+        activity.is_monitored = true;
     }
 
     /// Call this at the end of each iteration. A monitor that would miss a line is closed.
-    pub(super) fn send_lines(&mut self, clients: &mut Clients) {
+    pub(super) fn send_lines(&mut self, clients: &mut ClientTable, activity: &mut Activity) {
         if self.0.is_empty() {
             return;
         }
-        let lines = clients.activity.take_monitor_lines();
+        let lines = activity.take_monitor_lines();
         self.0.retain(|id| {
             clients.get(*id).is_some_and(|it| it.connection.is_monitor && !it.is_ending())
         });
@@ -34,6 +36,6 @@ impl Monitors {
                 None => clients.cut_off(*id, "commands are executed too fast for a monitor"),
             }
         }
-        clients.activity.is_monitored = !self.0.is_empty();
+        activity.is_monitored = !self.0.is_empty();
     }
 }

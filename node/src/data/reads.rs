@@ -8,7 +8,6 @@
 
 mod confirmed;
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use config::Behaviour;
@@ -17,7 +16,7 @@ use rules::rule;
 
 use self::confirmed::ConfirmedReads;
 pub(super) use self::confirmed::{ReadPath, Wait, WaitingRead};
-use super::clients::{Call, ClientId, ClientRequest, Clients, RequestId, Stage};
+use super::clients::{Call, ClientId, ClientTable, RequestId};
 use crate::exchange::Lease;
 
 #[derive(Debug, Default)]
@@ -57,7 +56,7 @@ impl PendingReads {
         std::mem::replace(&mut self.in_rounds, later).into_values().flatten()
     }
 
-    fn take_unconfirmed(&mut self) -> impl Iterator<Item = WaitingRead> + use<> {
+    pub(super) fn take_unconfirmed(&mut self) -> impl Iterator<Item = WaitingRead> + use<> {
         self.take_rounds(self.last_round).chain(std::mem::take(&mut self.waiting))
     }
 
@@ -73,8 +72,7 @@ impl PendingReads {
         self.confirmed.check_invariants();
     }
 
-    pub(super) fn add(&mut self, clients: &mut Clients, id: RequestId, call: Option<Call<'_>>) {
-        clients.set_stage(id, Stage::Read, 0);
+    pub(super) fn add(&mut self, id: RequestId, call: Option<Call<'_>>) {
         self.waiting.push(WaitingRead {
             id,
             command: call.map(Call::into_owned),
@@ -119,39 +117,25 @@ impl PendingReads {
         self.confirm(reads, clock_ms, if leads { ReadPath::Round } else { ReadPath::Follower });
     }
 
-    pub(super) fn refuse_round(&mut self, clients: &mut Clients, round: u64) {
-        if self.in_rounds.contains_key(&round) {
-            self.restart_unconfirmed(clients);
-        }
+    pub(super) fn waits_for_round(&self, round: u64) -> bool {
+        self.in_rounds.contains_key(&round)
     }
 
     fn confirm(&mut self, reads: impl Iterator<Item = WaitingRead>, clock_ms: u64, path: ReadPath) {
         reads.for_each(|read| self.confirmed.push(WaitingRead { path, clock_ms, ..read }));
     }
 
-    /// Turns all unconfirmed reads into held requests again.
-    pub(super) fn restart_unconfirmed(&mut self, clients: &mut Clients) {
-        let reads = self.take_unconfirmed();
-        hold(clients, reads);
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = WaitingRead> + use<> {
+        self.take_unconfirmed().chain(self.confirmed.take_all())
     }
 
-    /// Turns all reads into held requests again.
-    pub(super) fn restart_all(&mut self, clients: &mut Clients) {
-        // Begin with the unconfirmed reads, because they are the newest. Then all older reads can
-        // be inserted at the front of their client's queue, which is fast.
-        self.restart_unconfirmed(clients);
-        let confirmed = self.confirmed.take_all();
-        hold(clients, confirmed);
-    }
-
-    /// A follower calls this at each tick. If a read has waited too long for the leader, turns all reads into
-    /// held requests, which can be refused.
-    pub(super) fn restart_overdue(
-        &mut self,
-        clients: &mut Clients,
+    /// Whether a read has waited too long for the leader.
+    pub(super) fn has_overdue(
+        &self,
+        clients: &ClientTable,
         behaviour: &Behaviour,
         now: Now,
-    ) {
+    ) -> bool {
         let (hold_us, resend_us) = (behaviour.hold_ms * 1_000, behaviour.resend_ms * 1_000);
         // A read may have used up `hold_us` behind other requests, or behind a long write. So the leader
         // always gets `resend_us` for its answer.
@@ -162,21 +146,6 @@ impl PendingReads {
                 })
         };
         let oldest_round = self.in_rounds.values().filter(|it| !it.is_empty()).take(1).flatten();
-        let mut waiting = oldest_round.chain(self.confirmed.past_deadline());
-        if waiting.any(is_overdue) {
-            drop(waiting);
-            self.restart_all(clients);
-        }
-    }
-}
-
-/// Turns reads into held requests again. This is safe: a read changes no data.
-fn hold(clients: &mut Clients, reads: impl Iterator<Item = WaitingRead>) {
-    let mut reads = Vec::from_iter(reads);
-    // Sort the newest first. Each request is then inserted at the front of its queue, which is fast.
-    reads.sort_by_key(|read| (read.id.client_id, Reverse(read.id.sequence)));
-    for read in reads {
-        clients
-            .restart(read.id, read.command.map_or(ClientRequest::Barrier, ClientRequest::Command));
+        oldest_round.chain(self.confirmed.past_deadline()).any(is_overdue)
     }
 }

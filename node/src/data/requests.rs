@@ -20,7 +20,7 @@ impl Data {
         id: ClientId,
         command: Command<'_>,
     ) -> Option<&'static Spec> {
-        if self.clients.get(id).is_some_and(|it| it.connection.is_link && it.is_ending()) {
+        if self.clients.table.get(id).is_some_and(|it| it.connection.is_link && it.is_ending()) {
             return None;
         }
         if command.name() == gateway::NAME {
@@ -50,7 +50,7 @@ impl Data {
         command: Command<'_>,
         may_defer: bool,
     ) -> Result<Option<&'static Spec>, Reply> {
-        let Some(Client { connection, is_heartbeat, .. }) = self.clients.get_mut(id) else {
+        let Some(Client { connection, is_heartbeat, .. }) = self.clients.table.get_mut(id) else {
             return Ok(None);
         };
         *is_heartbeat = false;
@@ -74,7 +74,7 @@ impl Data {
         rights?;
         commands::check_version(spec, self.store.version())?;
         commands::check_size(spec, command)
-            .inspect_err(|_| self.clients.count_refusal(store::Limit::Size))?;
+            .inspect_err(|_| self.clients.statistics.count_refusal(store::Limit::Size))?;
         Ok(Some(spec))
     }
 
@@ -96,15 +96,15 @@ impl Data {
         let call = Call { spec, command };
         let is_never_queued =
             matches!(spec.connection_effect, ConnectionEffect::Closes | ConnectionEffect::Resets);
-        let client = self.clients.get(id)?;
+        let client = self.clients.table.get(id)?;
         if rule!(LinkWritesOnlyInChunks, lacks_chunk(client, spec)) {
-            self.clients.close_after_replies(id);
+            self.clients.table.close_after_replies(id);
         } else if let Handler::Transaction(step) = spec.handler {
             self.transact(id, step, call);
         } else if client.queue.is_some() && !is_never_queued {
             return (!self.queue_command(id, call)).then_some(spec);
         } else if let Err(reply) = commands::validate(spec, command) {
-            self.clients.activity.add_rejected(spec.name);
+            self.clients.statistics.activity.add_rejected(spec.name);
             self.clients.answer(id, Op::Invalid, &reply);
         } else if let Some(timeout_ms) = BlockingCall::timeout_ms(spec, command) {
             let request = self.blocking.add_request(&mut self.clients, id, call, timeout_ms)?;
@@ -122,7 +122,7 @@ impl Data {
     /// Begins a command such as `SUBSCRIBE`. The next request waits for its reply, because a subscriber
     /// may send only a few commands.
     fn request_subscription(&mut self, client_id: ClientId, call: Call<'_>) {
-        let op = if self.clients.is_stranger(client_id) { Op::Local } else { Op::Write };
+        let op = if self.clients.table.is_stranger(client_id) { Op::Local } else { Op::Write };
         if let Some(id) = self.clients.add_request(client_id, op, request_bytes(call.command)) {
             self.clients.await_alone(id);
             self.begin_command(id, call);
@@ -133,15 +133,15 @@ impl Data {
     /// the reply is queued, and `EXEC` returns it.
     pub fn answered(&mut self, now: Now, id: ClientId, spec: &'static Spec, reply: Reply) {
         self.clients.set_time(now);
-        if self.clients.get(id).is_some_and(|client| client.connection.is_monitor) {
-            self.monitors.add(id, &mut self.clients);
+        if self.clients.table.get(id).is_some_and(|client| client.connection.is_monitor) {
+            self.monitors.add(id, &mut self.clients.statistics.activity);
         }
         if spec.connection_effect != ConnectionEffect::None {
-            self.trackers.update(&mut self.clients, id);
+            self.trackers.update(&mut self.clients.table, id);
         }
         match spec.connection_effect {
             ConnectionEffect::Resets => {
-                self.messages.unsubscribe_all(&mut self.clients, id);
+                self.messages.unsubscribe_all(&mut self.clients.table, id);
                 self.discard(id, reply);
             }
             ConnectionEffect::Closes => self.clients.answer(id, Op::Local, &reply),

@@ -5,6 +5,7 @@
 
 use rules::rule;
 use store::Limit;
+use store::apply::SessionAction;
 use store::commands::{self, SubscriptionChange, Transaction};
 use store::resp::{CommandBuf, Reply, longer_than, whole_bytes_max};
 
@@ -12,11 +13,10 @@ use super::Data;
 use super::batching::LARGE_BYTES;
 use super::blocking::Attempt;
 use super::chunk_plan::{ChunkPlan, head_for_exec};
-use super::clients::{Call, Client, Exec, Growth, Request, RequestId, Resume};
+use super::clients::{BorrowedRequest, Call, Client, Exec, Growth, RequestId, Resume};
 use super::hold::Hold;
 use super::messages::change_of;
 use crate::log::batch::Mode;
-use crate::log::session_command::SessionAction;
 
 pub(super) enum Route<'a> {
     /// The write joins the open batch. For `may_grow`, see [`Data::admit`].
@@ -72,11 +72,11 @@ impl Data {
         &self,
         id: RequestId,
         client: &Client,
-        request: Request<'a>,
+        request: BorrowedRequest<'a>,
     ) -> Routed<'a> {
         hold_if(client.has_held(), Hold::EarlierRequest)?;
         match request {
-            Request::Command(call) => match change_of(call.spec) {
+            BorrowedRequest::Command(call) => match change_of(call.spec) {
                 Some(change) => {
                     self.check_alone(id, client, call.len_bytes())?;
                     Ok(Route::Subscription(call, change))
@@ -91,23 +91,25 @@ impl Data {
                 }
                 None => self.route_read(id, client, call),
             },
-            Request::Session(action) => {
+            BorrowedRequest::Session(action) => {
                 hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
                 self.check_write(id, client, 0)?;
                 Ok(Route::Session(action))
             }
-            Request::Resume(resume) => {
+            BorrowedRequest::Resume(resume) => {
                 self.check_alone(id, client, resume.bytes)?;
                 Ok(Route::Resume(resume))
             }
-            Request::Barrier => {
+            BorrowedRequest::Barrier => {
                 self.check_alone(id, client, 0)?;
                 Ok(Route::Read(None))
             }
             // These requests need the watched keys, and the earlier read may be a `WATCH`.
-            Request::Unwatch(_) | Request::Exec(_) if client.is_reading() => Err(Hold::EarlierRead),
-            Request::Unwatch(reply) => Ok(Route::Unwatch(reply)),
-            Request::Exec(exec) => self.route_exec(id, client, exec),
+            BorrowedRequest::Unwatch(_) | BorrowedRequest::Exec(_) if client.is_reading() => {
+                Err(Hold::EarlierRead)
+            }
+            BorrowedRequest::Unwatch(reply) => Ok(Route::Unwatch(reply)),
+            BorrowedRequest::Exec(exec) => self.route_exec(id, client, exec),
         }
     }
 
@@ -130,7 +132,8 @@ impl Data {
         let (batches, serves) = (&self.batches, self.standing.service.serves());
         hold_if(batches.holds_back(bytes), Hold::LargeWrites)?;
         if batches.is_long(bytes) {
-            let is_behind_other = batches.long_writer(&self.clients).is_some_and(|it| it != id);
+            let is_behind_other =
+                batches.long_writer(&self.clients.table).is_some_and(|it| it != id);
             return hold_if(is_behind_other || !serves || batches.is_full(), Hold::LongWrite);
         }
         hold_if(!serves, Hold::NoLeader)?;
@@ -140,7 +143,7 @@ impl Data {
     /// Checks whether a batch can take another request whose reply may be long.
     fn check_value(&self, id: RequestId, client: &Client) -> Result<(), Hold> {
         hold_if(!client.has_room_for_value(), Hold::EarlierWrite)?;
-        hold_if(!self.clients.has_memory_for_value(id.client_id), Hold::ClientMemory)
+        hold_if(!self.clients.table.has_memory_for_value(id.client_id), Hold::ClientMemory)
     }
 
     fn route_write<'a>(&self, id: RequestId, client: &Client, call: Call<'a>) -> Route<'a> {
@@ -180,7 +183,7 @@ impl Data {
 
     fn route_blocking<'a>(&self, id: RequestId, client: &Client, call: Call<'a>) -> Routed<'a> {
         self.check_alone(id, client, call.len_bytes())?;
-        match self.blocking.next_attempt(&self.store, id, call, self.clients.now_us) {
+        match self.blocking.next_attempt(&self.store, id, call, self.clients.table.now_us) {
             Attempt::Execute => Ok(self.route_write(id, client, call)),
             Attempt::Look => Ok(Route::Read(Some(call))),
             Attempt::Sleep => Ok(Route::Sleep),

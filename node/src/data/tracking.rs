@@ -15,12 +15,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use paxos::Slot;
 use rules::rule;
-use store::activity::CallLog;
 use store::commands::{Tracking, TrackingFigures, TrackingMode};
 use store::resp::{Protocol, ReplyWriter};
 use store::{KeyList, Store};
 
-use super::clients::{Client, ClientId, Clients, RequestId};
+use super::clients::{Client, ClientId, ClientTable};
 use super::name_index::{Name, NameIndex};
 
 /// The tracked keys take at most a quarter of the memory for clients, and at most this much. Other
@@ -51,7 +50,7 @@ impl Trackers {
         self.ids.is_empty()
     }
 
-    pub(super) fn check_invariants(&self, clients: &Clients) {
+    pub(super) fn check_invariants(&self, clients: &ClientTable) {
         self.keys.check_invariants();
         self.prefixes.check_invariants();
         for id in self.keys.clients().chain(self.prefixes.clients()) {
@@ -75,7 +74,7 @@ impl Trackers {
     }
 
     /// Call this when the [`Tracking`] of a connection may have changed, or the connection was removed.
-    pub(super) fn update(&mut self, clients: &mut Clients, id: ClientId) {
+    pub(super) fn update(&mut self, clients: &mut ClientTable, id: ClientId) {
         match tracking_of(clients, id).map(|tracking| tracking.prefixes.clone()) {
             Some(prefixes) => {
                 self.ids.insert(id);
@@ -93,7 +92,7 @@ impl Trackers {
     }
 
     /// Closes all trackers and their targets of `REDIRECT`.
-    pub(super) fn close_all(&mut self, clients: &mut Clients, because: &str) {
+    pub(super) fn close_all(&mut self, clients: &mut ClientTable, because: &str) {
         let ids = std::mem::take(self).ids;
         if !ids.is_empty() {
             let count = ids.len();
@@ -116,28 +115,16 @@ impl Trackers {
         }
     }
 
-    fn count_tracked(&self, clients: &mut Clients, id: ClientId) {
+    fn count_tracked(&self, clients: &mut ClientTable, id: ClientId) {
         let bytes = self.keys.bytes_of(id) + self.prefixes.bytes_of(id);
         clients.update(id, |client| client.tracked_bytes = bytes);
-    }
-
-    /// Returns the log for the execution of a request. It lists the read keys if the client may cache the
-    /// reply. Pass these keys to [`Trackers::track`].
-    pub(super) fn call_log_for(&self, clients: &Clients, id: RequestId) -> CallLog {
-        let mut log = clients.activity.call_log();
-        if !self.is_empty()
-            && clients.get(id.client_id).is_some_and(|it| it.may_cache_reply(id.sequence))
-        {
-            log.list_read_keys();
-        }
-        log
     }
 
     /// Call this directly after the reply to a read. If the store has changed since the read, `old` has the
     /// store and the first slot that the read has not seen.
     pub(super) fn track(
         &mut self,
-        clients: &mut Clients,
+        clients: &mut ClientTable,
         id: ClientId,
         read: &KeyList,
         old: Option<(&Store, Slot)>,
@@ -165,8 +152,8 @@ impl Trackers {
         self.evict_tracked_keys(clients);
     }
 
-    fn evict_tracked_keys(&mut self, clients: &mut Clients) {
-        let bytes_max = KEYS_BYTES_MAX.min(clients.bytes_max() / 4);
+    fn evict_tracked_keys(&mut self, clients: &mut ClientTable) {
+        let bytes_max = KEYS_BYTES_MAX.min(clients.memory.bytes_max() / 4);
         while self.keys.bytes() > bytes_max
             && let Some(name) = self.keys.name_after(&self.last_evicted)
         {
@@ -178,7 +165,7 @@ impl Trackers {
     /// Call this after each command of a log entry. `client` knows all changes, because it has sent the command.
     pub(super) fn invalidate(
         &mut self,
-        clients: &mut Clients,
+        clients: &mut ClientTable,
         changed: &KeyList,
         client: Option<ClientId>,
     ) {
@@ -205,7 +192,12 @@ impl Trackers {
     }
 
     /// The client `skipped` still tracks the key afterwards, because it may cache the value that it wrote.
-    fn invalidate_key(&mut self, clients: &mut Clients, name: &[u8], skipped: Option<ClientId>) {
+    fn invalidate_key(
+        &mut self,
+        clients: &mut ClientTable,
+        name: &[u8],
+        skipped: Option<ClientId>,
+    ) {
         for id in Vec::from_iter(self.keys.clients_of(name)) {
             if Some(id) != skipped {
                 self.keys.remove(id, name);
@@ -215,7 +207,7 @@ impl Trackers {
         }
     }
 
-    fn invalidate_all(&mut self, clients: &mut Clients) {
+    fn invalidate_all(&mut self, clients: &mut ClientTable) {
         self.keys = NameIndex::default();
         for id in self.ids.iter().copied() {
             self.count_tracked(clients, id);
@@ -224,12 +216,12 @@ impl Trackers {
     }
 }
 
-fn tracking_of(clients: &Clients, id: ClientId) -> Option<&Tracking> {
+fn tracking_of(clients: &ClientTable, id: ClientId) -> Option<&Tracking> {
     clients.get(id)?.connection.tracking.as_ref()
 }
 
 /// Sends an invalidation to a tracker, or to its target of `REDIRECT`.
-fn send_invalidation(clients: &mut Clients, id: ClientId, invalidation: Invalidation<'_>) {
+fn send_invalidation(clients: &mut ClientTable, id: ClientId, invalidation: Invalidation<'_>) {
     let Some(redirect) = tracking_of(clients, id).map(|tracking| tracking.redirect) else { return };
     let receiver = redirect.map_or(id, ClientId);
     // The target may have logged out with `RESET`.
@@ -251,7 +243,7 @@ fn send_invalidation(clients: &mut Clients, id: ClientId, invalidation: Invalida
 }
 
 /// Tells a tracker that its target has missed an invalidation. Does nothing without `REDIRECT`.
-fn report_broken_redirect(clients: &mut Clients, id: ClientId) {
+fn report_broken_redirect(clients: &mut ClientTable, id: ClientId) {
     let Some(connection) = clients.get_mut(id).map(|it| &mut it.connection) else {
         return;
     };

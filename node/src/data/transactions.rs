@@ -27,7 +27,7 @@ impl Data {
     pub(super) fn refuse_command(&mut self, id: ClientId, command: Command<'_>, reply: &Reply) {
         let spec = commands::find(command).ok();
         if let Some(spec) = spec {
-            self.clients.activity.add_rejected(spec.name);
+            self.clients.statistics.activity.add_rejected(spec.name);
         }
         let is_exec =
             spec.is_some_and(|spec| matches!(spec.handler, Handler::Transaction(Step::Exec)));
@@ -41,16 +41,16 @@ impl Data {
 
     /// Ends the transaction of this connection without executing it.
     pub(super) fn discard(&mut self, id: ClientId, reply: Reply) {
-        self.clients.update(id, |client| client.queue = None);
+        self.clients.table.update(id, |client| client.queue = None);
         self.submit(id, ClientRequest::Unwatch(reply));
     }
 
     pub(super) fn queue_of(&mut self, id: ClientId) -> Option<&mut Queue> {
-        self.clients.get_mut(id)?.queue.as_mut()
+        self.clients.table.get_mut(id)?.queue.as_mut()
     }
 
     pub(super) fn transact(&mut self, id: ClientId, step: Step, call: Call<'_>) {
-        let Some(client) = self.clients.get_mut(id) else { return };
+        let Some(client) = self.clients.table.get_mut(id) else { return };
         let queue = &mut client.queue;
         let error = match (step, queue.is_some()) {
             (Step::Multi, true) => "ERR MULTI calls can not be nested",
@@ -72,8 +72,8 @@ impl Data {
                 return self.submit(id, ClientRequest::Exec(Box::new(exec)));
             }
             (Step::Discard, true) => {
-                let log = self.clients.activity.call_log();
-                Transaction::note_multi(&log, self.clients.selected_db(id));
+                let log = self.clients.statistics.activity.call_log();
+                Transaction::note_multi(&log, self.clients.table.selected_db(id));
                 self.clients.executed(id, log);
                 self.clients.executed_at_once(id, call);
                 return self.discard(id, Reply::OK);
@@ -125,7 +125,7 @@ impl Data {
         if push(queue, whole_bytes_max(bytes_max)) {
             self.clients.answer(id, Op::Local, &QUEUED);
         } else {
-            self.clients.count_refusal(Limit::Size);
+            self.clients.statistics.count_refusal(Limit::Size);
             let reply = Reply::error(format!("ERR the transaction is {}", longer_than(bytes_max)));
             self.refuse(id, &reply);
         }

@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rules::rule;
-use store::resp::{Command, CommandBuf, Reply};
-use store::{Applying, LoginId, Users, UsersRefusal, UsersRequest};
+use store::resp::{CommandBuf, Reply};
+use store::{LoginId, Users, UsersRefusal, UsersRequest};
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind, own_steps};
@@ -48,15 +48,13 @@ impl Data {
         self.batches.add_request(request, own_steps(0, encoded.len()));
     }
 
-    /// Applies an operator's request, and answers it. `request` is `None` if this process has not
-    /// sent the command.
-    pub(super) fn apply_users_request(
+    /// Call this when the store has applied an operator's request. `request` is `None` if this process has
+    /// not sent it.
+    pub(super) fn finish_users_request(
         &mut self,
-        applying: Applying,
-        command: Command<'_>,
+        outcome: Result<(), UsersRefusal>,
         request: Option<BatchedRequest>,
     ) {
-        let outcome = self.store.apply_users_request(applying, command);
         self.adopt_users();
         if let Some(BatchedRequest { kind: RequestKind::Users(answer), .. }) = request {
             answer.send(outcome.map(|()| (&*self.users, self.connections_by_login())));
@@ -66,7 +64,7 @@ impl Data {
     /// Counts for each password the connections that its removal would close.
     fn connections_by_login(&self) -> BTreeMap<LoginId, u32> {
         let mut counts = BTreeMap::new();
-        for (_, client) in self.clients.iter() {
+        for (_, client) in self.clients.table.iter() {
             for login in client.logins() {
                 *counts.entry(login).or_default() += 1;
             }
@@ -84,14 +82,17 @@ impl Data {
                 (Some(old), Some(new)) => client.connection.is_listener() && old.rules != new.rules,
                 (None, _) => false,
             };
-        let affected =
-            self.clients.iter().filter(|(_, it)| it.logins().any(|login| must_close(it, login)));
+        let affected = self
+            .clients
+            .table
+            .iter()
+            .filter(|(_, it)| it.logins().any(|login| must_close(it, login)));
         let ids = Vec::from_iter(affected.map(|(id, _)| id));
         if !ids.is_empty() {
             tracing::info!(count = ids.len(), "the users have changed; closing their connections");
         }
         for id in ids {
-            self.clients.dismiss_now(id);
+            self.clients.table.dismiss_now(id);
         }
     }
 

@@ -104,7 +104,7 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
         return;
     }
     let admitted = thread.connections.admit(stream, peer, connections_max);
-    let totals = &mut thread.data.clients.activity.totals;
+    let totals = &mut thread.data.clients.statistics.activity.totals;
     let Some(stream) = admitted else {
         totals.connections_rejected += 1;
         return;
@@ -113,7 +113,7 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     let local = stream.local_addr().map(|address| address.to_string()).unwrap_or_default();
     let now_ms = clock::now().wall_ms;
     let state = |id| ConnectionState::new(id, peer.to_string(), local, open, now_ms);
-    let id = thread.data.clients.open(state);
+    let id = thread.data.clients.table.open(state);
     let transport = Transport::new(thread.tls.is_some());
     let connection = thread.connections.open(id, stream, peer.ip(), transport, !open);
     drop(thread);
@@ -213,18 +213,19 @@ impl<'a> Task<'a> {
     /// Returns `None` after the last reply.
     fn next_step(&self) -> io::Result<Option<NextStep>> {
         let data = &self.handle.thread.borrow().data;
-        let client = data.clients.get(self.id).ok_or(ErrorKind::NotConnected)?;
+        let client = data.clients.table.get(self.id).ok_or(ErrorKind::NotConnected)?;
         let unparsed = Unparsed {
             bytes: self.rest.len(),
             has_requests: self.has_requests,
             is_last: self.has_sent_all,
         };
-        let step = next_step(&data.clients, (self.id, client), unparsed, data.command_bytes_max());
+        let step =
+            next_step(&data.clients.table, (self.id, client), unparsed, data.command_bytes_max());
         Ok((!client.has_ended()).then_some(step))
     }
 
     fn check_time_limits(&self, is_stranger: bool) -> io::Result<()> {
-        let clients = &mut self.handle.thread.borrow_mut().data.clients;
+        let clients = &mut self.handle.thread.borrow_mut().data.clients.table;
         let is_idle = self.connection.last_request_at.get().elapsed() >= STRANGER_IDLE_MAX
             && clients.get(self.id).is_some_and(|client| !client.connection.is_subscriber());
         if is_stranger && is_idle {
@@ -281,7 +282,7 @@ impl<'a> Task<'a> {
         let Task { handle, id, connection, .. } = *self;
         let ClientSocket { stream, transport, .. } = connection;
         // Other connections may have reached the memory limit while this task waited for its turn.
-        if !handle.thread.borrow().data.clients.has_room(id) {
+        if !handle.thread.borrow().data.clients.table.has_room(id) {
             return Ok(());
         }
         self.is_early = false;
@@ -295,7 +296,7 @@ impl<'a> Task<'a> {
             return Ok(());
         }
         // A long read would let each modest client exceed the memory limit by much.
-        let is_at_limit = handle.thread.borrow().data.clients.limits_reading(id);
+        let is_at_limit = handle.thread.borrow().data.clients.table.limits_reading(id);
         let read_bytes = match (is_stranger, is_at_limit) {
             (true, _) if self.is_heartbeat() => HEARTBEAT_READ_BYTES,
             (true, _) => SHORT_READ_BYTES,
@@ -317,7 +318,8 @@ impl<'a> Task<'a> {
         let mut bytes = [0; READ_BYTES];
         let mut thread = self.handle.thread.borrow_mut();
         let (data, ClientSocket { stream, transport, .. }) = (&mut thread.data, self.connection);
-        let read_bytes = if data.clients.is_at_limit() { SHORT_READ_BYTES } else { READ_BYTES };
+        let read_bytes =
+            if data.clients.table.memory.is_reached() { SHORT_READ_BYTES } else { READ_BYTES };
         match transport.try_read(stream, &mut bytes[..read_bytes])? {
             0 if data.is_blocked(self.id) => {
                 data.unblock(self.id, &Reply::NullArray);
@@ -327,8 +329,10 @@ impl<'a> Task<'a> {
             0 => self.has_sent_all = true,
             count => {
                 self.rest.extend_from_slice(&bytes[..count]);
-                data.clients.activity.totals.received_bytes += count as u64;
-                data.clients.received(self.id, self.rest.len() + self.parser.released_bytes());
+                data.clients.statistics.activity.totals.received_bytes += count as u64;
+                data.clients
+                    .table
+                    .received(self.id, self.rest.len() + self.parser.released_bytes());
             }
         }
         self.has_requests = !self.rest.is_empty();
@@ -340,7 +344,7 @@ impl<'a> Task<'a> {
     fn end_input(&mut self) {
         self.parser = RequestParser::default();
         self.rest = BytesMut::new();
-        let clients = &mut self.handle.thread.borrow_mut().data.clients;
+        let clients = &mut self.handle.thread.borrow_mut().data.clients.table;
         clients.received(self.id, 0);
         clients.announced(self.id, 0);
         clients.close_after_replies(self.id);
@@ -359,7 +363,7 @@ pub(super) fn parse_requests(
     bytes: &[u8],
 ) -> bool {
     let mut thread = handle.thread.borrow_mut();
-    thread.data.clients.activity.totals.received_bytes += bytes.len() as u64;
+    thread.data.clients.statistics.activity.totals.received_bytes += bytes.len() as u64;
     let had_rest = !rest.is_empty();
     if had_rest {
         rest.extend_from_slice(bytes);
@@ -378,16 +382,16 @@ pub(super) fn parse_requests(
                 if !request.command.is_empty() {
                     thread.command(now, id, request.command);
                 }
-                stops = handle.scheduler.is_over() || !thread.data.clients.has_room(id);
+                stops = handle.scheduler.is_over() || !thread.data.clients.table.has_room(id);
                 // Requests after a `QUIT` are not executed.
-                if thread.data.clients.get(id).is_none_or(Client::is_ending) {
+                if thread.data.clients.table.get(id).is_none_or(Client::is_ending) {
                     consumed = buffer.len();
                     break;
                 }
             }
             Err(error) => {
                 if let ProtocolError::TooLong(_) = error {
-                    thread.data.clients.count_refusal(store::Limit::Size);
+                    thread.data.clients.statistics.count_refusal(store::Limit::Size);
                 }
                 thread.data.clients.refuse_protocol(id, &error.reply());
                 consumed = buffer.len();
@@ -408,17 +412,17 @@ pub(super) fn parse_requests(
         *rest = buffer[consumed..].into();
     }
     // The memory limit counts only received bytes. So `rest` must not reserve space for missing ones.
-    thread.data.clients.received(id, rest.len() + parser.released_bytes());
-    thread.data.clients.announced(id, parser.lacking_bytes());
+    thread.data.clients.table.received(id, rest.len() + parser.released_bytes());
+    thread.data.clients.table.announced(id, parser.lacking_bytes());
     let requests = thread.connections.commands - commands_before;
     if requests > 0 {
         connection.last_requests.set(requests as u32);
         connection.last_request_at.set(Instant::now());
-        if thread.data.clients.get(id).is_some_and(|client| client.is_heartbeat) {
+        if thread.data.clients.table.get(id).is_some_and(|client| client.is_heartbeat) {
             thread.connections.note_heartbeat(id);
         }
         if thread.stopping_since_us.is_some() {
-            close_if_all_is_read(&mut thread.data.clients, id, connection);
+            close_if_all_is_read(&mut thread.data.clients.table, id, connection);
         }
     }
     handle.mailboxes.wake_data.notify_one();
@@ -427,7 +431,7 @@ pub(super) fn parse_requests(
 
 impl DataThread {
     fn request_limits(&self, id: ClientId) -> RequestLimits {
-        let client = self.data.clients.get(id);
+        let client = self.data.clients.table.get(id);
         let authenticated = client.is_some_and(|client| !client.connection.is_stranger());
         if authenticated {
             RequestLimits::authenticated(self.data.command_bytes_max())
@@ -452,9 +456,9 @@ impl DataThread {
         spec: &'static Spec,
         command: Command<'_>,
     ) {
-        let Some(client) = self.data.clients.get(id) else { return };
+        let Some(client) = self.data.clients.table.get(id) else { return };
         let mut connection = client.copy_connection();
-        let mut activity = std::mem::take(&mut self.data.clients.activity);
+        let mut activity = std::mem::take(&mut self.data.clients.statistics.activity);
         let view = NodeView { thread: self, client_id: id, now };
         let mut context = CommandContext::new(&mut connection, &view, &mut activity);
         let reply: Reply = commands::answer(spec, &mut context, command);
@@ -463,9 +467,9 @@ impl DataThread {
             self.data.counts.failed_logins += 1;
             self.connections.trace_failed_login(id);
         }
-        self.data.clients.activity = activity;
+        self.data.clients.statistics.activity = activity;
         let mut closes = spec.connection_effect == commands::ConnectionEffect::Closes;
-        if let Some(client) = self.data.clients.get_mut(id) {
+        if let Some(client) = self.data.clients.table.get_mut(id) {
             let is_stranger = connection.is_stranger();
             let was_stranger = client.connection.is_stranger();
             client.replace_connection(connection);
@@ -477,7 +481,7 @@ impl DataThread {
         }
         self.data.answered(now, id, spec, reply);
         if closes || killed.contains(&id.0) {
-            self.data.clients.dismiss_after_replies(id);
+            self.data.clients.table.dismiss_after_replies(id);
         }
         if let Some((other, reply)) = unblocked {
             self.data.unblock(ClientId(other), &reply);
@@ -490,7 +494,7 @@ impl DataThread {
     /// Closes a connection at once. Otherwise its waiting requests would be executed when it reads, at
     /// any time.
     pub(super) fn kill(&mut self, id: ClientId) {
-        self.data.clients.dismiss_now(id);
+        self.data.clients.table.dismiss_now(id);
         self.flush_replies(id);
         self.data.close(id);
         if let Some(socket) = self.connections.sockets.get(&id) {

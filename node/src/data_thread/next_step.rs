@@ -1,6 +1,6 @@
 //! Decides what the task of a connection may do next. This file does no I/O.
 
-use crate::data::clients::{Client, ClientId, Clients};
+use crate::data::clients::{Client, ClientId, ClientTable};
 
 pub(super) const READ_BYTES: usize = 64 << 10;
 /// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
@@ -39,7 +39,7 @@ pub(super) struct NextStep {
 }
 
 pub(super) fn next_step(
-    clients: &Clients,
+    clients: &ClientTable,
     (id, client): (ClientId, &Client),
     unparsed: Unparsed,
     command_bytes_max: usize,
@@ -48,12 +48,12 @@ pub(super) fn next_step(
     let is_blocked = client.connection.is_blocked && !client.is_ending();
     let ahead_bytes_max = if is_blocked {
         // The node must notice the end of the connection, or it takes an element for nobody.
-        if clients.is_at_limit() { SHORT_READ_BYTES } else { BLOCKED_BYTES_MAX }
+        if clients.memory.is_reached() { SHORT_READ_BYTES } else { BLOCKED_BYTES_MAX }
     } else if client.reads_replies()
         || client.is_ending()
         || unparsed.is_last
         || is_stranger
-        || clients.is_at_limit()
+        || clients.memory.is_reached()
     {
         0
     } else {
@@ -76,15 +76,16 @@ mod tests {
     use store::resp::Reply;
 
     use super::*;
-    use crate::data::clients::OUT_BYTES_PAUSE;
+    use crate::data::clients::{Clients, OUT_BYTES_PAUSE};
     use crate::status::metrics::Op;
 
     const COMMAND_BYTES_MAX: usize = 4 << 20;
 
     fn connected(is_open: bool) -> (Clients, ClientId) {
         let mut clients = Clients::default();
-        clients.limit_bytes(0);
-        let id = clients.open(|id| ConnectionState::new(id, "".into(), "".into(), is_open, 0));
+        clients.table.memory.limit_bytes(0);
+        let id =
+            clients.table.open(|id| ConnectionState::new(id, "".into(), "".into(), is_open, 0));
         (clients, id)
     }
 
@@ -96,7 +97,8 @@ mod tests {
 
     fn intake(clients: &Clients, id: ClientId, bytes: usize, is_last: bool) -> Intake {
         let unparsed = Unparsed { bytes, has_requests: bytes > 0, is_last };
-        next_step(clients, (id, clients.get(id).unwrap()), unparsed, COMMAND_BYTES_MAX).intake
+        next_step(&clients.table, (id, clients.table.get(id).unwrap()), unparsed, COMMAND_BYTES_MAX)
+            .intake
     }
 
     #[test]
@@ -112,7 +114,7 @@ mod tests {
         assert_eq!(intake(&clients, id, COMMAND_BYTES_MAX - 1, false), Intake::ReadAhead);
         assert_eq!(intake(&clients, id, COMMAND_BYTES_MAX, false), Intake::Pause);
         assert_eq!(intake(&clients, id, 0, true), Intake::Pause);
-        clients.limit_bytes(1 << 20);
+        clients.table.memory.limit_bytes(1 << 20);
         assert_eq!(intake(&clients, id, 0, false), Intake::Pause);
         let (clients, stranger) = with_unread_replies(false);
         assert_eq!(intake(&clients, stranger, 0, false), Intake::Pause);
@@ -121,9 +123,9 @@ mod tests {
     #[test]
     fn end_of_a_blocked_client_is_read_even_at_the_memory_limit() {
         let (mut clients, id) = with_unread_replies(true);
-        clients.update(id, |client| client.connection.is_blocked = true);
+        clients.table.update(id, |client| client.connection.is_blocked = true);
         assert_eq!(intake(&clients, id, BLOCKED_BYTES_MAX, false), Intake::Pause);
-        clients.limit_bytes(1 << 20);
+        clients.table.memory.limit_bytes(1 << 20);
         assert_eq!(intake(&clients, id, 0, true), Intake::ReadAhead);
         assert_eq!(intake(&clients, id, SHORT_READ_BYTES, false), Intake::Pause);
     }

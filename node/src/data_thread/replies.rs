@@ -12,7 +12,7 @@ impl DataThread {
     /// Writes replies to a client with one system call. The task of the connection writes the rest.
     pub fn flush_replies(&mut self, id: ClientId) {
         let Some(connection) = self.connections.sockets.get(&id) else { return };
-        let Some(client) = self.data.clients.get_mut(id) else { return };
+        let Some(client) = self.data.clients.table.get_mut(id) else { return };
         let mut written_bytes = 0;
         if client.has_unsent() && !connection.backlog.get() {
             if client.is_closing() {
@@ -36,13 +36,13 @@ impl DataThread {
             connection.transport.announce_end(&connection.stream);
             let _ = SockRef::from(&connection.stream).shutdown(Shutdown::Write);
         }
-        self.data.clients.activity.totals.sent_bytes += written_bytes as u64;
+        self.data.clients.statistics.activity.totals.sent_bytes += written_bytes as u64;
         if has_written {
-            self.data.clients.progressed(id);
+            self.data.clients.table.progressed(id);
         } else {
-            self.data.clients.recount(id);
+            self.data.clients.table.recount(id);
         }
-        let has_room_again = connection.paused.get() && self.data.clients.has_room(id);
+        let has_room_again = connection.paused.get() && self.data.clients.table.has_room(id);
         if connection.backlog.get() || closing || has_room_again || is_blocked {
             connection.wake.notify_one();
         }
@@ -51,8 +51,8 @@ impl DataThread {
     /// If all clients together use too much memory, disconnects one of them. When memory is free
     /// again, wakes the connections that had stopped reading. Call this in each iteration.
     pub(super) fn keep_within_budget(&mut self, now: Now) {
-        self.data.clients.evict(now.mono_us);
-        if self.data.clients.take_relieved() {
+        self.data.clients.table.evict(now.mono_us);
+        if self.data.clients.table.memory.take_relieved() {
             let paused = self.connections.sockets.values().filter(|socket| socket.paused.get());
             paused.for_each(|socket| socket.wake.notify_one());
         }

@@ -9,7 +9,7 @@ use paxos::Now;
 
 use super::DataThread;
 use super::connections::ClientSocket;
-use crate::data::clients::{Client, ClientId, Clients};
+use crate::data::clients::{Client, ClientId, ClientTable};
 use crate::exchange::Contact;
 use crate::mailboxes::REFUSES_AFTER_US;
 
@@ -36,7 +36,7 @@ impl DataThread {
             self.data.refuse_unsent();
         }
         self.data.close_sleepers();
-        let clients = &mut self.data.clients;
+        let clients = &mut self.data.clients.table;
         for (id, socket) in &self.connections.sockets {
             if closing_us >= NEXT_REQUEST_US || clients.get(*id).is_some_and(Client::has_pending) {
                 close_if_all_is_read(clients, *id, socket);
@@ -50,14 +50,14 @@ impl DataThread {
     pub(super) fn close_sent_away(&mut self) {
         for id in std::mem::take(&mut self.effects.sent_away) {
             if let Some(socket) = self.connections.sockets.get(&id) {
-                close_if_all_is_read(&mut self.data.clients, id, socket);
+                close_if_all_is_read(&mut self.data.clients.table, id, socket);
             }
         }
     }
 }
 
 /// Closes a connection after its last reply, unless the node still has to read bytes of a request.
-pub(super) fn close_if_all_is_read(clients: &mut Clients, id: ClientId, socket: &ClientSocket) {
+pub(super) fn close_if_all_is_read(clients: &mut ClientTable, id: ClientId, socket: &ClientSocket) {
     let is_between_requests =
         |client: &Client| !client.is_ending() && !client.has_partial_request();
     let has_read_all = rustix::io::ioctl_fionread(&socket.stream).unwrap_or(0) == 0

@@ -24,7 +24,7 @@ fn announced_length_of_a_value_takes_no_memory() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let _client = std::net::TcpStream::connect(alone.listen().await).expect("it listens");
         until(&alone.handle, |thread| {
-            thread.data.clients.activity.totals.connections_received == 1
+            thread.data.clients.statistics.activity.totals.connections_received == 1
         })
         .await;
         let first = alone.handle.thread.borrow().connections.sockets.clone().into_iter().next();
@@ -44,7 +44,7 @@ fn busy_event_loop_reads_requests_between_two_iterations() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let mut client = std::net::TcpStream::connect(alone.listen().await).expect("it listens");
         until(&alone.handle, |thread| {
-            thread.data.clients.activity.totals.connections_received == 1
+            thread.data.clients.statistics.activity.totals.connections_received == 1
         })
         .await;
         client.write_all(b"PING\r\n").expect("it is open");
@@ -91,7 +91,7 @@ fn stopping_node_closes_a_connection_together_with_its_last_reply() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let mut client = std::net::TcpStream::connect(alone.listen().await).expect("it listens");
         until(&alone.handle, |thread| {
-            thread.data.clients.activity.totals.connections_received == 1
+            thread.data.clients.statistics.activity.totals.connections_received == 1
         })
         .await;
         alone.handle.thread.borrow_mut().begin_stop(clock::now());

@@ -11,7 +11,7 @@ impl DataThread {
         if is_open {
             return 0;
         }
-        let clients = self.data.clients.iter();
+        let clients = self.data.clients.table.iter();
         let open =
             clients.filter(|(_, client)| client.logins().any(|login| login == LoginId::OPEN));
         let ids = Vec::from_iter(open.map(|(id, _)| id));

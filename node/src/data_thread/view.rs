@@ -81,7 +81,7 @@ impl ServerView for NodeView<'_> {
     }
 
     fn connections(&self) -> Vec<ConnectionState> {
-        let clients = self.thread.data.clients.listed();
+        let clients = self.thread.data.clients.table.listed();
         let mut connections: Vec<_> = clients.map(Client::copy_connection).collect();
         connections.sort_by_key(|connection| connection.id);
         connections
@@ -94,7 +94,7 @@ impl ServerView for NodeView<'_> {
         ServerFigures {
             settings: config::Behaviour {
                 command_bytes_max: data.command_bytes_max() as u64,
-                redirect: behaviour.redirect && !data.clients.is_link(self.client_id),
+                redirect: behaviour.redirect && !data.clients.table.is_link(self.client_id),
                 ..behaviour.clone()
             },
             store: data.store.figures(),
@@ -107,14 +107,14 @@ impl ServerView for NodeView<'_> {
             user_seconds: usage.user_seconds.unwrap_or_default(),
             system_seconds: usage.system_seconds.unwrap_or_default(),
             system: format!("{} {}", std::env::consts::OS, std::env::consts::ARCH),
-            connection_count: data.clients.listed().count(),
+            connection_count: data.clients.table.listed().count(),
             blocked_count: data.blocked_count(),
             subscriber_count,
-            watcher_count: data.clients.listed().filter(|it| it.watches.count() > 0).count(),
+            watcher_count: data.clients.table.listed().filter(|it| it.watches.count() > 0).count(),
             subscribed_names,
             tracking: data.tracking_figures(),
-            clients_bytes: data.clients.bytes(),
-            clients_evicted: data.clients.evictions(),
+            clients_bytes: data.clients.table.memory.bytes(),
+            clients_evicted: data.clients.table.memory.evictions(),
             uptime: latest_status.started.elapsed(),
         }
     }
@@ -124,7 +124,7 @@ impl ServerView for NodeView<'_> {
     }
 
     fn followers_with_last_write(&self) -> usize {
-        let Some(client) = self.thread.data.clients.get(self.client_id) else { return 0 };
+        let Some(client) = self.thread.data.clients.table.get(self.client_id) else { return 0 };
         let NodeStatus { configuration, peers, .. } = &*self.thread.status();
         // The client gets the reply to its last write only when a quorum has this write on disk. So
         // at least `certain` other nodes have it.

@@ -161,6 +161,7 @@ impl TestNode {
         self.engine
             .data
             .clients
+            .table
             .open(|id| ConnectionState::new(id, "a:1".into(), "b:1".into(), true, 0))
     }
 
@@ -175,11 +176,11 @@ impl TestNode {
 
     /// Removes and returns all replies that the node has for this client.
     pub(super) fn read(&mut self, client: ClientId) -> Vec<u8> {
-        self.engine.data.clients.get_mut(client).expect("it is there").take_replies()
+        self.engine.data.clients.table.get_mut(client).expect("it is there").take_replies()
     }
 
     fn waiting_bytes(&self, client: ClientId) -> usize {
-        self.engine.data.clients.get(client).expect("it is there").reply_bytes()
+        self.engine.data.clients.table.get(client).expect("it is there").reply_bytes()
     }
 
     /// Reads the replies to this client during `ticks` ticks. Returns all bytes, and the maximum
@@ -223,7 +224,7 @@ fn replies_wait_for_their_reader() {
         node.ask(client, &[b"GET", b"k"]);
     }
     (0..50).for_each(|_| node.pass(5_000));
-    let waiting = node.engine.data.clients.get(client).expect("it is there").reply_bytes();
+    let waiting = node.engine.data.clients.table.get(client).expect("it is there").reply_bytes();
     assert!(waiting <= 64 << 20, "{waiting} bytes wait for a client that does not read");
 }
 

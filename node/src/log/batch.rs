@@ -3,8 +3,8 @@
 //!
 //! Layout, with little-endian numbers: the name as node u32, start u64, nonce u64 and number u64;
 //! the length of all commands u32. Each command begins with a u32 that holds its length and the bit
-//! [`MAY_GROW`], and its [`Mode`] as u8 and u32. Then each argument has its length u32 and its bytes. A
-//! command without arguments stands for a command that the leader has refused, because disks are full.
+//! [`MAY_GROW`], and its [`Mode`] as u8 and u32. Then each argument has its length u32 and its bytes.
+//! [`store::apply::LogCommand`] says what the arguments mean.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut, Bytes};
@@ -51,7 +51,7 @@ impl Mode {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct LoggedCommand<'a> {
+pub struct BatchedCommand<'a> {
     pub mode: Mode,
     pub command: Command<'a>,
 }
@@ -128,9 +128,9 @@ impl Batch {
         })
     }
 
-    pub fn commands(&self) -> impl Iterator<Item = LoggedCommand<'_>> {
+    pub fn commands(&self) -> impl Iterator<Item = BatchedCommand<'_>> {
         self.encoded_commands()
-            .map(|(mode, encoded, _)| LoggedCommand { mode, command: Command::decode(encoded) })
+            .map(|(mode, encoded, _)| BatchedCommand { mode, command: Command::decode(encoded) })
     }
 
     pub fn may_grow(&self) -> bool {

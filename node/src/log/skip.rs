@@ -10,10 +10,10 @@
 
 use monitoring::crash::Position;
 use paxos::{Record, Value};
+use store::apply::SessionAction;
 
 use super::entry::Entry;
 use super::order::BatchName;
-use super::session_command::SessionAction;
 
 /// Returns the position of the command with this `index` in a batch.
 pub fn position(slot: u64, batch: BatchName, index: u64) -> Position {

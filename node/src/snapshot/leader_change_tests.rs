@@ -65,7 +65,7 @@ impl World {
             let (snapshots, jobs) = snapshots_found(&disk, Vec::new(), EVERY_BYTES);
             let mut engine = new_node_of(id);
             let state = |id| ConnectionState::new(id, String::new(), String::new(), true, 0);
-            let client_id = engine.data.clients.open(state);
+            let client_id = engine.data.clients.table.open(state);
             let (files, outbox) = (Files::new(Arc::new(disk)), Outbox::default());
             let (journal_bytes, installed) = (0, 0);
             Machine { engine, snapshots, jobs, files, outbox, client_id, journal_bytes, installed }
@@ -180,7 +180,7 @@ impl World {
         let Some(leader) = self.leader() else { return };
         let (now, key) = (self.now(), format!("k{}", self.written % KEYS));
         let Machine { engine, client_id, .. } = self.at(leader);
-        let client = engine.data.clients.get_mut(*client_id).expect("it is open");
+        let client = engine.data.clients.table.get_mut(*client_id).expect("it is open");
         client.take_replies();
         if !client.has_pending() {
             let value = vec![b'v'; VALUE_BYTES];

@@ -1,6 +1,7 @@
 //! The state machine of the cluster: the data and the commands of Redis. This crate has no I/O, no
 //! clock, and knows nothing about Paxos. So all nodes compute the same state from the same log.
 //!
+//! - [`apply`]: how the commands of a log entry reach the store, and what the node must then do.
 //! - [`resp`]: requests, the cursor over their arguments, and the writer for replies.
 //! - `budget`: the work and the memory of one request.
 //! - `keyspace`: how keys and collections lie in memory, and how a change is undone.
@@ -11,6 +12,7 @@
 //! - [`commands`]: one file for each group of Redis commands. `commands/hash.rs` shows a whole type.
 
 pub mod activity;
+pub mod apply;
 mod budget;
 pub mod commands;
 mod keyspace;

@@ -6,6 +6,7 @@ rules::names! {
     OpenKeepsExistingSession,
     OnlyHigherNumberIsExecuted,
     SettleMakesNumberVoid,
+    EmptyAttemptKeepsItsNumber,
     UnknownSessionExecutesNothing,
     UnknownSessionHasUnknownOutcome,
     ExpiryTouchesKey,

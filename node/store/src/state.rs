@@ -360,7 +360,7 @@ impl Store {
     }
 
     /// Returns the time and the seed for a read in a log entry. Its reply is then equal on all nodes.
-    pub fn begin_logged_read(&mut self, applying: Applying) -> Reading {
+    pub(crate) fn begin_logged_read(&mut self, applying: Applying) -> Reading {
         Reading { seed: self.begin_command(applying), clock_ms: self.time_ms }
     }
 

@@ -27,7 +27,7 @@ impl ServerView for Server<'_> {
         true
     }
     fn connections(&self) -> Vec<ConnectionState> {
-        self.0.clients.iter().map(|(_, client)| client.connection.clone()).collect()
+        self.0.clients.table.iter().map(|(_, client)| client.connection.clone()).collect()
     }
     fn wall_clock(&self) -> Duration {
         Duration::ZERO
@@ -59,13 +59,13 @@ pub(super) fn resume_deferred(data: &mut Data, now: Now) -> bool {
 }
 
 fn answer(data: &mut Data, now: Now, id: ClientId, spec: &'static Spec, command: Command<'_>) {
-    let mut connection = data.clients.get(id).expect("it is open").connection.clone();
+    let mut connection = data.clients.table.get(id).expect("it is open").connection.clone();
     let (server, mut activity) = (Server(data), Activity::default());
     let reply = commands::answer(
         spec,
         &mut CommandContext::new(&mut connection, &server, &mut activity),
         command,
     );
-    data.clients.get_mut(id).expect("it is open").replace_connection(connection);
+    data.clients.table.get_mut(id).expect("it is open").replace_connection(connection);
     data.answered(now, id, spec, reply);
 }

@@ -131,7 +131,7 @@ fn long_job_is_pushed_in_parts_and_its_pop_is_repeated() {
     assert!(settle(&mut cluster, leader, 2) == expected);
     assert_eq!(link.ask_chunk(&mut cluster, 3, "INCR n"), "[:1] end");
     cluster.assert_equal();
-    assert!(cluster.nodes.iter().all(|node| node.data.clients.bytes() < 1 << 20));
+    assert!(cluster.nodes.iter().all(|node| node.data.clients.table.memory.bytes() < 1 << 20));
 }
 
 #[test]
@@ -289,7 +289,7 @@ fn requests_in_any_order_keep_the_invariants() {
     for number in 1..3_000 {
         let some = Vec::from_iter(lines.choose_multiple(&mut random, 3).copied());
         let chunk = chunk(number, some[0]);
-        let has_room = cluster.nodes[link.place].data.clients.has_room(link.id);
+        let has_room = cluster.nodes[link.place].data.clients.table.has_room(link.id);
         match random.random_range(0..9) {
             0 if has_room => link.request(&mut cluster, &Request::Open(chunk.id.session)),
             1 if has_room => link.request(&mut cluster, &Request::Settle(chunk.id)),

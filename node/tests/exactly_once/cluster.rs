@@ -429,7 +429,7 @@ impl Cluster {
 
     pub(crate) fn client(&mut self, place: usize) -> ClientId {
         let state = |id| ConnectionState::new(id, String::new(), String::new(), true, 0);
-        self.nodes[place].data.clients.open(state)
+        self.nodes[place].data.clients.table.open(state)
     }
 
     pub(crate) fn client_of_leader(&mut self) -> (usize, ClientId) {
@@ -438,7 +438,7 @@ impl Cluster {
     }
 
     pub(crate) fn is_closing(&self, place: usize, client: ClientId) -> bool {
-        self.nodes[place].data.clients.get(client).expect("it is open").is_closing()
+        self.nodes[place].data.clients.table.get(client).expect("it is open").is_closing()
     }
 
     /// Sends commands as one pipeline. A semicolon and a space separate them.
@@ -452,7 +452,7 @@ impl Cluster {
 
     /// Returns all replies so far ([`as_text`]).
     pub(crate) fn replies(&mut self, place: usize, client: ClientId) -> String {
-        let session = self.nodes[place].data.clients.get_mut(client).expect("it is open");
+        let session = self.nodes[place].data.clients.table.get_mut(client).expect("it is open");
         as_text(session.take_replies())
     }
 
@@ -461,7 +461,7 @@ impl Cluster {
     pub(crate) fn ask(&mut self, place: usize, client: ClientId, lines: &str) -> String {
         self.send(place, client, lines);
         for _ in 0..STEPS_MAX {
-            let session = self.nodes[place].data.clients.get(client).expect("it is open");
+            let session = self.nodes[place].data.clients.table.get(client).expect("it is open");
             if !session.has_pending() {
                 return self.replies(place, client);
             }

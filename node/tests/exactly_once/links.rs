@@ -56,7 +56,7 @@ impl Link {
 
     pub(super) fn bytes(self, cluster: &mut Cluster) -> Vec<u8> {
         cluster.wait(200);
-        cluster.nodes[self.place].data.clients.get_mut(self.id).unwrap().take_replies()
+        cluster.nodes[self.place].data.clients.table.get_mut(self.id).unwrap().take_replies()
     }
 
     pub(super) fn has_ended(self, cluster: &Cluster) -> bool {
@@ -124,7 +124,10 @@ pub(crate) fn link_of_another_cluster_or_version_is_refused() {
     for (version, uuid) in [(VERSION, "other"), (VERSION + 1, "")] {
         let link = Link { place, id: cluster.client(place) };
         link.request(&mut cluster, &Request::Link { version, cluster_uuid: uuid.into() });
-        assert!(!cluster.nodes[place].data.clients.has_room(link.id), "its commands are executed");
+        assert!(
+            !cluster.nodes[place].data.clients.table.has_room(link.id),
+            "its commands are executed"
+        );
         assert!(link.frames(&mut cluster).starts_with("Refusal(-ERR this node"));
     }
 }

@@ -67,7 +67,8 @@ fn log_of_an_isolated_leader_stays_within_the_window() {
         }
         for (client, since) in &mut clients {
             let is_late = step - *since > 2 * STEPS_A_SECOND;
-            if cluster.nodes[old].data.clients.get(*client).expect("it is open").has_pending() {
+            if cluster.nodes[old].data.clients.table.get(*client).expect("it is open").has_pending()
+            {
                 if !is_late {
                     continue;
                 }

@@ -60,12 +60,13 @@ fn direct_replies(rig: &mut Rig, conversation: &[Line]) -> Vec<Vec<u8>> {
             Own(lines) => unsent.extend(lines.split("; ")),
             Other(lines) => _ = rig.tell(lines),
         }
-        while !unsent.is_empty() && rig.cluster.nodes[leader].data.clients.has_room(client) {
+        while !unsent.is_empty() && rig.cluster.nodes[leader].data.clients.table.has_room(client) {
             rig.cluster.send(leader, client, unsent.remove(0));
             rig.cluster.wait(50);
         }
-        replies
-            .push(rig.cluster.nodes[leader].data.clients.get_mut(client).unwrap().take_replies());
+        replies.push(
+            rig.cluster.nodes[leader].data.clients.table.get_mut(client).unwrap().take_replies(),
+        );
     }
     replies
 }

@@ -79,7 +79,7 @@ pub(crate) fn throttled_writers_let_a_peer_catch_up_with_one_snapshot() {
     for _ in 0..STEPS_MAX {
         for writer in &writers {
             let is_free =
-                !cluster.nodes[leader].data.clients.get(*writer).expect("open").has_pending();
+                !cluster.nodes[leader].data.clients.table.get(*writer).expect("open").has_pending();
             if is_free {
                 let replies = cluster.replies(leader, *writer);
                 written += VALUE_BYTES * replies.matches("+OK").count() as u64;

@@ -211,7 +211,7 @@ pub(crate) fn subscriber_cannot_resume_before_lost_events() {
 pub(crate) fn subscriber_of_a_stopping_node_keeps_its_position() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let mut subscriber = Subscriber::of_news(&mut cluster, follower);
-    cluster.nodes[follower].data.clients.close_after_replies(subscriber.link.id);
+    cluster.nodes[follower].data.clients.table.close_after_replies(subscriber.link.id);
     tell(&mut cluster, leader, "PUBLISH news 1");
     cluster.wait(2_000);
     assert_eq!(subscriber.read(&mut cluster), "");

@@ -151,10 +151,14 @@ fn tracked_keys_count_as_memory_and_are_evicted_with_an_invalidation() {
     }
     let data = &mut cluster.nodes[leader].data;
     assert_eq!(data.tracking_figures().keys + invalidated, 3_000);
-    data.clients.recount(client);
-    assert!((250 << 10..=256 << 10).contains(&data.clients.bytes()), "{}", data.clients.bytes());
+    data.clients.table.recount(client);
+    assert!(
+        (250 << 10..=256 << 10).contains(&data.clients.table.memory.bytes()),
+        "{}",
+        data.clients.table.memory.bytes()
+    );
     data.close(client);
-    assert_eq!((data.clients.bytes(), data.tracking_figures().keys), (0, 0));
+    assert_eq!((data.clients.table.memory.bytes(), data.tracking_figures().keys), (0, 0));
 }
 
 #[test]
@@ -165,7 +169,7 @@ fn tracker_that_does_not_read_is_closed() {
     for _ in 0..30 {
         tell(&mut cluster, leader, &format!("SET {key} v"));
         assert!(cluster.replies(leader, eager).ends_with(&key));
-        cluster.nodes[leader].data.clients.recount(eager);
+        cluster.nodes[leader].data.clients.table.recount(eager);
     }
     assert!(cluster.is_closing(leader, lazy) && !cluster.is_closing(leader, eager));
 }
@@ -188,7 +192,8 @@ fn redirect_to_another_user_is_refused() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     let target = cluster.client(leader);
     let viewer = AuthenticatedUser { name: "viewer".to_owned(), login: LoginId(1) };
-    cluster.nodes[leader].data.clients.get_mut(target).unwrap().connection.identity = Some(viewer);
+    cluster.nodes[leader].data.clients.table.get_mut(target).unwrap().connection.identity =
+        Some(viewer);
     let on = format!("CLIENT TRACKING ON REDIRECT {}", target.0);
     assert!(ask(&mut cluster, leader, client, &on).ends_with("of the same user"));
 }
@@ -200,7 +205,7 @@ fn target_that_has_logged_out_learns_no_key() {
     tracker(&mut cluster, leader, &format!("CLIENT TRACKING ON BCAST REDIRECT {}", target.0));
     tell(&mut cluster, leader, "SET public 1");
     assert!(cluster.replies(leader, target).ends_with("$public"));
-    cluster.nodes[leader].data.clients.get_mut(target).unwrap().connection.identity = None;
+    cluster.nodes[leader].data.clients.table.get_mut(target).unwrap().connection.identity = None;
     tell(&mut cluster, leader, "SET secret 1");
     assert_eq!(cluster.replies(leader, target), "");
 }

@@ -58,7 +58,7 @@ pub(super) fn with_user(rules: &str) -> (Cluster, usize, usize) {
 
 pub(super) fn stranger(cluster: &mut Cluster, place: usize) -> ClientId {
     let state = |id| ConnectionState::new(id, String::new(), String::new(), false, 0);
-    cluster.nodes[place].data.clients.open(state)
+    cluster.nodes[place].data.clients.table.open(state)
 }
 
 fn log_in(cluster: &mut Cluster, place: usize, number: u8) -> ClientId {
@@ -107,7 +107,9 @@ fn assert_attack_has_failed(cluster: &mut Cluster, place: usize, clients: Vec<Cl
     assert!(cluster.nodes[place].data.store.is_empty(), "a write was executed");
     for client in clients {
         assert!(cluster.is_closing(place, client));
-        assert!(!cluster.nodes[place].data.clients.get(client).expect("it is open").has_unsent());
+        assert!(
+            !cluster.nodes[place].data.clients.table.get(client).expect("it is open").has_unsent()
+        );
     }
 }
 

@@ -201,7 +201,8 @@ fn waiter_is_delayed_only_once_for_a_rival_that_has_left() {
 fn long_message_counts_once_until_the_last_subscriber_has_it() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let [slow, fast @ ..] = [0; 20].map(|_| subscribed(&mut cluster, follower, "SUBSCRIBE c"));
-    let megabytes = |cluster: &Cluster| cluster.nodes[follower].data.clients.bytes() >> 20;
+    let megabytes =
+        |cluster: &Cluster| cluster.nodes[follower].data.clients.table.memory.bytes() >> 20;
     tell(&mut cluster, leader, &format!("PUBLISH c {}", "x".repeat(1 << 20)));
     assert_eq!(megabytes(&cluster), 1);
     for subscriber in fast {
@@ -273,7 +274,8 @@ pub(crate) fn waiter_survives_a_snapshot_but_a_subscriber_is_closed() {
 fn waiter_that_does_not_read_delays_no_other_client() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let lazy = subscribed(&mut cluster, follower, "SUBSCRIBE big");
-    let connection = &mut cluster.nodes[follower].data.clients.get_mut(lazy).unwrap().connection;
+    let connection =
+        &mut cluster.nodes[follower].data.clients.table.get_mut(lazy).unwrap().connection;
     connection.protocol = store::resp::Protocol::Resp3;
     cluster.send(follower, lazy, "BLPOP jobs 0");
     for _ in 0..3 {
@@ -424,7 +426,7 @@ fn consumers_under_load_get_one_reply_for_each_request_and_each_entry_once() {
             added += 1;
         }
         for &(place, consumer) in &consumers {
-            if cluster.nodes[place].data.clients.get(consumer).unwrap().has_pending() {
+            if cluster.nodes[place].data.clients.table.get(consumer).unwrap().has_pending() {
                 continue;
             }
             match Vec::from_iter(cluster.replies(place, consumer).split(' '))[..] {

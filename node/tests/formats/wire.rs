@@ -6,7 +6,6 @@ use node::log::batch::{BatchBuilder, Mode};
 use node::log::entry::{Entry, Head};
 use node::log::order::BatchName;
 use node::log::order::ProcessId;
-use node::log::session_command::{ChunkHead, SessionAction};
 use node::wire::{
     FIGURES_SINCE, FRAME_BYTES_MAX, Figures, FileId, Frame, FrameDecoder, Hello, Lane,
     LeaderChanges, Led, Pulse, Refusal, RefusalCode, TransferMessage, Versions, WIRE_VERSION,
@@ -14,6 +13,7 @@ use node::wire::{
 };
 use paxos::{NodeId, Slot};
 use store::Limits;
+use store::apply::{ChunkHead, SessionAction};
 use store::commands::Answered;
 use store::resp::Reply;
 use store::resp::gateway::{ChunkId, SessionId};

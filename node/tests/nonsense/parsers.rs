@@ -8,9 +8,9 @@ use bytes::Bytes;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Journal};
 use node::log::entry::Entry;
-use node::log::session_command::{ChunkBody, SessionAction};
 use node::snapshot::load_newest;
 use node::wire::{self, FRAME_BYTES_MAX, FrameDecoder, HANDSHAKE_FRAME_BYTES_MAX};
+use store::apply::LogCommand;
 use store::resp::{RequestLimits, RequestParser};
 
 use super::memory::peak_of;
@@ -168,10 +168,8 @@ fn record(bytes: &[u8]) -> bool {
 fn batch(bytes: &[u8]) -> bool {
     let Ok(entry) = Entry::read(&Bytes::copy_from_slice(bytes)) else { return false };
     for batch in entry.batches() {
-        for logged in batch.commands().filter(|it| SessionAction::read(it.command).is_some()) {
-            std::hint::black_box(
-                ChunkBody::read(logged.command).map(|body| body.further().count()),
-            );
+        for batched in batch.commands() {
+            std::hint::black_box(LogCommand::decode(batched.command));
         }
     }
     entry.batches().map(|batch| batch.without_growth().commands().count()).sum::<usize>() > 0

@@ -82,6 +82,7 @@ impl Ours {
         let id = node
             .data
             .clients
+            .table
             .open(|id| ConnectionState::new(id, String::new(), String::new(), true, 0));
         let mut ours =
             Ours { node, id, parser: RequestParser::default(), mono_us: 1, close: false };
@@ -156,7 +157,7 @@ impl Ours {
     fn command(&mut self, command: Command<'_>) {
         let now = self.now();
         let Some(spec) = self.node.data.command(now, self.id, command) else { return };
-        let session = self.node.data.clients.get_mut(self.id).expect("it is open");
+        let session = self.node.data.clients.table.get_mut(self.id).expect("it is open");
         let activity = &mut store::activity::Activity::default();
         let mut context = CommandContext::new(&mut session.connection, &Alone, activity);
         let reply = commands::answer(spec, &mut context, command);
@@ -167,7 +168,7 @@ impl Ours {
     /// Runs the node until every request has its reply. Returns the replies.
     fn replies(&mut self) -> Vec<u8> {
         for _ in 0..1_000 {
-            let session = self.node.data.clients.get_mut(self.id).expect("it is open");
+            let session = self.node.data.clients.table.get_mut(self.id).expect("it is open");
             if !session.has_pending() {
                 return session.take_replies();
             }

@@ -8,7 +8,7 @@ use rand::RngCore;
 use store::Part;
 
 use super::{BatchedRequest, Batches, RequestKind, own_steps};
-use crate::data::clients::{Clients, NOBODY, RequestId};
+use crate::data::clients::{ClientTable, NOBODY, RequestId};
 use crate::data::hold::Hold;
 use crate::log::batch::Mode;
 
@@ -32,13 +32,13 @@ impl Batches {
     }
 
     /// Whether the cluster works on a write whose execution will free much memory of a client.
-    pub(in crate::data) fn has_large_write(&self, clients: &Clients) -> bool {
+    pub(in crate::data) fn has_large_write(&self, clients: &ClientTable) -> bool {
         self.large_bytes() > 0 || self.long_writer(clients).is_some()
     }
 
     /// Returns the request whose parts are being added. Other long writes wait for it. A request that was
     /// refused, or whose connection was closed, is no longer held.
-    pub(in crate::data) fn long_writer(&self, clients: &Clients) -> Option<RequestId> {
+    pub(in crate::data) fn long_writer(&self, clients: &ClientTable) -> Option<RequestId> {
         self.long_write.map(|write| write.request).filter(|id| clients.holds_first(*id))
     }
 
@@ -46,7 +46,7 @@ impl Batches {
     /// the request to the batch. Otherwise it must hold the request, and try again with the same bytes.
     pub(in crate::data) fn add_write(
         &mut self,
-        clients: &Clients,
+        clients: &ClientTable,
         random: &mut impl RngCore,
         id: RequestId,
         mode: Mode,

@@ -7,7 +7,7 @@ use store::commands::{Awaited, BlockingCall, Readiness};
 use store::resp::Reply;
 use store::{KeyId, Store};
 
-use crate::data::clients::{ClientId, Clients, OwnedCommand, RequestId};
+use crate::data::clients::{ClientId, ClientTable, OwnedCommand, RequestId};
 
 /// A blocking command, from its arrival to its reply. A connection has at most one.
 #[derive(Debug)]
@@ -222,7 +222,7 @@ impl Waiters {
         self.deadlines.iter().map(|(_, id)| self.by_client[id].id)
     }
 
-    pub(super) fn check_invariants(&self, clients: &Clients) {
+    pub(super) fn check_invariants(&self, clients: &ClientTable) {
         let mut caused_counts = FxHashMap::default();
         let mut sleeping_count = 0;
         for (&id, waiter) in &self.by_client {

@@ -7,7 +7,7 @@ use store::resp::gateway::{Chunk, FURTHER_BYTES_MAX, Frame, header, kind};
 use store::resp::{Command, ReplyWriter};
 
 use super::reply_buffer::SharedBytes;
-use super::{Client, ClientId, Clients, LONG_REPLY_BYTES, RequestId, Sequence};
+use super::{Client, ClientId, ClientTable, Clients, LONG_REPLY_BYTES, RequestId, Sequence};
 use crate::status::metrics::Op;
 
 #[derive(Debug)]
@@ -67,6 +67,56 @@ impl Client {
 }
 
 impl Clients {
+    /// Like [`Clients::complete_or_close`], for one command of a chunk.
+    pub(in crate::data) fn send_executed(
+        &mut self,
+        id: RequestId,
+        op: Op,
+        reply: &mut ReplyWriter,
+    ) {
+        let Some(client) =
+            self.table.get(id.client_id).filter(|it| it.can_send_frames(id.sequence))
+        else {
+            return;
+        };
+        let took_us = self.table.now_us.saturating_sub(client.unanswered(id.sequence).arrived_us);
+        let wants_reply = client.wants_reply(id.sequence);
+        let code = self.statistics.count_error(reply.error_code());
+        self.statistics.count_answer(op, code, took_us);
+        if !wants_reply {
+            reply.truncate(0);
+        }
+        if !reply.is_complete() || reply.len_bytes() > self.table.room_for_reply_bytes(id.client_id)
+        {
+            return self
+                .table
+                .cut_off(id.client_id, "there is no memory for the reply to its next write");
+        }
+        let header = header(kind::EXECUTED, reply.len_bytes());
+        self.table.add_output(id.client_id, |client| {
+            let ready = &mut client.replies.ready;
+            if reply.len_bytes() <= LONG_REPLY_BYTES {
+                return ready.copy_both(&header, reply.in_one_piece());
+            }
+            ready.copy(&header);
+            for piece in reply.take_pieces() {
+                ready.push(piece);
+            }
+        });
+    }
+
+    /// Answers a request with [`Frame::End`]. The metrics count only the commands of a chunk.
+    pub(in crate::data) fn complete_with_end(&mut self, id: RequestId) {
+        self.finish_uncounted(id, |client| {
+            if client.can_send_frames(id.sequence) {
+                client.replies.ready.copy(&header(kind::END, 0));
+            }
+            client.complete_verbatim(id.sequence, Vec::new());
+        });
+    }
+}
+
+impl ClientTable {
     pub(in crate::data) fn announce_chunk(&mut self, id: ClientId, chunk: Chunk) {
         let has_chunk = self.get(id).is_some_and(|client| client.chunk.is_some());
         if has_chunk || chunk.further.len() > FURTHER_BYTES_MAX {
@@ -85,59 +135,12 @@ impl Clients {
         }
     }
 
-    /// Like [`Clients::complete_or_close`], for one command of a chunk.
-    pub(in crate::data) fn send_executed(
-        &mut self,
-        id: RequestId,
-        op: Op,
-        reply: &mut ReplyWriter,
-    ) {
-        let Some(client) = self.get(id.client_id).filter(|it| it.can_send_frames(id.sequence))
-        else {
-            return;
-        };
-        let took_us = self.now_us.saturating_sub(client.unanswered(id.sequence).arrived_us);
-        let wants_reply = client.wants_reply(id.sequence);
-        let code = self.count_error(reply.error_code());
-        if let Some(counts) = &self.request_counts {
-            counts.observe(op, code, took_us);
-        }
-        if !wants_reply {
-            reply.truncate(0);
-        }
-        if !reply.is_complete() || reply.len_bytes() > self.room_for_reply_bytes(id.client_id) {
-            return self
-                .cut_off(id.client_id, "there is no memory for the reply to its next write");
-        }
-        let header = header(kind::EXECUTED, reply.len_bytes());
-        self.add_output(id.client_id, |client| {
-            let ready = &mut client.replies.ready;
-            if reply.len_bytes() <= LONG_REPLY_BYTES {
-                return ready.copy_both(&header, reply.in_one_piece());
-            }
-            ready.copy(&header);
-            for piece in reply.take_pieces() {
-                ready.push(piece);
-            }
-        });
-    }
-
     /// Sends the kept frames of a settled chunk.
     pub(in crate::data) fn send_kept(&mut self, id: RequestId, frames: &Arc<SharedBytes>) {
         self.add_output(id.client_id, |client| {
             if client.can_send_frames(id.sequence) {
                 client.replies.ready.push_shared(frames);
             }
-        });
-    }
-
-    /// Answers a request with [`Frame::End`]. The metrics count only the commands of a chunk.
-    pub(in crate::data) fn complete_with_end(&mut self, id: RequestId) {
-        self.finish_uncounted(id, |client| {
-            if client.can_send_frames(id.sequence) {
-                client.replies.ready.copy(&header(kind::END, 0));
-            }
-            client.complete_verbatim(id.sequence, Vec::new());
         });
     }
 }

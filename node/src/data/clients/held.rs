@@ -2,14 +2,14 @@
 
 use std::collections::VecDeque;
 
+use store::apply::SessionAction;
 use store::resp::Reply;
 
 use super::{
-    Call, ClientId, Clients, Exec, OwnedCommand, REQUEST_BYTES, RequestId, Resume, Stage,
-    request_bytes,
+    Call, ClientId, ClientTable, Clients, Exec, OwnedCommand, REQUEST_BYTES, RequestId, Resume,
+    Stage, request_bytes,
 };
 use crate::data::hold::Hold;
-use crate::log::session_command::SessionAction;
 
 /// A request that has to wait, for example because the cluster has no leader.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ pub enum ClientRequest {
 }
 
 /// A borrowed [`ClientRequest`]. So a command is copied only if it has to wait.
-pub enum Request<'a> {
+pub enum BorrowedRequest<'a> {
     Command(Call<'a>),
     Unwatch(&'a Reply),
     Exec(&'a mut Box<Exec>),
@@ -45,14 +45,14 @@ pub enum Request<'a> {
 }
 
 impl ClientRequest {
-    pub fn as_request(&mut self) -> Request<'_> {
+    pub fn as_request(&mut self) -> BorrowedRequest<'_> {
         match self {
-            ClientRequest::Command(command) => Request::Command(command.call()),
-            ClientRequest::Unwatch(reply) => Request::Unwatch(reply),
-            ClientRequest::Exec(exec) => Request::Exec(exec),
-            ClientRequest::Barrier => Request::Barrier,
-            ClientRequest::Session(action) => Request::Session(*action),
-            ClientRequest::Resume(resume) => Request::Resume(resume),
+            ClientRequest::Command(command) => BorrowedRequest::Command(command.call()),
+            ClientRequest::Unwatch(reply) => BorrowedRequest::Unwatch(reply),
+            ClientRequest::Exec(exec) => BorrowedRequest::Exec(exec),
+            ClientRequest::Barrier => BorrowedRequest::Barrier,
+            ClientRequest::Session(action) => BorrowedRequest::Session(*action),
+            ClientRequest::Resume(resume) => BorrowedRequest::Resume(resume),
         }
     }
 
@@ -79,7 +79,7 @@ impl Clients {
     /// arrival. So a read that has to begin again comes before newer requests.
     pub fn hold(&mut self, held: HeldRequest) {
         let client_id = held.id.client_id;
-        let Some(client) = self.by_id.get_mut(&client_id) else { return };
+        let Some(client) = self.table.by_id.get_mut(&client_id) else { return };
         if client.held.is_empty() {
             self.holding.push_back(client_id);
         }
@@ -89,7 +89,7 @@ impl Clients {
 
     /// Puts requests back that [`Clients::remove_next_held`] has removed.
     pub fn put_back(&mut self, id: ClientId, mut requests: VecDeque<HeldRequest>) {
-        if let Some(client) = self.by_id.get_mut(&id).filter(|_| !requests.is_empty()) {
+        if let Some(client) = self.table.by_id.get_mut(&id).filter(|_| !requests.is_empty()) {
             requests.append(&mut client.held);
             client.held = requests;
             self.holding.push_back(id);
@@ -97,7 +97,11 @@ impl Clients {
     }
 
     pub fn remove_held(&mut self, id: ClientId) -> VecDeque<HeldRequest> {
-        self.by_id.get_mut(&id).map(|client| std::mem::take(&mut client.held)).unwrap_or_default()
+        self.table
+            .by_id
+            .get_mut(&id)
+            .map(|client| std::mem::take(&mut client.held))
+            .unwrap_or_default()
     }
 
     /// Removes and returns the waiting requests of the next connection, to retry them.
@@ -106,18 +110,20 @@ impl Clients {
         Some((id, self.remove_held(id)))
     }
 
-    /// Whether this is the first waiting request of its connection.
-    pub(in crate::data) fn holds_first(&self, id: RequestId) -> bool {
-        self.get(id.client_id)
-            .and_then(|client| client.held.front())
-            .is_some_and(|held| held.id == id)
-    }
-
     pub fn holding_count(&self) -> usize {
         self.holding.len()
     }
 
     pub(in crate::data) fn held_ids(&self) -> impl Iterator<Item = RequestId> {
-        self.by_id.values().flat_map(|client| &client.held).map(|held| held.id)
+        self.table.by_id.values().flat_map(|client| &client.held).map(|held| held.id)
+    }
+}
+
+impl ClientTable {
+    /// Whether this is the first waiting request of its connection.
+    pub(in crate::data) fn holds_first(&self, id: RequestId) -> bool {
+        self.get(id.client_id)
+            .and_then(|client| client.held.front())
+            .is_some_and(|held| held.id == id)
     }
 }

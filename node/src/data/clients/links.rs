@@ -6,7 +6,7 @@
 use rules::rule;
 use store::resp::gateway::{Frame, Status};
 
-use super::{Client, ClientId, Clients, RequestId};
+use super::{Client, ClientId, ClientTable, Clients, RequestId};
 use crate::status::metrics::{Code, Op};
 
 /// A dismissed link keeps at most this many unsent bytes. If a partly sent frame needs more, the link gets
@@ -36,10 +36,6 @@ impl Client {
 }
 
 impl Clients {
-    pub fn is_link(&self, id: ClientId) -> bool {
-        self.get(id).is_some_and(|client| client.connection.is_link)
-    }
-
     /// Like [`Clients::add_request`], for a request of the node or the gateway. `CLIENT REPLY` and
     /// `CLIENT CACHING` do not apply to it.
     pub fn add_own_request(
@@ -60,22 +56,28 @@ impl Clients {
         self.complete_frames(id, vec![bytes_of(frame)]);
     }
 
+    /// The metrics do not count a heartbeat as a request.
+    pub(in crate::data) fn answer_heartbeat(&mut self, id: ClientId, status: Status) {
+        let (now_us, frame) = (self.table.now_us, bytes_of(&Frame::Status(Box::new(status))));
+        self.table.change(id, |client| {
+            client.is_heartbeat |= client.is_new() && !client.connection.is_link;
+            let sequence = client.add_own_request(Op::Local, now_us, 0);
+            client.complete_verbatim(sequence, vec![frame]);
+        });
+    }
+}
+
+impl ClientTable {
+    pub fn is_link(&self, id: ClientId) -> bool {
+        self.get(id).is_some_and(|client| client.connection.is_link)
+    }
+
     /// Sends a frame that ends no request, behind all replies that are made so far. Does nothing if the
     /// connection is no link.
     pub fn send_frame(&mut self, id: ClientId, frame: &Frame<'_>) {
         if self.is_link(id) {
             self.change(id, |client| client.push_verbatim(&bytes_of(frame)));
         }
-    }
-
-    /// The metrics do not count a heartbeat as a request.
-    pub(in crate::data) fn answer_heartbeat(&mut self, id: ClientId, status: Status) {
-        let (now_us, frame) = (self.now_us, bytes_of(&Frame::Status(Box::new(status))));
-        self.change(id, |client| {
-            client.is_heartbeat |= client.is_new() && !client.connection.is_link;
-            let sequence = client.add_own_request(Op::Local, now_us, 0);
-            client.complete_verbatim(sequence, vec![frame]);
-        });
     }
 
     /// Ends a link behind the frames that are ready. Call this before a refusal that another node may not

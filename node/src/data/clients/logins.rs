@@ -37,7 +37,7 @@ impl Clients {
         id: RequestId,
         call: Call<'_>,
     ) -> Result<(), Reply> {
-        let Some(client) = self.get(id.client_id) else { return Ok(()) };
+        let Some(client) = self.table.get(id.client_id) else { return Ok(()) };
         commands::check_rights(users, client.mode(id.sequence).login, call.spec, call.command)
     }
 
@@ -48,14 +48,14 @@ impl Clients {
         command: Command<'_>,
     ) -> Option<RequestId> {
         let id = self.add_own_request(client_id, Op::Local, request_bytes(command))?;
-        self.get_mut(client_id)?.deferred = Some(command.to_buf());
+        self.table.get_mut(client_id)?.deferred = Some(command.to_buf());
         self.await_alone(id);
         Some(id)
     }
 
     /// Returns the command behind the barrier, unless its connection was closed meanwhile.
     pub(in crate::data) fn end_barrier(&mut self, id: RequestId) -> Option<CommandBuf> {
-        self.change(id.client_id, |client| {
+        self.table.change(id.client_id, |client| {
             client.complete_verbatim(id.sequence, Vec::new());
             client.alone = None;
             client.deferred.take().filter(|_| !client.closing)

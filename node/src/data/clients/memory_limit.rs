@@ -10,9 +10,8 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::reply_buffer::SharedBytes;
-use super::{Client, ClientId, Clients, LONG_REPLY_BYTES, RequestId, Stage};
+use super::{Client, ClientId, ClientTable, LONG_REPLY_BYTES, RequestId};
 use store::resp::gateway::Position;
-use store::resp::{Reply, ReplyWriter};
 
 /// The node closes a client that reads nothing for this time, while at least `OUT_BYTES_PAUSE`
 /// bytes of replies wait for it (PITFALLS 42).
@@ -34,7 +33,7 @@ const MODEST_BYTES_MAX: usize = 256 << 10;
 const PIPELINE_BYTES_MAX: usize = MODEST_BYTES_MIN / 2;
 
 #[derive(Debug, Default)]
-pub(in crate::data) struct MemoryLimit {
+pub struct MemoryLimit {
     bytes_max: usize,
     bytes: usize,
     /// Number of clients that hold more than `MODEST_BYTES_MIN`.
@@ -121,68 +120,34 @@ impl Client {
     }
 }
 
-impl Clients {
-    /// Sets the memory limit for all connections together; 0 for no limit.
-    pub fn limit_bytes(&mut self, bytes_max: u64) {
-        let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
-        let bytes_max = if bytes_max == 0 { usize::MAX } else { bytes_max };
-        self.budget.relieved |= self.budget.is_reached && bytes_max > self.budget.bytes_max;
-        self.budget.bytes_max = bytes_max;
-        self.budget.count(0, 0);
-    }
-
-    pub fn bytes(&self) -> usize {
-        self.budget.bytes
-    }
-
-    pub fn is_at_limit(&self) -> bool {
-        self.budget.is_reached
-    }
-
-    pub fn bytes_max(&self) -> usize {
-        self.budget.bytes_max
-    }
-
-    /// Whether the replies to a batch have taken far more memory than allowed.
-    pub fn is_far_above_limit(&self) -> bool {
-        self.budget.is_far_above()
-    }
-
+impl ClientTable {
     /// Returns how many bytes the reply to a write of this client may have.
     pub fn room_for_reply_bytes(&self, id: ClientId) -> usize {
         match self.get(id).filter(|client| !client.drops_replies) {
             None => 0,
-            Some(_) if self.is_far_above_limit() => self.short_reply_bytes(id),
-            Some(client) => self.bytes_max().saturating_mul(2).saturating_sub(client.reply_bytes()),
+            Some(_) if self.memory.is_far_above() => self.short_reply_bytes(id),
+            Some(client) => {
+                self.memory.bytes_max().saturating_mul(2).saturating_sub(client.reply_bytes())
+            }
         }
-    }
-
-    /// Stores the reply to an executed write. It is too late to refuse the write. So if the reply had no
-    /// room, the connection is closed, and the client knows that the outcome is unknown.
-    pub fn complete_or_close(&mut self, id: RequestId, reply: &mut ReplyWriter) {
-        if reply.is_complete() {
-            return self.complete_written(id, reply);
-        }
-        if self.get(id.client_id).is_some_and(|client| !client.drops_replies) {
-            self.cut_off(id.client_id, "there is no memory for the reply to its next write");
-        }
-        self.complete(id, &Reply::Null);
     }
 
     /// Asks to send about this many bytes that answer no request. If the client reads too slowly, this
     /// function closes it, because the sender cannot wait for it.
     pub(in crate::data) fn admit_unasked(&mut self, id: ClientId, len_bytes: usize) -> bool {
         let Some(client) = self.get(id).filter(|client| !client.is_closing()) else { return false };
-        let unread_max = if self.is_at_limit() { LONG_REPLY_BYTES } else { UNASKED_BYTES_MAX };
+        let unread_max =
+            if self.memory.is_reached() { LONG_REPLY_BYTES } else { UNASKED_BYTES_MAX };
         let is_short = || len_bytes <= self.short_reply_bytes(id);
-        let takes = client.reply_bytes() < unread_max && (!self.is_far_above_limit() || is_short());
+        let takes =
+            client.reply_bytes() < unread_max && (!self.memory.is_far_above() || is_short());
         if !takes {
             self.cut_off(id, "new messages for it keep arriving");
         }
         takes
     }
 
-    /// Call [`Clients::admit_unasked`] first.
+    /// Call [`ClientTable::admit_unasked`] first.
     pub(in crate::data) fn send_unasked(&mut self, id: ClientId, bytes: &[u8]) {
         self.change(id, |client| client.push_unasked(bytes));
     }
@@ -192,12 +157,7 @@ impl Clients {
         self.room_for_reply_bytes(id).min(UNASKED_BYTES_MAX / 2)
     }
 
-    /// Prepares a message for [`Clients::send_shared`].
-    pub(in crate::data) fn share(&self, bytes: Vec<u8>) -> Arc<SharedBytes> {
-        SharedBytes::new(bytes, &self.budget.shared_bytes)
-    }
-
-    /// Like [`Clients::send_unasked`], but does not copy a long message.
+    /// Like [`ClientTable::send_unasked`], but does not copy a long message.
     pub(in crate::data) fn send_shared(
         &mut self,
         id: ClientId,
@@ -217,7 +177,7 @@ impl Clients {
 
     /// Whether the node reads only short requests of this client.
     pub fn limits_reading(&self, id: ClientId) -> bool {
-        self.budget.is_reached && !self.relief.lets_finish(id)
+        self.memory.is_reached && !self.relief.lets_finish(id)
     }
 
     /// Stores how many more bytes the incomplete request of a client has announced.
@@ -229,12 +189,12 @@ impl Clients {
 
     /// Announced bytes count here, so that a long request waits in its socket and takes no share.
     pub(super) fn is_modest(&self, client: &Client) -> bool {
-        client.memory.counted_bytes + client.memory.announced_bytes < self.budget.modest_bytes_max()
+        client.memory.counted_bytes + client.memory.announced_bytes < self.memory.modest_bytes_max()
     }
 
     fn modest_room_bytes(&self, id: ClientId) -> usize {
         let bytes = self.get(id).map_or(usize::MAX, |client| client.memory.counted_bytes);
-        self.budget.modest_bytes_max().saturating_sub(bytes)
+        self.memory.modest_bytes_max().saturating_sub(bytes)
     }
 
     /// Returns how long the next reply to this client may be at the memory limit.
@@ -244,18 +204,12 @@ impl Clients {
 
     /// Whether the memory limit allows a request of this client with a short reply.
     pub fn has_memory_for_short_reply(&self, id: ClientId) -> bool {
-        !self.budget.is_reached || self.modest_room_bytes(id) > 0
+        !self.memory.is_reached || self.modest_room_bytes(id) > 0
     }
 
     /// Whether the memory limit lets a read or a transaction of this client join a batch.
     pub(in crate::data) fn has_memory_for_value(&self, id: ClientId) -> bool {
-        self.has_memory_for_short_reply(id) || self.budget.allows_one_reply
-    }
-
-    /// Call this when a read or a transaction joins a batch.
-    pub(in crate::data) fn expect_value(&mut self, id: RequestId, reply_bytes: usize) {
-        self.budget.allows_one_reply &= self.has_memory_for_short_reply(id.client_id);
-        self.set_stage(id, Stage::ValueInBatch, reply_bytes);
+        self.has_memory_for_short_reply(id) || self.memory.allows_one_reply
     }
 
     /// Asks to make a long reply to this request now. At the memory limit, this is
@@ -263,7 +217,7 @@ impl Clients {
     pub fn admit_long_reply(&mut self, id: RequestId) -> bool {
         let client = self.get(id.client_id);
         let has_room = client.is_some_and(|client| client.has_room_for_reply(id.sequence));
-        has_room && (!self.budget.is_reached || std::mem::take(&mut self.budget.allows_one_reply))
+        has_room && (!self.memory.is_reached || std::mem::take(&mut self.memory.allows_one_reply))
     }
 
     /// Call this whenever the memory of the connection may have changed.
@@ -271,19 +225,10 @@ impl Clients {
         self.update(id, |_| ());
     }
 
-    /// Call this after [`SharedBytes`] were made or dropped that no connection has.
-    pub(in crate::data) fn recount_shared(&mut self) {
-        self.budget.count(0, 0);
-    }
-
-    pub fn take_relieved(&mut self) -> bool {
-        std::mem::take(&mut self.budget.relieved)
-    }
-
     /// Whether clients may be waiting because of the memory limit. The event loop must then run a
     /// tick soon, which closes connections or lets the node read again.
     pub fn wait_for_tick(&self) -> bool {
-        self.budget.is_reached || self.relief.is_evicting() || self.budget.relieved
+        self.memory.is_reached || self.relief.is_evicting() || self.memory.relieved
     }
 
     /// Closes a client that has left many replies, or its last ones, unread for too long.
@@ -299,9 +244,9 @@ impl Clients {
 
     /// Closes this client's connection, and frees the memory that it held.
     pub(in crate::data) fn cut_off(&mut self, id: ClientId, why_now: &str) {
-        self.budget.evictions += 1;
+        self.memory.evictions += 1;
         if self.get(id).is_some_and(|client| client.subscribed_bytes > 0) {
-            self.budget.subscriber_evictions += 1;
+            self.memory.subscriber_evictions += 1;
         }
         self.change(id, |client| {
             let because = client.why_it_holds();
@@ -314,16 +259,6 @@ impl Clients {
             (client.queue, client.watches) = Default::default();
             client.dismiss_now();
         });
-    }
-
-    /// Returns how many connections were closed to free memory.
-    pub fn evictions(&self) -> u64 {
-        self.budget.evictions
-    }
-
-    /// Returns how many of the [`Clients::evictions`] were subscribers.
-    pub fn subscriber_evictions(&self) -> u64 {
-        self.budget.subscriber_evictions
     }
 
     /// Stores the time of the client's last progress. Called after bytes were sent to it, and when
@@ -349,8 +284,54 @@ impl Clients {
 }
 
 impl MemoryLimit {
-    fn is_far_above(&self) -> bool {
+    /// Sets the memory limit for all connections together; 0 for no limit.
+    pub fn limit_bytes(&mut self, bytes_max: u64) {
+        let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+        let bytes_max = if bytes_max == 0 { usize::MAX } else { bytes_max };
+        self.relieved |= self.is_reached && bytes_max > self.bytes_max;
+        self.bytes_max = bytes_max;
+        self.count(0, 0);
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    pub fn is_reached(&self) -> bool {
+        self.is_reached
+    }
+
+    /// Whether the replies to a batch have taken far more memory than allowed.
+    pub fn is_far_above(&self) -> bool {
         self.bytes / 3 * 2 > self.bytes_max
+    }
+
+    /// Prepares a message for [`ClientTable::send_shared`].
+    pub(in crate::data) fn share(&self, bytes: Vec<u8>) -> Arc<SharedBytes> {
+        SharedBytes::new(bytes, &self.shared_bytes)
+    }
+
+    /// Call this after [`SharedBytes`] were made or dropped that no connection has.
+    pub(in crate::data) fn recount_shared(&mut self) {
+        self.count(0, 0);
+    }
+
+    pub fn take_relieved(&mut self) -> bool {
+        std::mem::take(&mut self.relieved)
+    }
+
+    /// Returns how many connections were closed to free memory.
+    pub fn evictions(&self) -> u64 {
+        self.evictions
+    }
+
+    /// Returns how many of the [`MemoryLimit::evictions`] were subscribers.
+    pub fn subscriber_evictions(&self) -> u64 {
+        self.subscriber_evictions
     }
 
     /// A client with less memory than this is modest. The clients get equal shares of a further quarter of

@@ -7,7 +7,7 @@
 //! 3. If only modest clients make progress for a while, the node closes the inactive clients that hold the
 //!    most memory, until half of the limit is free. With less, the limit would soon be reached again.
 
-use super::{Client, ClientId, Clients};
+use super::{Client, ClientId, ClientTable};
 
 /// Active clients make progress more often than this.
 const NO_PROGRESS_US: u64 = 200_000;
@@ -66,7 +66,7 @@ impl Relief {
     }
 }
 
-impl Clients {
+impl ClientTable {
     /// Call this when a client that is not modest has made progress.
     pub(in crate::data) fn note_progress(&mut self) {
         self.relief.progress_us = self.relief.clock_us;
@@ -77,14 +77,14 @@ impl Clients {
         let passed_us =
             now_us.saturating_sub(std::mem::replace(&mut self.relief.advanced_us, now_us));
         self.relief.clock_us += passed_us.min(ITERATION_US_MAX);
-        if self.is_at_limit() {
+        if self.memory.is_reached() {
             self.follow_finisher();
             self.choose_finisher();
             self.relief.is_evicting |= self.is_stuck();
         } else {
             self.note_progress();
             self.relief.finisher = None;
-            self.relief.is_evicting &= self.bytes() >= self.bytes_max() / 2;
+            self.relief.is_evicting &= self.memory.bytes() >= self.memory.bytes_max() / 2;
             if !self.relief.is_evicting {
                 return None;
             }
@@ -95,11 +95,11 @@ impl Clients {
         if self.relief.is_evicting && most.is_none() {
             // A client with long replies soon reads them, or is closed.
             let will_free = |client: &Client| client.has_unsent() && !self.is_modest(client);
-            self.budget.allows_one_reply = !self.by_id.values().any(will_free);
+            self.memory.allows_one_reply = !self.by_id.values().any(will_free);
         }
         let (_, id) = most?;
         let because = self.get(id)?.why_it_holds();
-        let (bytes, bytes_max) = (self.bytes(), self.bytes_max());
+        let (bytes, bytes_max) = (self.memory.bytes(), self.memory.bytes_max());
         self.cut_off(
             id,
             &format!("all clients together use {bytes} of {bytes_max} bytes (clients_bytes_max)"),
@@ -134,7 +134,7 @@ impl Clients {
 
     /// Chooses the client that has waited longest with an incomplete request. Short requests come first.
     fn choose_finisher(&mut self) {
-        if self.relief.finisher.is_some() || self.is_far_above_limit() {
+        if self.relief.finisher.is_some() || self.memory.is_far_above() {
             return;
         }
         let waits = |client: &Client| {
@@ -158,7 +158,7 @@ impl Clients {
         let works =
             |client: &Client| (client.is_at_work() || client.has_held()) && !self.is_modest(client);
         match self.relief.clock_us - self.relief.progress_us {
-            _ if self.budget.modest_bytes_max() == 0 => true,
+            _ if self.memory.modest_bytes_max() == 0 => true,
             ..NO_PROGRESS_US => false,
             NO_PROGRESS_AT_WORK_US.. => true,
             _ if self.relief.finisher.is_some_and(|finisher| finisher.has_progressed) => false,
@@ -169,9 +169,9 @@ impl Clients {
     fn is_overdue(&self, id: ClientId, client: &Client) -> bool {
         let Relief { clock_us, is_evicting, finisher, .. } = self.relief;
         let idle_us = clock_us - client.memory.active_us;
-        let is_large = client.evictable_bytes() > self.budget.modest_bytes_max();
+        let is_large = client.evictable_bytes() > self.memory.modest_bytes_max();
         let is_urgent =
-            is_evicting || (is_large && client.has_unsent() && self.is_far_above_limit());
+            is_evicting || (is_large && client.has_unsent() && self.memory.is_far_above());
         let reads_nothing = is_large && client.has_unsent() && idle_us >= NO_PROGRESS_AT_WORK_US;
         let sends_too_little = self.relief.lets_finish(id)
             && finisher.is_some_and(|it| clock_us - it.progress_us >= NO_PROGRESS_AT_WORK_US);

@@ -11,7 +11,7 @@ use store::resp::gateway::{Frame, Position};
 
 use super::{Messages, change_of, check_size, missed};
 use crate::data::batching::{Batches, UpdateCause};
-use crate::data::clients::{ClientId, Clients, RequestId, Resume, Stage};
+use crate::data::clients::{ClientId, ClientTable, Clients, RequestId, Resume, Stage};
 
 /// Time between two positions for a subscriber, if the log has advanced.
 const POSITION_US: u64 = 1_000_000;
@@ -46,12 +46,12 @@ impl Messages {
                 update.push(change, name);
             }
         }
-        if let Err(error) = check_size(clients, &update) {
+        if let Err(error) = check_size(&clients.statistics, &update) {
             return clients.complete(id, &error);
         }
         clients.set_stage(id, Stage::InBatch, 0);
         self.log_update(
-            clients,
+            &clients.table,
             batches,
             id,
             &update,
@@ -76,21 +76,21 @@ impl Messages {
                 self.subscribers.of_mut(topic).add(client_id, name);
             }
         }
-        self.count_subscriptions(clients, client_id);
+        self.count_subscriptions(&mut clients.table, client_id);
         // The rules may have changed since the request arrived.
         if let Err(error) =
             rule!(ResumeNeedsRights, resume.check_rights(clients, users, id), instead_of = Ok(()))
         {
-            self.unsubscribe_all(clients, client_id);
+            self.unsubscribe_all(&mut clients.table, client_id);
             return clients.complete(id, &error);
         }
-        let bytes_max = clients.missed_bytes_max(client_id);
-        let frames = clients.get(client_id).and_then(|client| {
+        let bytes_max = clients.table.missed_bytes_max(client_id);
+        let frames = clients.table.get(client_id).and_then(|client| {
             let protocol = client.connection.protocol;
             missed::frames(&self.ring, &self.subscribers, client_id, resume, protocol, bytes_max)
         });
         let Some(mut frames) = frames else {
-            self.unsubscribe_all(clients, client_id);
+            self.unsubscribe_all(&mut clients.table, client_id);
             return clients.complete_frame(id, &Frame::Unknown);
         };
         Frame::Position(self.ring.end()).put(&mut frames);
@@ -99,7 +99,7 @@ impl Messages {
     }
 
     /// Call this at each tick. Otherwise the position of an idle subscriber would fall out of the rings.
-    pub(in crate::data) fn announce_position(&mut self, clients: &mut Clients) {
+    pub(in crate::data) fn announce_position(&mut self, clients: &mut ClientTable) {
         let (position, quarter_count) = (self.ring.end(), self.ring.quarter_count());
         let last = &self.announcement;
         let pause_us =
@@ -113,7 +113,7 @@ impl Messages {
         }
     }
 
-    pub(super) fn send_position(&self, clients: &mut Clients, id: ClientId) {
+    pub(super) fn send_position(&self, clients: &mut ClientTable, id: ClientId) {
         if !clients.is_link(id) {
             return;
         }

@@ -6,7 +6,7 @@ use store::resp::gateway::Position;
 use store::resp::{Protocol, ReplyWriter};
 use store::{Publication, Topic};
 
-use crate::data::clients::{ClientId, Clients};
+use crate::data::clients::{ClientId, ClientTable};
 use crate::data::name_index::NameIndex;
 
 /// An index for each topic.
@@ -49,7 +49,7 @@ impl Subscribers {
         message: &Publication,
         position: Option<Position>,
         pattern: Option<&[u8]>,
-        clients: &mut Clients,
+        clients: &mut ClientTable,
     ) -> u64 {
         let (topic, name) = match pattern {
             Some(pattern) => (Topic::Pattern, pattern),
@@ -64,7 +64,7 @@ impl Subscribers {
             let protocol = clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();
             let bytes = if protocol == Protocol::Resp2 { &mut in_resp2 } else { &mut in_resp3 };
             let bytes = bytes.get_or_insert_with(|| {
-                clients.share(encode(
+                clients.memory.share(encode(
                     message.topic,
                     pattern,
                     &message.channel,

@@ -72,7 +72,10 @@ fn new_links_neither_displace_nor_delay_the_heartbeat_of_their_gateway() {
         let mut heartbeat = TcpStream::connect(address).await.expect("it listens");
         beat(&mut heartbeat).await;
         let _links = [(); 20].map(|()| std::net::TcpStream::connect(address).expect("it listens"));
-        until(&alone.handle, |it| it.data.clients.activity.totals.connections_received == 21).await;
+        until(&alone.handle, |it| {
+            it.data.clients.statistics.activity.totals.connections_received == 21
+        })
+        .await;
         // No stranger from this address gets a turn while the test holds this lock.
         let socket = alone.handle.thread.borrow().connections.sockets.values().next().cloned();
         let socket = socket.expect("a connection");

@@ -56,14 +56,14 @@ fn strangers_that_never_read_get_few_replies() {
             strangers.push(connect(address).await);
         }
         until(&alone.handle, |thread| {
-            thread.data.clients.activity.totals.connections_received == STRANGERS as u64
+            thread.data.clients.statistics.activity.totals.connections_received == STRANGERS as u64
         })
         .await;
         let are_closed = || {
             let thread = alone.handle.thread.borrow();
-            let clients = thread.data.clients.iter();
+            let clients = thread.data.clients.table.iter();
             let bytes: usize = clients.map(|(_, client)| client.reply_bytes()).sum();
-            assert_eq!(thread.data.clients.bytes(), 0, "they take memory from users");
+            assert_eq!(thread.data.clients.table.memory.bytes(), 0, "they take memory from users");
             assert!(bytes < BYTES_MAX, "{STRANGERS} strangers hold {bytes} bytes");
             thread.connections.sockets.is_empty()
         };
@@ -141,7 +141,8 @@ fn remove_user_with_waiting_requests(last_request: &str) {
         let requests = "GET big\r\n".repeat(200) + "SET planted 1\r\n" + last_request;
         removed.write_all(requests.as_bytes()).await.expect("it is open");
         let is_stuck = |client: &Client| client.has_held() && !client.reads_replies();
-        until(&alone.handle, |thread| thread.data.clients.iter().any(|(_, it)| is_stuck(it))).await;
+        until(&alone.handle, |thread| thread.data.clients.table.iter().any(|(_, it)| is_stuck(it)))
+            .await;
         alone.administer("user", &["remove", "1", "app"]).await.expect("it exists");
         let _ = removed.read_to_end(&mut Vec::new()).await;
         alone.handle.thread.borrow_mut().set_open(true);
@@ -165,7 +166,7 @@ fn many_new_connections_do_not_displace_an_old_one_of_another_address() {
             flood.push(connect(address).await);
         }
         until(&alone.handle, |thread| {
-            thread.data.clients.activity.totals.connections_received == 31
+            thread.data.clients.statistics.activity.totals.connections_received == 31
         })
         .await;
         assert_eq!(ask(&mut old, "PING\r\n").await, "+PONG\r\n");
@@ -246,7 +247,7 @@ fn new_connections_displace_idle_strangers_and_not_each_other() {
             idle.push(socket.connect(address).await.expect("it listens"));
         }
         until(&alone.handle, |thread| {
-            thread.data.clients.activity.totals.connections_received == 16
+            thread.data.clients.statistics.activity.totals.connections_received == 16
         })
         .await;
         tokio::time::sleep(Duration::from_millis(1_100)).await;
@@ -271,7 +272,7 @@ fn stranger_without_a_complete_request_is_disconnected() {
         let (mut trickling, mut blank) = (connect(address).await, connect(address).await);
         let count = || alone.handle.thread.borrow().connections.sockets.len();
         until(&alone.handle, |thread| {
-            thread.data.clients.activity.totals.connections_received == 5
+            thread.data.clients.statistics.activity.totals.connections_received == 5
         })
         .await;
         // Let the time limit of a minute end after `IDLE_MAX`.
@@ -301,8 +302,18 @@ fn new_connections_wait_for_the_event_loop_and_for_other_strangers() {
     const CONNECTIONS: u64 = 100;
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let (address, scheduler) = (listen_with_user(alone).await, &alone.handle.scheduler);
-        let received =
-            || alone.handle.thread.borrow().data.clients.activity.totals.connections_received;
+        let received = || {
+            alone
+                .handle
+                .thread
+                .borrow()
+                .data
+                .clients
+                .statistics
+                .activity
+                .totals
+                .connections_received
+        };
         let pass = scheduler.enter().await;
         let connect = |_| std::net::TcpStream::connect(address).expect("it listens");
         let stranger = async {
@@ -324,7 +335,7 @@ fn new_connections_wait_for_the_event_loop_and_for_other_strangers() {
         };
         let ((), _flood) = tokio::join!(biased; stranger, flood);
         until(&alone.handle, |thread| {
-            thread.data.clients.activity.totals.connections_received == CONNECTIONS
+            thread.data.clients.statistics.activity.totals.connections_received == CONNECTIONS
         })
         .await;
     });
@@ -338,7 +349,7 @@ fn login_that_has_arrived_passes_the_strangers_of_its_address() {
         let address = listen_with_user(alone).await;
         let _other = connect(address).await;
         until(&alone.handle, |thread| {
-            thread.data.clients.activity.totals.connections_received == 1
+            thread.data.clients.statistics.activity.totals.connections_received == 1
         })
         .await;
         let other = alone.handle.thread.borrow().connections.sockets.values().next().cloned();
@@ -360,7 +371,7 @@ fn logout_displaces_a_stranger_if_there_are_too_many() {
             strangers.push(connect(address).await);
         }
         until(&alone.handle, |thread| {
-            thread.data.clients.activity.totals.connections_received == 1_001
+            thread.data.clients.statistics.activity.totals.connections_received == 1_001
         })
         .await;
         assert_eq!(ask(&mut user, "RESET\r\n").await, "+RESET\r\n");

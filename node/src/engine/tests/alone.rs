@@ -81,7 +81,7 @@ impl Alone {
 
     fn write(&mut self, bytes: usize) -> Result<(), Error> {
         let state = |id| ConnectionState::new(id, String::new(), String::new(), true, 0);
-        let client = self.engine.data.clients.open(state);
+        let client = self.engine.data.clients.table.open(state);
         self.engine.data.command(
             self.now,
             client,

@@ -119,7 +119,7 @@ fn transaction_of_a_greedy_client_joins_no_batch_at_the_memory_limit() {
     node.ask(client, &[b"SETRANGE", b"k", b"1500000", b"x"]);
     node.ask(client, &[b"GETEX", b"k"]);
     node.turn();
-    node.engine.data.clients.limit_bytes(1 << 20);
+    node.engine.data.clients.table.memory.limit_bytes(1 << 20);
     for words in [&[&b"MULTI"[..]][..], &[b"INCR", b"n"], &[b"EXEC"]] {
         node.ask(client, words);
     }

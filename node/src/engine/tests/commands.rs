@@ -67,8 +67,11 @@ fn select_in_a_transaction_takes_effect_only_if_it_is_executed() {
     for line in lines.split("; ") {
         node.ask(client, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
     }
-    assert!(!node.engine.data.clients.has_room(client), "the next request needs its database");
+    assert!(
+        !node.engine.data.clients.table.has_room(client),
+        "the next request needs its database"
+    );
     assert!(node.run(other, "GET k").0.ends_with("in0\r\n"));
-    assert!(node.engine.data.clients.has_room(client));
+    assert!(node.engine.data.clients.table.has_room(client));
     assert!(node.run(client, "GET k").0.ends_with("in1\r\n"));
 }

@@ -21,10 +21,10 @@ impl Writer {
     }
 
     fn send_more(&mut self, node: &mut TestNode) {
-        if self.sent_bytes < self.stops_at && node.engine.data.clients.has_room(self.id) {
+        if self.sent_bytes < self.stops_at && node.engine.data.clients.table.has_room(self.id) {
             self.sent_bytes += READ_BYTES;
-            node.engine.data.clients.received(self.id, self.sent_bytes % WRITE_BYTES);
-            node.engine.data.clients.announced(self.id, WRITE_BYTES - self.sent_bytes);
+            node.engine.data.clients.table.received(self.id, self.sent_bytes % WRITE_BYTES);
+            node.engine.data.clients.table.announced(self.id, WRITE_BYTES - self.sent_bytes);
             if self.sent_bytes == WRITE_BYTES {
                 node.ask(self.id, &[b"SET", b"written", &vec![b'v'; WRITE_BYTES]]);
             }
@@ -36,7 +36,7 @@ impl TestNode {
     /// Returns a node with the limit and the key `long`, and a client.
     fn with_limit() -> (TestNode, ClientId) {
         let (mut node, client) = TestNode::single();
-        node.engine.data.clients.limit_bytes(LIMIT_BYTES as u64);
+        node.engine.data.clients.table.memory.limit_bytes(LIMIT_BYTES as u64);
         node.ask(client, &[b"SET", b"long", &vec![b'v'; WRITE_BYTES]]);
         node.turn();
         node.read(client);
@@ -46,7 +46,7 @@ impl TestNode {
     /// Runs one iteration after this time. Returns the client that the node has closed.
     pub(super) fn pass_and_evict(&mut self, us: u64) -> Option<ClientId> {
         self.pass(us);
-        let (gone, _) = self.engine.data.clients.evict(self.now.mono_us)?;
+        let (gone, _) = self.engine.data.clients.table.evict(self.now.mono_us)?;
         self.engine.data.close(gone);
         Some(gone)
     }
@@ -72,7 +72,7 @@ fn long_writes_that_exceed_the_limit_together_finish_in_turns() {
         for writer in &mut writers {
             writer.send_more(&mut node);
         }
-        assert!(node.engine.data.clients.bytes() <= LIMIT_BYTES + WRITE_BYTES);
+        assert!(node.engine.data.clients.table.memory.bytes() <= LIMIT_BYTES + WRITE_BYTES);
         assert_eq!(node.pass_and_evict(if tick % 100 == 0 { 3_000_000 } else { 5_000 }), None);
     }
     for writer in writers {
@@ -97,19 +97,19 @@ fn normal_client_never_waits_for_greedy_ones_that_reconnect() {
         }
         // For a while, the machine has little free memory.
         let limit_bytes = if (200..400).contains(&tick) { LIMIT_BYTES / 2 } else { LIMIT_BYTES };
-        node.engine.data.clients.limit_bytes(limit_bytes as u64);
-        was_far_above |= node.engine.data.clients.is_far_above_limit();
+        node.engine.data.clients.table.memory.limit_bytes(limit_bytes as u64);
+        was_far_above |= node.engine.data.clients.table.memory.is_far_above();
         let get = format!("$6000\r\n{value}\r\n");
         for (words, reply) in
             [(&[&b"SET"[..], b"k", value.as_bytes()][..], "+OK\r\n"), (&[b"GET", b"k"], &get)]
         {
-            node.engine.data.clients.progressed(normal);
-            assert!(node.engine.data.clients.has_room(normal), "in tick {tick}");
+            node.engine.data.clients.table.progressed(normal);
+            assert!(node.engine.data.clients.table.has_room(normal), "in tick {tick}");
             node.ask(normal, words);
             node.turn();
             assert!(node.read_text(normal) == reply, "in tick {tick}");
         }
-        assert!(node.engine.data.clients.bytes() < 2 * LIMIT_BYTES, "in tick {tick}");
+        assert!(node.engine.data.clients.table.memory.bytes() < 2 * LIMIT_BYTES, "in tick {tick}");
     }
     assert!(was_far_above);
 }
@@ -134,12 +134,12 @@ fn progress_of_a_writer_does_not_save_clients_that_read_nothing() {
 fn waiting_long_requests_leave_the_share_to_short_ones() {
     let (mut node, normal) = TestNode::with_limit();
     let holder = node.connect();
-    node.engine.data.clients.received(holder, LIMIT_BYTES);
+    node.engine.data.clients.table.received(holder, LIMIT_BYTES);
     let waiting = [(); 500].map(|()| (node.connect(), WRITE_BYTES));
     let clients = &mut node.engine.data.clients;
     for (id, bytes) in waiting.into_iter().chain([(normal, 100_000)]) {
-        clients.received(id, 1_000);
-        clients.announced(id, bytes);
-        assert_eq!(clients.has_room(id), id == normal);
+        clients.table.received(id, 1_000);
+        clients.table.announced(id, bytes);
+        assert_eq!(clients.table.has_room(id), id == normal);
     }
 }

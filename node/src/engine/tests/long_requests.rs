@@ -102,7 +102,7 @@ fn reads_of_a_closed_connection_are_dropped() {
 fn replies_use_the_protocol_of_their_requests() {
     let (mut node, client) = TestNode::single();
     node.ask(client, &[b"GETSET", b"k", b"v"]);
-    let connection = &mut node.engine.data.clients.get_mut(client).expect("open").connection;
+    let connection = &mut node.engine.data.clients.table.get_mut(client).expect("open").connection;
     connection.protocol = Protocol::Resp3;
     node.ask(client, &[b"GET", b"missing"]);
     node.turn();
@@ -121,7 +121,7 @@ fn read_in_a_batch_is_not_the_last_write_of_its_client() {
     node.ask(client, &[b"GET", b"own"]);
     node.turn();
     assert_eq!(node.read(client), b"+OK\r\n$1\r\nv\r\n");
-    let last_write_slot = node.engine.data.clients.get(client).expect("open").last_write_slot;
+    let last_write_slot = node.engine.data.clients.table.get(client).expect("open").last_write_slot;
     assert_eq!(Slot(last_write_slot), write_slot);
 }
 
@@ -230,7 +230,7 @@ fn repeated_fields_count_for_the_memory_of_clients() {
     ] {
         let (mut node, writer) = TestNode::single();
         node.engine.data.store.set_version(2);
-        node.engine.data.clients.limit_bytes(16 << 20);
+        node.engine.data.clients.table.memory.limit_bytes(16 << 20);
         node.ask(writer, &[b"HSET", b"h", b"f", &[b'v'; 5_000]]);
         if is_applied {
             node.turn();
@@ -241,7 +241,7 @@ fn repeated_fields_count_for_the_memory_of_clients() {
             node.ask(client, read);
         }
         node.turn();
-        let bytes = node.engine.data.clients.bytes();
+        let bytes = node.engine.data.clients.table.memory.bytes();
         assert!(bytes < 48 << 20, "{bytes} bytes");
     }
 }
@@ -286,7 +286,8 @@ fn unread_replies_cost_an_iteration_nothing() {
     assert!(turns.is_some_and(|turns| turns <= greedy.len() + 2), "after {turns:?} turns");
     node.turn();
     assert!(!node.effects.more);
-    let held = greedy.iter().map(|client| node.engine.data.clients.get(*client).expect("open"));
+    let held =
+        greedy.iter().map(|client| node.engine.data.clients.table.get(*client).expect("open"));
     assert!(held.clone().all(|client| client.count_in(Stage::Read) > 180));
     assert!(
         held.map(crate::data::clients::Client::reply_bytes).sum::<usize>() < 20 * 10 * VALUE_BYTES

@@ -52,12 +52,12 @@ impl TestNode {
 #[test]
 fn idle_client_keeps_no_memory_of_its_pipeline() {
     let (mut node, client) = TestNode::single();
-    let before = node.engine.data.clients.bytes();
+    let before = node.engine.data.clients.table.memory.bytes();
     (0..500).for_each(|_| node.ask(client, &[b"EXISTS", b"a"]));
     node.turn();
     assert_eq!(node.read(client).len(), 500 * ":0\r\n".len());
-    node.engine.data.clients.recount(client);
-    assert!(node.engine.data.clients.bytes() <= before);
+    node.engine.data.clients.table.recount(client);
+    assert!(node.engine.data.clients.table.memory.bytes() <= before);
 }
 
 /// The key `y` is still empty when the writes join their batch.
@@ -65,7 +65,7 @@ fn idle_client_keeps_no_memory_of_its_pipeline() {
 fn writes_that_return_a_renamed_value_stay_near_the_memory_limit() {
     let (mut node, greedy) = TestNode::single();
     let other = node.connect();
-    node.engine.data.clients.limit_bytes(4 * MIB as u64);
+    node.engine.data.clients.table.memory.limit_bytes(4 * MIB as u64);
     node.ask(greedy, &[b"SET", b"b", &vec![b'v'; MIB]]);
     assert_eq!(node.answers(greedy), ["+OK"]);
     node.ask(greedy, &[b"RENAME", b"b", b"y"]);
@@ -73,8 +73,8 @@ fn writes_that_return_a_renamed_value_stay_near_the_memory_limit() {
     node.ask(other, &[b"INCR", b"n"]);
     node.turn();
     let clients = &node.engine.data.clients;
-    assert!(clients.bytes() < 8 * MIB, "{} bytes", clients.bytes());
-    assert!(clients.get(greedy).unwrap().has_ended());
+    assert!(clients.table.memory.bytes() < 8 * MIB, "{} bytes", clients.table.memory.bytes());
+    assert!(clients.table.get(greedy).unwrap().has_ended());
     assert_eq!(node.answers(other), [":1"]);
 }
 
@@ -134,13 +134,13 @@ fn a_store_that_is_full_refuses_what_grows_however_little_asks_for_much() {
 fn replies_to_a_batch_stay_near_the_memory_limit() {
     for lines in [&["GETEX k"][..], &["MULTI", "GET k", "EXEC"]] {
         let (mut node, client) = TestNode::single();
-        node.engine.data.clients.limit_bytes(32 * MIB as u64);
+        node.engine.data.clients.table.memory.limit_bytes(32 * MIB as u64);
         node.ask(client, &[b"SETRANGE", b"k", b"8388000", b"x"]);
         for line in lines.repeat(32).into_iter().chain(["SET last 1"]) {
             node.ask(client, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
         }
         node.turn();
-        assert!(node.engine.data.clients.get(client).expect("open").has_ended());
+        assert!(node.engine.data.clients.table.get(client).expect("open").has_ended());
         assert!(node.waiting_bytes(client) < MIB);
         assert_eq!(node.engine.data.store.peek(b"last"), b"1");
     }
@@ -269,7 +269,7 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
     const BUDGET: usize = 32 * MIB;
     let mut node = TestNode::new(1);
     node.pass(500_000);
-    node.engine.data.clients.limit_bytes(BUDGET as u64);
+    node.engine.data.clients.table.memory.limit_bytes(BUDGET as u64);
     let good = node.connect();
     node.ask(good, &[b"SET", b"k", &vec![b'v'; MIB]]);
     node.turn();
@@ -284,8 +284,8 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
     let (mut evicted, mut received, mut most) = (0, 0, 0);
     for _ in 0..1_500 {
         node.pass(5_000);
-        most = most.max(node.engine.data.clients.bytes());
-        if let Some((gone, because)) = node.engine.data.clients.evict(node.now.mono_us) {
+        most = most.max(node.engine.data.clients.table.memory.bytes());
+        if let Some((gone, because)) = node.engine.data.clients.table.evict(node.now.mono_us) {
             assert_ne!(gone, good);
             assert_eq!(because, "the client does not read its replies");
             // The test closes the client here. In a real node, the task of its connection does
@@ -294,7 +294,7 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
             evicted += 1;
         }
         received += node.read(good).len();
-        node.engine.data.clients.recount(good);
+        node.engine.data.clients.table.recount(good);
     }
     // The node checks the limit before it makes a reply. So the memory may exceed the limit by one
     // reply.
@@ -302,7 +302,7 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
     assert!(most >= BUDGET, "{most} bytes");
     assert!(evicted > 50, "{evicted} were closed");
     assert_eq!(received, MIB + "$1048576\r\n\r\n".len());
-    assert!(node.engine.data.clients.has_room(good), "there is room again");
+    assert!(node.engine.data.clients.table.has_room(good), "there is room again");
 }
 
 /// Greedy clients hold all memory for clients. A modest one is served without delay, and its progress
@@ -310,7 +310,7 @@ fn clients_that_do_not_read_take_no_more_together_than_they_may() {
 #[test]
 fn modest_client_does_not_notice_greedy_ones() {
     let (mut node, modest) = TestNode::single();
-    node.engine.data.clients.limit_bytes(32 * MIB as u64);
+    node.engine.data.clients.table.memory.limit_bytes(32 * MIB as u64);
     node.ask(modest, &[b"SET", b"long", &vec![b'v'; 500_000]]);
     node.answers(modest);
     for greedy in [(); 10].map(|()| node.connect()) {
@@ -318,25 +318,25 @@ fn modest_client_does_not_notice_greedy_ones() {
     }
     for count in 1..500 {
         node.pass(5_000);
-        if let Some((gone, _)) = node.engine.data.clients.evict(node.now.mono_us) {
+        if let Some((gone, _)) = node.engine.data.clients.table.evict(node.now.mono_us) {
             node.engine.data.close(gone);
         }
-        assert!(node.engine.data.clients.has_room(modest));
+        assert!(node.engine.data.clients.table.has_room(modest));
         node.ask(modest, &[b"INCR", b"n"]);
         node.ask(modest, &[b"EXISTS", b"n"]);
         assert_eq!(node.answers(modest), [format!(":{count}"), ":1".to_owned()]);
         node.ask(modest, &[b"EXISTS", b"n"]);
         assert_eq!(node.answers(modest), [":1"]);
     }
-    assert!(node.engine.data.clients.evictions() > 0);
+    assert!(node.engine.data.clients.table.memory.evictions() > 0);
 }
 
 #[test]
 fn idle_connections_do_not_use_up_a_small_limit() {
     let (mut node, client) = TestNode::single();
-    node.engine.data.clients.limit_bytes(65_536);
+    node.engine.data.clients.table.memory.limit_bytes(65_536);
     (0..1_000).for_each(|_| _ = node.connect());
-    assert!(node.engine.data.clients.has_room(client));
+    assert!(node.engine.data.clients.table.has_room(client));
 }
 
 /// PITFALLS 45: a client has sent half a command. This node has stopped reading from the client,
@@ -346,15 +346,15 @@ fn idle_connections_do_not_use_up_a_small_limit() {
 fn client_is_not_closed_while_the_node_does_not_read() {
     let mut node = TestNode::new(3);
     node.lead_under_a_lease();
-    node.engine.data.clients.limit_bytes(4 * MIB as u64);
+    node.engine.data.clients.table.memory.limit_bytes(4 * MIB as u64);
     let (writer, begun) = (node.connect(), node.connect());
     node.ask(writer, &[b"SET", b"k", &vec![b'v'; 3 * MIB]]);
-    node.engine.data.clients.received(begun, MIB);
-    assert!(!node.engine.data.clients.has_room(begun));
+    node.engine.data.clients.table.received(begun, MIB);
+    assert!(!node.engine.data.clients.table.has_room(begun));
     for _ in 0..100 {
         // The other client's write stays in progress, because no other node accepts it.
         node.pass(10_000);
-        assert_eq!(node.engine.data.clients.evict(node.now.mono_us), None);
+        assert_eq!(node.engine.data.clients.table.evict(node.now.mono_us), None);
     }
     assert_eq!((0..110).find_map(|_| node.pass_and_evict(10_000)), Some(begun));
 }
@@ -364,16 +364,16 @@ fn client_is_not_closed_while_the_node_does_not_read() {
 #[test]
 fn strangers_do_not_use_up_the_memory_of_users() {
     let mut node = TestNode::new(1);
-    node.engine.data.clients.limit_bytes(4 * MIB as u64);
+    node.engine.data.clients.table.memory.limit_bytes(4 * MIB as u64);
     let state = |id| ConnectionState::new(id, "c:1".into(), "b:1".into(), false, 0);
     for _ in 0..1_000 {
-        let stranger = node.engine.data.clients.open(state);
-        node.engine.data.clients.received(stranger, 16 << 10);
+        let stranger = node.engine.data.clients.table.open(state);
+        node.engine.data.clients.table.received(stranger, 16 << 10);
     }
-    assert!(!node.engine.data.clients.is_at_limit());
-    let logged_out = node.engine.data.clients.open(state);
-    node.engine.data.clients.received(logged_out, 7 * MIB);
-    assert!(node.engine.data.clients.is_at_limit());
+    assert!(!node.engine.data.clients.table.memory.is_reached());
+    let logged_out = node.engine.data.clients.table.open(state);
+    node.engine.data.clients.table.received(logged_out, 7 * MIB);
+    assert!(node.engine.data.clients.table.memory.is_reached());
 }
 
 /// Many clients have sent only a part of a long command, and reach the memory limit together. The
@@ -382,19 +382,19 @@ fn strangers_do_not_use_up_the_memory_of_users() {
 fn incomplete_commands_have_a_common_limit() {
     let mut node = TestNode::new(1);
     node.pass(500_000);
-    node.engine.data.clients.limit_bytes(32 << 20);
+    node.engine.data.clients.table.memory.limit_bytes(32 << 20);
     let good = node.connect();
     let begun: Vec<ClientId> = (0..40).map(|_| node.connect()).collect();
     for (nth, client) in begun.iter().enumerate() {
-        node.engine.data.clients.received(*client, MIB + nth);
+        node.engine.data.clients.table.received(*client, MIB + nth);
     }
-    assert!(!node.engine.data.clients.has_room(begun[0]));
+    assert!(!node.engine.data.clients.table.has_room(begun[0]));
     for _ in 0..3 {
         assert_eq!(node.pass_and_evict(50_000), None, "they are given time");
     }
     node.pass(50_000);
     let mut evicted = Vec::new();
-    while let Some((gone, because)) = node.engine.data.clients.evict(node.now.mono_us) {
+    while let Some((gone, because)) = node.engine.data.clients.table.evict(node.now.mono_us) {
         assert_eq!(because, "the client has sent only a part of a command");
         node.engine.data.close(gone);
         evicted.push(gone);
@@ -402,8 +402,8 @@ fn incomplete_commands_have_a_common_limit() {
     // The node closes the clients with the most memory first, and no more clients than necessary.
     assert_eq!(evicted.first(), begun.last());
     assert_eq!(evicted.len(), 40 - 15, "{evicted:?}");
-    assert!(node.engine.data.clients.take_relieved());
-    assert!(node.engine.data.clients.has_room(good));
+    assert!(node.engine.data.clients.table.memory.take_relieved());
+    assert!(node.engine.data.clients.table.has_room(good));
 }
 
 /// The memory limit for clients is reduced. The new limit also applies to memory that the clients
@@ -411,14 +411,14 @@ fn incomplete_commands_have_a_common_limit() {
 #[test]
 fn lower_limit_applies_to_memory_in_use() {
     let mut node = TestNode::new(1);
-    node.engine.data.clients.limit_bytes(4 * MIB as u64);
+    node.engine.data.clients.table.memory.limit_bytes(4 * MIB as u64);
     let client = node.connect();
-    node.engine.data.clients.received(client, 3 * MIB);
-    assert!(node.engine.data.clients.has_room(client));
-    node.engine.data.clients.limit_bytes(2 * MIB as u64);
-    assert!(!node.engine.data.clients.has_room(client));
-    node.engine.data.clients.limit_bytes(4 * MIB as u64);
-    assert!(node.engine.data.clients.has_room(client));
+    node.engine.data.clients.table.received(client, 3 * MIB);
+    assert!(node.engine.data.clients.table.has_room(client));
+    node.engine.data.clients.table.memory.limit_bytes(2 * MIB as u64);
+    assert!(!node.engine.data.clients.table.has_room(client));
+    node.engine.data.clients.table.memory.limit_bytes(4 * MIB as u64);
+    assert!(node.engine.data.clients.table.has_room(client));
 }
 
 /// The node drops the replies of a client, because they take too much memory. The client must not
@@ -427,9 +427,9 @@ fn lower_limit_applies_to_memory_in_use() {
 fn client_without_its_first_replies_gets_no_later_ones() {
     let (mut node, client) = TestNode::single();
     node.ask(client, &[b"SET", b"k", b"v"]);
-    node.engine.data.clients.get_mut(client).expect("open").close_now();
+    node.engine.data.clients.table.get_mut(client).expect("open").close_now();
     node.turn();
-    assert!(!node.engine.data.clients.get(client).expect("open").has_unsent());
+    assert!(!node.engine.data.clients.table.get(client).expect("open").has_unsent());
 }
 
 /// `RENAME` keeps the memory of a value, so the next `SETRANGE` of the old name needs new memory.
@@ -458,20 +458,20 @@ fn long_reads_wait_for_memory_one_by_one() {
     let (mut node, writer) = TestNode::single();
     node.ask(writer, &[b"SET", b"long", &vec![b'v'; 7 * MIB]]);
     node.turn();
-    node.engine.data.clients.limit_bytes(20 << 20);
+    node.engine.data.clients.table.memory.limit_bytes(20 << 20);
     let clients: Vec<ClientId> = (0..20).map(|_| node.connect()).collect();
     clients.iter().for_each(|client| node.ask(*client, &[b"GET", b"long"]));
     node.turn();
     assert!(
-        node.engine.data.clients.bytes() < 32 * MIB,
+        node.engine.data.clients.table.memory.bytes() < 32 * MIB,
         "{} bytes",
-        node.engine.data.clients.bytes()
+        node.engine.data.clients.table.memory.bytes()
     );
     let mut served = 0;
     for _ in 0..100 {
         for client in &clients {
             served += usize::from(node.read(*client).len() > 7 * MIB);
-            node.engine.data.clients.recount(*client);
+            node.engine.data.clients.table.recount(*client);
         }
         node.pass(5_000);
     }
@@ -485,16 +485,16 @@ fn client_that_leaves_replies_unread_is_closed_after_a_time_limit() {
     for (is_closing, limit_us) in [(false, 60_000_000), (true, 10_000_000)] {
         let (mut node, id) = TestNode::single();
         let clients = &mut node.engine.data.clients;
-        clients.progressed(id);
+        clients.table.progressed(id);
         if is_closing {
-            clients.close_after_replies(id);
+            clients.table.close_after_replies(id);
         }
         let reply = store::resp::Reply::Bulk(vec![0; 9 << 20].into());
         node.engine.data.clients.answer(id, crate::status::metrics::Op::Read, &reply);
         for (waited_us, has_ended) in [(limit_us - 1_000_000, false), (limit_us, true)] {
             let clients = &mut node.engine.data.clients;
-            clients.close_if_unread(id, node.now.mono_us + waited_us);
-            assert_eq!(clients.get(id).map(|client| client.has_ended()), Some(has_ended));
+            clients.table.close_if_unread(id, node.now.mono_us + waited_us);
+            assert_eq!(clients.table.get(id).map(|client| client.has_ended()), Some(has_ended));
         }
     }
 }
@@ -509,10 +509,10 @@ fn watched_keys_of_a_waiting_transaction_are_counted() {
     for words in [&[&b"MULTI"[..]][..], &[b"GET", b"k"], &[b"EXEC"]] {
         node.ask(client, words);
     }
-    assert!(node.engine.data.clients.bytes() > 60_000);
+    assert!(node.engine.data.clients.table.memory.bytes() > 60_000);
     node.turn();
     assert!(node.read_text(client).ends_with("*1\r\n$-1\r\n"));
-    assert!(node.engine.data.clients.bytes() < 60_000);
+    assert!(node.engine.data.clients.table.memory.bytes() < 60_000);
 }
 
 /// A batch keeps these requests also if their connections close. So they must fill it.
@@ -550,15 +550,19 @@ fn long_requests_fill_a_batch_even_if_they_are_not_in_the_log() {
 fn stranger_that_reads_slowly_takes_no_memory_of_the_users() {
     let (mut node, _user) = TestNode::single();
     let data = &mut node.engine.data;
-    let before = data.clients.bytes();
-    let stranger =
-        data.clients.open(|id| ConnectionState::new(id, "a:1".into(), "b:1".into(), false, 0));
+    let before = data.clients.table.memory.bytes();
+    let stranger = data
+        .clients
+        .table
+        .open(|id| ConnectionState::new(id, "a:1".into(), "b:1".into(), false, 0));
     let reply = store::resp::Reply::error("x".repeat(1_900));
     for _ in 0..5_000 {
-        while data.clients.has_room(stranger) {
+        while data.clients.table.has_room(stranger) {
             data.clients.answer(stranger, crate::status::metrics::Op::Local, &reply);
         }
-        assert_eq!(data.clients.bytes(), before);
-        data.clients.update(stranger, |client| client.has_sent(client.next_write().len().min(100)));
+        assert_eq!(data.clients.table.memory.bytes(), before);
+        data.clients
+            .table
+            .update(stranger, |client| client.has_sent(client.next_write().len().min(100)));
     }
 }

@@ -27,7 +27,7 @@ pub struct Part {
     total_bytes: usize,
 }
 
-/// The result of [`Store::add_part`].
+/// What a part has done to its write.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Joined {
     Unfinished,
@@ -54,7 +54,7 @@ struct LongWrite {
 
 impl Part {
     /// The name of the log command. No command of a client has it.
-    pub const NAME: &[u8] = b"PART";
+    pub(crate) const NAME: &[u8] = b"PART";
 
     /// Returns the log command with the bytes in `range` of a write, which is `encoded` in several slices.
     pub fn command(write_id: u64, encoded: &[&[u8]], range: Range<usize>) -> CommandBuf {
@@ -73,7 +73,7 @@ impl Part {
 
 impl Store {
     /// Applies a [`Part::command`] of `node`.
-    pub fn add_part(&mut self, node: u32, command: Command<'_>) -> Joined {
+    pub(crate) fn add_part(&mut self, node: u32, command: Command<'_>) -> Joined {
         let earlier = self.long_writes.0.remove(&node);
         let mut words = command.words_after(1);
         let Ok(part) = Part::try_from_slice(words.next().unwrap_or_default()) else {

@@ -1,9 +1,13 @@
-//! Applies the lines of the golden log, with the same calls of the store as a node.
+//! Applies the lines of the golden log, as a node does: each action becomes a log command for
+//! [`store::apply`].
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use store::activity::CallLog;
+use store::apply::{
+    Applied, ChunkHead, EntryFacts, LogCommand, Origin, Output, Run, SessionAction,
+};
 use store::commands::{self, Cost, SubscriberUpdate, SubscriptionChange};
 use store::resp::gateway::{ChunkId, SessionId};
 use store::resp::{Command, CommandBuf, Protocol, Reply, ReplyWriter};
@@ -33,6 +37,7 @@ const FIELDS: [(&str, &str); 8] = [
 #[derive(Clone)]
 pub(crate) struct Node {
     store: Store,
+    limits: Limits,
     applying: Applying,
     sender: Sender,
     /// The latest reply that was one string. The word `<reply>` stands for it.
@@ -75,13 +80,13 @@ impl Node {
     pub(crate) fn new(version: u32) -> Node {
         let mut node = Node {
             store: Store::new(),
+            limits: FIRST_LIMITS,
             applying: Applying { slot: 0, time_ms: FIRST_TIME_MS, seed: 0 },
             sender: Sender::OPEN,
             last_string: Word::new(),
             succeeded: BTreeSet::new(),
         };
         node.store.set_version(version);
-        node.store.set_limits(FIRST_LIMITS);
         node.begin_entry();
         node
     }
@@ -105,9 +110,24 @@ impl Node {
     }
 
     fn begin_entry(&mut self) {
-        self.applying.slot += 1;
-        self.applying.seed = self.applying.slot.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        self.store.mark_time(self.applying);
+        let slot = self.applying.slot + 1;
+        self.applying = self.store.begin_entry(EntryFacts {
+            slot,
+            stamp_ms: self.applying.time_ms,
+            behind_ms: self.store.behind_ms(),
+            seed: slot.wrapping_mul(0x9e37_79b9_7f4a_7c15),
+            limits: self.limits,
+        });
+    }
+
+    fn origin(&self, node: u32) -> Origin {
+        Origin { applying: self.applying, node, sender: self.sender, protocol: Protocol::Resp3 }
+    }
+
+    /// Applies a log command of `node`, and returns its first step.
+    fn apply<'a>(&mut self, node: u32, command: Command<'a>) -> Applied<'a> {
+        let origin = self.origin(node);
+        steps(&mut self.store, origin, command).remove(0).0
     }
 
     fn state(&self) -> String {
@@ -161,12 +181,15 @@ impl Node {
                 self.begin_entry();
             }
             (b"@behind", [ms]) => self.store.set_behind_ms(number(ms)),
-            (b"@limits", [data, value, steps, working]) => self.store.set_limits(Limits {
-                data_bytes_max: number(data),
-                value_bytes_max: number(value),
-                steps_max: number(steps),
-                working_bytes: number(working),
-            }),
+            (b"@limits", [data, value, steps, working]) => {
+                self.limits = Limits {
+                    data_bytes_max: number(data),
+                    value_bytes_max: number(value),
+                    steps_max: number(steps),
+                    working_bytes: number(working),
+                };
+                self.store.set_limits(self.limits);
+            }
             (b"@db", [db]) => self.sender.db = number(db),
             (b"@login", [id]) => self.sender.login = LoginId(number(id)),
             (b"@user", [revision, name, change @ ..]) => {
@@ -181,10 +204,15 @@ impl Node {
                 let write = CommandBuf::of(write);
                 let encoded = [write.as_command().encoded()];
                 let part = Part::command(number(id), &encoded, number(start)..number(end));
-                match self.store.add_part(number(node), part.as_command()) {
-                    Joined::Whole(whole) => self.request(Command::decode(&whole), results),
-                    Joined::Unfinished => results.replies.push("unfinished".to_owned()),
-                    Joined::Lost => results.replies.push("lost".to_owned()),
+                match self.apply(number(node), part.as_command()) {
+                    Applied::Part(Joined::Whole(whole)) => {
+                        self.request(Command::decode(&whole), results)
+                    }
+                    Applied::Part(Joined::Unfinished) => {
+                        results.replies.push("unfinished".to_owned())
+                    }
+                    Applied::Part(Joined::Lost) => results.replies.push("lost".to_owned()),
+                    other => panic!("a part has ended with {other:?}"),
                 }
             }
             (b"@read", [steps_max, read @ ..]) => {
@@ -198,11 +226,16 @@ impl Node {
     fn request(&mut self, command: Command<'_>, results: &mut Results) {
         self.take_messages(results);
         let before = (self.store.state_hash(), results.message_count);
-        let (applying, request) = (self.applying, (self.sender, command));
-        let apply = |store: &mut Store, protocol| {
-            let mut reply = ReplyWriter::new(protocol, usize::MAX);
-            let cost = store.apply_command(applying, request, &[], &CallLog::default(), &mut reply);
-            (reply.into_bytes(), cost)
+        let origin = self.origin(1);
+        let apply = |store: &mut Store, protocol| match steps(
+            store,
+            Origin { protocol, ..origin },
+            command,
+        )
+        .remove(0)
+        {
+            (Applied::Write(_, cost), reply) => (reply, cost),
+            (other, _) => panic!("a request has ended with {other:?}"),
         };
         let (older_reply, older_cost) = apply(&mut self.store.clone(), Protocol::Resp2);
         let (reply, cost) = apply(&mut self.store, Protocol::Resp3);
@@ -229,15 +262,13 @@ impl Node {
     }
 
     fn read_in_chunk(&mut self, steps_max: usize, command: Command<'_>, results: &mut Results) {
-        let reading = self.store.begin_logged_read(self.applying);
-        let (log, mut reply) = (CallLog::default(), ReplyWriter::new(Protocol::Resp3, usize::MAX));
-        match self.store.read_command(reading, (self.sender, command), steps_max, &log, &mut reply)
-        {
-            Ok(steps) => {
+        let (log, mut reply) = (CallLog::default(), ReplyWriter::default());
+        match self.store.read_in_log(self.origin(1), command, steps_max, output(&mut reply, &log)) {
+            Some(steps) => {
                 results.replies.push(shown(&reply.into_bytes()));
                 results.costs.push(Cost { steps, peak_bytes: 0 });
             }
-            Err(_) => results.replies.push("unfinished".to_owned()),
+            None => results.replies.push("unfinished".to_owned()),
         }
     }
 
@@ -268,10 +299,11 @@ impl Node {
             (other, _) => panic!("{other} is no change of a user"),
         };
         let request = UsersRequest::Change { revision, name: name.to_owned(), change }.command();
-        let outcome = match self.store.apply_users_request(self.applying, request.as_command()) {
-            Ok(()) => "done",
-            Err(UsersRefusal::TryAgain(_)) => "outdated",
-            Err(UsersRefusal::Invalid(_)) => "invalid",
+        let outcome = match self.apply(1, request.as_command()) {
+            Applied::Users(Ok(())) => "done",
+            Applied::Users(Err(UsersRefusal::TryAgain(_))) => "outdated",
+            Applied::Users(Err(UsersRefusal::Invalid(_))) => "invalid",
+            other => panic!("a change of a user has ended with {other:?}"),
         };
         outcome.to_owned()
     }
@@ -287,29 +319,59 @@ impl Node {
             };
             update.push(SubscriptionChange { topic, subscribes: change[0] == b'+' }, name);
         }
-        self.store.update_subscribers(self.applying, node, update.as_command())
+        matches!(self.apply(node, update.as_command()), Applied::Subscribers { has_effect: true })
     }
 
     fn use_session(&mut self, words: &[Word]) -> String {
         let chunk = |id, at| ChunkId { session: SessionId(number(id)), number: number(at) };
         match (text(&words[0]), &words[1..]) {
             ("open", [first, last]) => {
-                let ids = (number::<u128>(first)..=number(last)).map(SessionId);
-                format!("{} open", ids.filter(|id| self.store.open_session(*id).is_ok()).count())
+                let mut count = 0;
+                for id in number::<u128>(first)..=number(last) {
+                    let open = SessionAction::Open(SessionId(id)).command();
+                    let applied = self.apply(1, open.as_command());
+                    count += u32::from(matches!(applied, Applied::SessionOpened(Ok(()))));
+                }
+                format!("{count} open")
             }
             ("execute", [id, at]) => {
-                let accepts = self.store.accepts_chunk(chunk(id, at));
-                if accepts {
-                    self.store.note_executed_chunk(chunk(id, at));
-                }
-                accepts.to_string()
+                let head = ChunkHead { id: chunk(id, at), may_sleep: false, is_muted: false };
+                let mut command = head.command(&[], Protocol::Resp3, b"");
+                command.push(b"DEL");
+                command.push(b"a key that no line has");
+                matches!(self.apply(1, command.as_command()), Applied::Write(..)).to_string()
             }
-            ("settle", [id, at]) => format!("{:?}", self.store.settle_chunk(chunk(id, at))),
+            ("settle", [id, at]) => {
+                match self.apply(1, SessionAction::Settle(chunk(id, at)).command().as_command()) {
+                    Applied::Settled(_, settled) => format!("{settled:?}"),
+                    other => panic!("a chunk was not settled: {other:?}"),
+                }
+            }
             ("clear", []) => {
-                self.store.clear_sessions();
+                self.apply(1, SessionAction::Clear.command().as_command());
                 "done".to_owned()
             }
             (other, _) => panic!("{other} is no action on a session"),
         }
     }
+}
+
+fn output<'a>(reply: &'a mut ReplyWriter, log: &'a CallLog) -> Output<'a> {
+    Output { reply, reply_bytes_max: usize::MAX, answered: &[], log }
+}
+
+/// Applies a log command. Returns each of its steps with its reply.
+fn steps<'a>(
+    store: &mut Store,
+    origin: Origin,
+    command: Command<'a>,
+) -> Vec<(Applied<'a>, Vec<u8>)> {
+    let mut run = Run::new(origin, LogCommand::decode(command));
+    let mut steps = Vec::new();
+    while run.next_name().is_some() {
+        let mut reply = ReplyWriter::default();
+        let applied = run.step(store, output(&mut reply, &CallLog::default()));
+        steps.push((applied, reply.into_bytes()));
+    }
+    steps
 }

@@ -52,7 +52,7 @@ impl Link {
     /// Returns the frames when all requests are answered, one of them sleeps, or the link has ended.
     pub(crate) fn answer(self, cluster: &mut Cluster) -> String {
         for _ in 0..4_000 {
-            let client = cluster.nodes[self.place].data.clients.get(self.id).unwrap();
+            let client = cluster.nodes[self.place].data.clients.table.get(self.id).unwrap();
             if !client.has_pending() || client.connection.is_blocked || client.is_closing() {
                 return self.short_frames(cluster);
             }
@@ -64,7 +64,7 @@ impl Link {
     /// Shows each [`Frame::Executed`] in brackets, and leaves out the lengths of strings.
     fn short_frames(self, cluster: &mut Cluster) -> String {
         let clients = &mut cluster.nodes[self.place].data.clients;
-        let bytes = clients.update(self.id, |client| client.take_replies()).unwrap();
+        let bytes = clients.table.update(self.id, |client| client.take_replies()).unwrap();
         let mut shown = Vec::new();
         for frame in parse(&bytes) {
             shown.push(match frame {

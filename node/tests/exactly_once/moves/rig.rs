@@ -217,7 +217,7 @@ impl Rig {
             self.wires.remove(&socket);
             return false;
         }
-        let client = data.clients.get_mut(id).expect("it is open");
+        let client = data.clients.table.get_mut(id).expect("it is open");
         let (is_closing, mut bytes) = (client.is_closing(), client.take_replies());
         let breaks = self.cut_at_break(socket, Way::FromNode, &mut bytes);
         self.gateway.received(self.now_us(), socket, &bytes);
@@ -243,7 +243,7 @@ impl Wire {
     fn deliver(&mut self, cluster: &mut Cluster) {
         let now = cluster.now(self.place);
         let (data, mut parser) = (&mut cluster.nodes[self.place].data, RequestParser::default());
-        while data.clients.has_room(self.id)
+        while data.clients.table.has_room(self.id)
             && let Some(parsed) = parser.parse(&self.unread, &limits()).unwrap()
         {
             let consumed = parsed.consumed;

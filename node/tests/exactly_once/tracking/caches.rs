@@ -46,7 +46,7 @@ fn random_key(random: &mut SmallRng) -> String {
 
 /// Returns the replies that have arrived, each with whether it is a push.
 fn receive(cluster: &mut Cluster, place: usize, id: ClientId) -> Vec<(bool, Reply)> {
-    let mut bytes = cluster.nodes[place].data.clients.get_mut(id).unwrap().take_replies();
+    let mut bytes = cluster.nodes[place].data.clients.table.get_mut(id).unwrap().take_replies();
     let (mut replies, mut start) = (Vec::new(), 0);
     while start < bytes.len() {
         let is_push = bytes[start] == b'>';
@@ -61,7 +61,7 @@ fn receive(cluster: &mut Cluster, place: usize, id: ClientId) -> Vec<(bool, Repl
 }
 
 fn has_room(cluster: &Cluster, place: usize, id: ClientId) -> bool {
-    cluster.nodes[place].data.clients.has_room(id)
+    cluster.nodes[place].data.clients.table.has_room(id)
 }
 
 impl CachingClient {

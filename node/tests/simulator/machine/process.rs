@@ -62,7 +62,7 @@ impl Process {
                 let address = format!("client:{}", connection.0);
                 ConnectionState::new(id, address, "node".to_owned(), true, now.wall_ms)
             };
-            let session = node.data.clients.open(state);
+            let session = node.data.clients.table.open(state);
             self.sessions.insert(session, connection);
             Client { session, parser: RequestParser::default(), unread: BytesMut::new() }
         });
@@ -78,7 +78,7 @@ impl Process {
         let unread = client.unread.split().freeze();
         let limits = RequestLimits::authenticated(1 << 20);
         let mut consumed = 0;
-        while node.data.clients.has_room(client.session) {
+        while node.data.clients.table.has_room(client.session) {
             let parsed = client.parser.parse(&unread[consumed..], &limits);
             let Some(request) = parsed.expect("our clients speak RESP") else { break };
             consumed += request.consumed;
@@ -260,7 +260,7 @@ impl Process {
 
     fn write_out(&mut self, now: Now, id: ClientId, turned: &mut DataTurned) {
         let Some(connection) = self.sessions.get(&id).copied() else { return };
-        let Some(session) = self.node.data.clients.get_mut(id) else { return };
+        let Some(session) = self.node.data.clients.table.get_mut(id) else { return };
         let closing = session.is_closing();
         if session.has_unsent() {
             turned.replies.push((connection, session.take_replies().into()));

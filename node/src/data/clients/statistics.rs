@@ -1,0 +1,48 @@
+//! Counts the requests of this node's clients. No reply to a command on data depends on it.
+
+use std::sync::Arc;
+
+use store::Limit;
+use store::activity::Activity;
+
+use crate::status::metrics::{Code, Metrics, Op, RequestCounts};
+
+#[derive(Default)]
+pub struct Statistics {
+    /// `None` while the node loads its data, and in simulations.
+    pub metrics: Option<Arc<Metrics>>,
+    pub request_counts: Option<RequestCounts>,
+    /// What this node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
+    pub activity: Activity,
+}
+
+impl Statistics {
+    pub fn count_refusal(&self, limit: Limit) {
+        if let Some(metrics) = &self.metrics {
+            metrics.refusals(limit).inc();
+        }
+    }
+
+    /// Counts a reply if it is an error. Returns its label for the metrics.
+    pub(super) fn count_error(&mut self, error_code: Option<&str>) -> Code {
+        if let Some(code) = error_code {
+            self.activity.add_error(code);
+        }
+        match error_code {
+            None => Code::Ok,
+            Some("MOVED") => Code::Moved,
+            Some("CLUSTERDOWN") => Code::ClusterDown,
+            Some("TRYAGAIN") => Code::TryAgain,
+            Some("OOM") => Code::Oom,
+            Some("NOAUTH" | "WRONGPASS" | "NOPERM") => Code::NoAuth,
+            Some("WRONGTYPE") => Code::WrongType,
+            Some(_) => Code::Error,
+        }
+    }
+
+    pub(super) fn count_answer(&self, op: Op, code: Code, took_us: u64) {
+        if let Some(counts) = &self.request_counts {
+            counts.observe(op, code, took_us);
+        }
+    }
+}

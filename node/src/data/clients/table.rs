@@ -1,0 +1,153 @@
+//! The open connections by their ids, with their memory. A part that only sends messages to clients, or closes
+//! them, needs no more than this table. It cannot add or answer a request.
+
+use rustc_hash::FxHashMap;
+use store::commands::ConnectionState;
+
+use super::memory_limit::MemoryLimit;
+use super::relief::Relief;
+use super::{Client, ClientId};
+
+#[derive(Default)]
+pub struct ClientTable {
+    pub(super) by_id: FxHashMap<ClientId, Client>,
+    next_id: u64,
+    /// Connections with new bytes to send.
+    dirty: Vec<ClientId>,
+    pub memory: MemoryLimit,
+    pub(super) relief: Relief,
+    /// When the data half was last called.
+    pub(in crate::data) now_us: u64,
+}
+
+impl ClientTable {
+    /// Gives this node its own range of ids. So the id of a connection to another node, as in `CLIENT
+    /// TRACKING ON REDIRECT`, does not name a connection here.
+    pub fn use_ids_of(&mut self, node: u32) {
+        self.next_id = u64::from(node) * 1_000_000_000;
+    }
+
+    pub fn open(&mut self, make: impl FnOnce(u64) -> ConnectionState) -> ClientId {
+        self.next_id += 1;
+        let id = ClientId(self.next_id);
+        self.by_id.insert(id, Client { connection: make(id.0), ..Client::default() });
+        self.progressed(id);
+        id
+    }
+
+    pub(in crate::data) fn remove(&mut self, id: ClientId) -> Option<Client> {
+        let mut client = self.by_id.remove(&id)?;
+        // This may free shared messages, so it comes before the count.
+        client.close_now();
+        self.memory.count(client.memory.counted_bytes, 0);
+        Some(client)
+    }
+
+    pub fn get(&self, id: ClientId) -> Option<&Client> {
+        self.by_id.get(&id)
+    }
+
+    pub fn get_mut(&mut self, id: ClientId) -> Option<&mut Client> {
+        self.by_id.get_mut(&id)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (ClientId, &Client)> {
+        self.by_id.iter().map(|(id, client)| (*id, client))
+    }
+
+    /// The clients for `CLIENT LIST`, `CLIENT KILL` and `INFO`. A heartbeat is none of them, because its end
+    /// would make its gateway suspect this node.
+    pub fn listed(&self) -> impl Iterator<Item = &Client> {
+        self.by_id.values().filter(|client| !client.is_heartbeat)
+    }
+
+    pub(in crate::data) fn selected_db(&self, id: ClientId) -> u8 {
+        self.get(id).map_or(0, |client| client.connection.db)
+    }
+
+    pub(in crate::data) fn is_stranger(&self, id: ClientId) -> bool {
+        self.get(id).is_some_and(|client| client.connection.is_stranger())
+    }
+
+    pub(in crate::data) fn is_blocked(&self, id: ClientId) -> bool {
+        self.get(id).is_some_and(|client| client.connection.is_blocked)
+    }
+
+    /// Changes a connection, and updates the total memory.
+    pub fn update<T>(&mut self, id: ClientId, change: impl FnOnce(&mut Client) -> T) -> Option<T> {
+        let client = self.by_id.get_mut(&id)?;
+        let result = change(client);
+        self.memory.recount(client);
+        Some(result)
+    }
+
+    /// Like [`Clients::update`], but also marks the connection, because it may have new bytes to
+    /// send.
+    pub(super) fn change<T>(
+        &mut self,
+        id: ClientId,
+        change: impl FnOnce(&mut Client) -> T,
+    ) -> Option<T> {
+        let (result, was_dirty) =
+            self.update(id, |client| (change(client), std::mem::replace(&mut client.dirty, true)))?;
+        if !was_dirty {
+            self.dirty.push(id);
+        }
+        Some(result)
+    }
+
+    /// Like [`Clients::change`], for replies.
+    pub(super) fn add_output<T>(
+        &mut self,
+        id: ClientId,
+        add: impl FnOnce(&mut Client) -> T,
+    ) -> Option<T> {
+        if self.memory.is_reached() && self.get(id).is_some_and(|client| !self.is_modest(client)) {
+            self.note_progress();
+        }
+        let clock_us = self.relief.clock_us();
+        self.change(id, |client| {
+            // The time in which a client should read begins with its first unread reply.
+            if !client.has_unsent() {
+                client.memory.active_us = clock_us;
+            }
+            add(client)
+        })
+    }
+
+    pub fn take_dirty(&mut self, dirty: &mut Vec<ClientId>) {
+        for id in &self.dirty {
+            if let Some(client) = self.by_id.get_mut(id) {
+                client.dirty = false;
+            }
+        }
+        dirty.append(&mut self.dirty);
+    }
+
+    /// Closes a connection when the replies that are ready have been sent.
+    pub(in crate::data) fn close_after_ready_replies(&mut self, id: ClientId) {
+        self.change(id, |client| client.closing = true);
+        self.progressed(id);
+    }
+
+    /// Like [`Clients::close_after_ready_replies`], but leaves no write in doubt that is in a batch. It does
+    /// not wait for a blocking command, which may never end.
+    pub(in crate::data) fn close_after_sent_writes(&mut self, id: ClientId) {
+        match self.get(id).is_some_and(|it| it.count_in_batches() > 0 && it.alone.is_none()) {
+            true => self.close_after_replies(id),
+            false => self.close_after_ready_replies(id),
+        }
+    }
+
+    pub fn close_after_replies(&mut self, id: ClientId) {
+        self.change(id, |client| client.closes_when_idle = true);
+        self.progressed(id);
+    }
+
+    pub(super) fn check_invariants(&self) {
+        self.memory.check_invariants(self.by_id.values());
+        for (id, client) in &self.by_id {
+            assert_eq!(client.dirty, self.dirty.contains(id), "{id:?} has a wrong flag `dirty`");
+        }
+    }
+}

@@ -1,0 +1,280 @@
+//! Applies the log. **All that must be equal on all nodes begins here**, so a change of this file needs a
+//! new store version. It sees no client and no clock. Nodes and the golden log use it in the same way:
+//!
+//! 1. [`Store::begin_entry`] for each log entry.
+//! 2. [`LogCommand::decode`] and [`Run::new`] for each of its commands.
+//! 3. [`Run::step`] until the run has ended. Each step returns an [`Applied`], which says what the node must
+//!    do now. Only a chunk takes several steps: one for each of its commands, and one for its end.
+
+mod log_command;
+
+pub use log_command::{ChunkHead, LogCommand, LoggedChunk, SessionAction};
+
+use rules::rule;
+
+use crate::activity::CallLog;
+use crate::commands::{self, Answered, Cost};
+use crate::resp::gateway::ChunkId;
+use crate::resp::{Args, Command, Protocol, ReplyWriter};
+use crate::state::{
+    Applying, CHUNK_LIMITS, Joined, Limits, Sender, Settled, Store, TooManySessions, UsersRefusal,
+};
+
+/// The store loads the keys of this many commands together.
+pub const PREFETCHED: usize = 32;
+/// The length of the longest null reply. Each other reply of a pop is longer.
+pub const NULL_BYTES_MAX: usize = b"*-1\r\n".len();
+
+/// What the leader has written into a log entry, besides its commands.
+#[derive(Clone, Copy, Debug)]
+pub struct EntryFacts {
+    pub slot: u64,
+    /// The log time, unless an earlier entry has a later one.
+    pub stamp_ms: u64,
+    /// Wall time minus log time.
+    pub behind_ms: i64,
+    pub seed: u64,
+    pub limits: Limits,
+}
+
+/// Where a log command comes from.
+#[derive(Clone, Copy, Debug)]
+pub struct Origin {
+    pub applying: Applying,
+    /// The node that has sent it to the leader.
+    pub node: u32,
+    pub sender: Sender,
+    pub protocol: Protocol,
+}
+
+/// Where a step puts its reply. These fields differ between nodes, and none of them affects the state.
+pub struct Output<'a> {
+    pub reply: &'a mut ReplyWriter,
+    /// The node has memory for this much of the reply to a write.
+    pub reply_bytes_max: usize,
+    /// The replies that the transaction of a direct client has got without the store.
+    pub answered: &'a [Answered],
+    pub log: &'a CallLog,
+}
+
+/// What one step has done, and what the node must do now.
+#[derive(Debug)]
+pub enum Applied<'a> {
+    /// A write or a transaction was executed. Send its reply.
+    Write(Command<'a>, Cost),
+    /// A read of a chunk was executed. Send its reply.
+    Read,
+    /// The blocking command of a chunk has found nothing. Let it sleep. Its number is still free.
+    EmptyAttempt(Command<'a>),
+    /// The chunk has ended. Keep its replies, because its gateway may ask for them.
+    ChunkEnded,
+    /// The chunk with this first command was not executed, because its number is used or void.
+    VoidChunk(Command<'a>),
+    /// Tell the client that disks are full.
+    Refused,
+    /// If the write is whole now, apply it as the next log command.
+    Part(Joined),
+    /// Answer the operator, and close the connections that have lost their login.
+    Users(Result<(), UsersRefusal>),
+    /// The update has had no effect if the lease of its node had ended.
+    Subscribers {
+        has_effect: bool,
+    },
+    SessionOpened(Result<(), TooManySessions>),
+    Settled(ChunkId, Settled),
+    SessionsCleared,
+}
+
+/// One log command while it is applied. Nothing else may change the data until it has ended.
+pub struct Run<'a> {
+    origin: Origin,
+    next: Next<'a>,
+}
+
+enum Next<'a> {
+    Begin(LogCommand<'a>),
+    Further(RestOfChunk<'a>),
+    Ended,
+}
+
+/// A chunk whose first command was executed.
+struct RestOfChunk<'a> {
+    further: Args<'a>,
+    /// The number of further commands that were executed.
+    executed_count: usize,
+    /// The sums for [`CHUNK_LIMITS`].
+    reply_bytes: usize,
+    write_steps: usize,
+    read_steps: usize,
+}
+
+impl Store {
+    /// Sets the time and the limits for the commands of an entry, and removes some expired keys.
+    pub fn begin_entry(&mut self, entry: EntryFacts) -> Applying {
+        let EntryFacts { slot, stamp_ms, behind_ms, seed, limits } = entry;
+        let applying = Applying { slot, time_ms: stamp_ms.max(self.time_ms()), seed };
+        self.set_behind_ms(behind_ms);
+        self.set_limits(limits);
+        self.mark_time(applying);
+        applying
+    }
+
+    /// Executes a read of a chunk, with the same reply on all nodes. Returns its steps, or `None` if it
+    /// needs more than `steps_max`, or if its reply is too long for a chunk.
+    pub fn read_in_log(
+        &mut self,
+        origin: Origin,
+        command: Command<'_>,
+        steps_max: usize,
+        Output { reply, log, .. }: Output<'_>,
+    ) -> Option<usize> {
+        let reading = self.begin_logged_read(origin.applying);
+        reply.restart(origin.protocol, CHUNK_LIMITS.read_bytes_max);
+        let steps = self.read_command(reading, (origin.sender, command), steps_max, log, reply);
+        steps.ok().filter(|_| reply.is_complete())
+    }
+}
+
+impl<'a> Run<'a> {
+    pub fn new(origin: Origin, command: LogCommand<'a>) -> Run<'a> {
+        Run { origin, next: Next::Begin(command) }
+    }
+
+    /// Returns the name of the command for the next step, or `None` if the run has ended.
+    pub fn next_name(&self) -> Option<&'a [u8]> {
+        Some(match &self.next {
+            Next::Begin(
+                LogCommand::Write(command)
+                | LogCommand::Part(command)
+                | LogCommand::Users(command)
+                | LogCommand::Subscribers(command)
+                | LogCommand::Chunk(LoggedChunk { first: command, .. }),
+            ) => command.name(),
+            Next::Begin(LogCommand::Refused) => b"",
+            Next::Begin(_) => log_command::SESSION,
+            Next::Further(rest) => match rest.further.clone().next() {
+                Some(encoded) => Command::decode(encoded).name(),
+                None => log_command::SESSION,
+            },
+            Next::Ended => return None,
+        })
+    }
+
+    /// Executes at most one command. Panics if the run has ended.
+    pub fn step(&mut self, store: &mut Store, output: Output<'_>) -> Applied<'a> {
+        match std::mem::replace(&mut self.next, Next::Ended) {
+            Next::Begin(command) => self.begin(store, command, output),
+            Next::Further(mut rest) => match self.continue_chunk(store, &mut rest, output) {
+                Some(applied) => {
+                    self.next = Next::Further(rest);
+                    applied
+                }
+                None => Applied::ChunkEnded,
+            },
+            Next::Ended => panic!("a log command is applied only once"),
+        }
+    }
+
+    fn begin(
+        &mut self,
+        store: &mut Store,
+        command: LogCommand<'a>,
+        mut output: Output<'_>,
+    ) -> Applied<'a> {
+        let Origin { applying, node, .. } = self.origin;
+        match command {
+            LogCommand::Write(write) => {
+                Applied::Write(write, self.write(store, write, &mut output))
+            }
+            LogCommand::Refused => Applied::Refused,
+            LogCommand::Part(part) => Applied::Part(store.add_part(node, part)),
+            LogCommand::Users(request) => {
+                Applied::Users(store.apply_users_request(applying, request))
+            }
+            LogCommand::Subscribers(update) => Applied::Subscribers {
+                has_effect: store.update_subscribers(applying, node, update),
+            },
+            LogCommand::OpenSession(session) => Applied::SessionOpened(store.open_session(session)),
+            LogCommand::Chunk(chunk) => self.begin_chunk(store, chunk, output),
+            LogCommand::BrokenChunk => Applied::VoidChunk(Command::default()),
+            LogCommand::Settle(chunk) => Applied::Settled(chunk, store.settle_chunk(chunk)),
+            LogCommand::ClearSessions => {
+                store.clear_sessions();
+                Applied::SessionsCleared
+            }
+        }
+    }
+
+    fn write(&self, store: &mut Store, command: Command<'_>, output: &mut Output<'_>) -> Cost {
+        let Origin { applying, sender, protocol, .. } = self.origin;
+        output.reply.restart(protocol, output.reply_bytes_max);
+        store.apply_command(applying, (sender, command), output.answered, output.log, output.reply)
+    }
+
+    /// Executes the first command of a chunk, if its number is new.
+    fn begin_chunk(
+        &mut self,
+        store: &mut Store,
+        LoggedChunk { head, first, answered, further }: LoggedChunk<'a>,
+        output: Output<'_>,
+    ) -> Applied<'a> {
+        if !store.accepts_chunk(head.id) {
+            return Applied::VoidChunk(first);
+        }
+        // Each node must recognise a null reply, however little memory it has.
+        let reply_bytes_max = output.reply_bytes_max.max(NULL_BYTES_MAX);
+        let mut output = Output { reply_bytes_max, answered: &answered, ..output };
+        let cost = self.write(store, first, &mut output);
+        let reply_bytes = output.reply.len_bytes();
+        if head.may_sleep && reply_bytes <= NULL_BYTES_MAX && output.reply.is_null() {
+            rule!(EmptyAttemptKeepsItsNumber, (), instead_of = store.note_executed_chunk(head.id));
+            return Applied::EmptyAttempt(first);
+        }
+        store.note_executed_chunk(head.id);
+        self.next = Next::Further(RestOfChunk {
+            further,
+            executed_count: 0,
+            reply_bytes,
+            write_steps: cost.steps,
+            read_steps: 0,
+        });
+        Applied::Write(first, cost)
+    }
+
+    /// Executes a further command. Returns `None` if the chunk ends before it.
+    fn continue_chunk(
+        &self,
+        store: &mut Store,
+        rest: &mut RestOfChunk<'a>,
+        output: Output<'_>,
+    ) -> Option<Applied<'a>> {
+        if rest.reply_bytes >= CHUNK_LIMITS.reply_bytes_max
+            || rest.write_steps >= CHUNK_LIMITS.write_steps_max
+        {
+            return None;
+        }
+        if rest.executed_count.is_multiple_of(PREFETCHED) && store.gains_from_prefetch() {
+            let ahead = rest.further.clone().take(PREFETCHED);
+            store.prefetch(ahead.map(|it| (self.origin.sender.db, Command::decode(it))));
+        }
+        let command = Command::decode(rest.further.next()?);
+        let spec = commands::check(command).ok().filter(|spec| spec.since <= store.version())?;
+        let Output { reply, reply_bytes_max, log, .. } = output;
+        let mut output = Output { reply: &mut *reply, reply_bytes_max, answered: &[], log };
+        let applied = if spec.is_write() {
+            let cost = self.write(store, command, &mut output);
+            rest.write_steps += cost.steps;
+            Applied::Write(command, cost)
+        } else if spec.is_read() {
+            // An earlier write may have made the read longer than it was in its trial.
+            let steps_max = CHUNK_LIMITS.read_steps_max - rest.read_steps;
+            rest.read_steps += store.read_in_log(self.origin, command, steps_max, output)?;
+            Applied::Read
+        } else {
+            return None;
+        };
+        rest.executed_count += 1;
+        rest.reply_bytes += reply.len_bytes();
+        Some(applied)
+    }
+}
