@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use config::{Marker, StoreVersions};
 
-/// Returns the folder with the programs under test. `make test` names the programs that users get,
+/// Returns the folder with the programs under test. `make test-full` names the programs that users get,
 /// in `PAXOS_PROGRAMS`. A plain `cargo test` uses those of the last `cargo build`.
 pub(crate) fn programs() -> PathBuf {
     std::env::var_os("PAXOS_PROGRAMS").map_or_else(debug_programs, PathBuf::from)

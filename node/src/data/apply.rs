@@ -15,7 +15,8 @@ use store::{Applying, Joined, KeyList, Limit, Reading, Settled};
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind};
 use super::clients::{
-    Client, ClientRequest, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REFUSE, OwnedCommand, RequestId,
+    Client, ClientId, ClientRequest, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REFUSE, OwnedCommand,
+    RequestId,
 };
 use super::kept_replies::ChunkReplies;
 use crate::exchange::ValidEntry;
@@ -46,6 +47,10 @@ struct Current {
 impl Current {
     fn id(&self) -> RequestId {
         self.request.as_ref().map_or(NOBODY, |request| request.id)
+    }
+
+    fn client_id(&self) -> Option<ClientId> {
+        self.request.as_ref().map(|request| request.id.client_id)
     }
 
     fn kind(&self) -> Option<&RequestKind> {
@@ -178,7 +183,7 @@ impl Data {
                     true => self.choose_recording(),
                     false => self.answer_from_log(current, Op::Write, log),
                 }
-                self.pass_on_changes(Some(id.client_id));
+                self.pass_on_changes(current.client_id());
             }
             Applied::Read => {
                 self.counts.reads_served += u64::from(current.request.is_some());
@@ -188,7 +193,7 @@ impl Data {
                 self.note_write(current, pop);
                 self.blocking.sleep(&mut self.clients, &self.store, id);
                 self.choose_recording();
-                self.pass_on_changes(Some(id.client_id));
+                self.pass_on_changes(current.client_id());
             }
             Applied::ChunkEnded => {
                 let replies = current.chunk.take().expect("only a chunk ends");

@@ -51,6 +51,22 @@ fn waiting_costs_no_log_entry_and_a_push_wakes_only_the_oldest_client() {
 }
 
 #[test]
+fn read_behind_a_move_that_another_node_has_caused_follows_the_pop_of_the_moved_element() {
+    let (mut cluster, leader, follower) = Cluster::with_follower();
+    let mover = blocked(&mut cluster, leader, "BLMOVE from to LEFT LEFT 0");
+    blocked(&mut cluster, leader, "BLPOP to 0");
+    let pusher = cluster.client(follower);
+    cluster.send(follower, pusher, "LPUSH from a");
+    for _ in 0..1_000 {
+        cluster.step();
+        if cluster.replies(leader, mover) == "$a" {
+            return assert_eq!(cluster.ask(leader, mover, "LLEN to"), ":0");
+        }
+    }
+    panic!("the element was not moved");
+}
+
+#[test]
 pub(crate) fn pop_behind_its_own_push_does_not_overtake_a_waiting_client() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     for (place, pop) in [(leader, "BLPOP k 0"), (follower, "BLPOP other k 0")] {

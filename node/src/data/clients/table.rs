@@ -81,7 +81,7 @@ impl ClientTable {
         Some(result)
     }
 
-    /// Like [`Clients::update`], but also marks the connection, because it may have new bytes to
+    /// Like [`ClientTable::update`], but also marks the connection, because it may have new bytes to
     /// send.
     pub(super) fn change<T>(
         &mut self,
@@ -96,7 +96,7 @@ impl ClientTable {
         Some(result)
     }
 
-    /// Like [`Clients::change`], for replies.
+    /// Like [`ClientTable::change`], for replies.
     pub(super) fn add_output<T>(
         &mut self,
         id: ClientId,
@@ -130,7 +130,7 @@ impl ClientTable {
         self.progressed(id);
     }
 
-    /// Like [`Clients::close_after_ready_replies`], but leaves no write in doubt that is in a batch. It does
+    /// Like [`ClientTable::close_after_ready_replies`], but leaves no write in doubt that is in a batch. It does
     /// not wait for a blocking command, which may never end.
     pub(in crate::data) fn close_after_sent_writes(&mut self, id: ClientId) {
         match self.get(id).is_some_and(|it| it.count_in_batches() > 0 && it.alone.is_none()) {

@@ -215,6 +215,11 @@ impl Node {
                     other => panic!("a part has ended with {other:?}"),
                 }
             }
+            (b"@chunk", [id, at, kind, commands @ ..]) => {
+                let id = ChunkId { session: SessionId(number(id)), number: number(at) };
+                let head = ChunkHead { id, may_sleep: kind == b"attempt", is_muted: false };
+                results.replies.push(self.apply_chunk(head, commands));
+            }
             (b"@read", [steps_max, read @ ..]) => {
                 self.read_in_chunk(number(steps_max), CommandBuf::of(read).as_command(), results);
             }
@@ -259,6 +264,29 @@ impl Node {
         }
         results.replies.push(shown(&reply));
         results.costs.push(cost);
+    }
+
+    /// A comma separates the commands. Returns how many were executed, and the last reply.
+    fn apply_chunk(&mut self, head: ChunkHead, words: &[Word]) -> String {
+        let mut commands = words.split(|word| word == b",");
+        let first = commands.next().expect("a chunk has a command");
+        let mut further = CommandBuf::default();
+        for command in commands {
+            further.push(CommandBuf::of(command).as_command().encoded());
+        }
+        let mut chunk = head.command(&[], Protocol::Resp3, further.as_command().encoded());
+        for word in first {
+            chunk.push(word);
+        }
+        let origin = self.origin(1);
+        match &steps(&mut self.store, origin, chunk.as_command())[..] {
+            [(Applied::VoidChunk(_), _)] => "void".to_owned(),
+            [(Applied::EmptyAttempt(_), _)] => "sleeps".to_owned(),
+            [earlier @ .., (_, reply), (Applied::ChunkEnded, _)] => {
+                format!("{} executed, the last {}", earlier.len() + 1, shown(reply))
+            }
+            other => panic!("a chunk has ended with {other:?}"),
+        }
     }
 
     fn read_in_chunk(&mut self, steps_max: usize, command: Command<'_>, results: &mut Results) {
