@@ -195,8 +195,8 @@ fuzz: ## fuzz TARGET=resp, wire, journal, restore, inventory, … for SECONDS (n
 compat: compile ## run the tests of Redis 8.0, redis-py and Python libraries against a follower, or with GATEWAY=1 through a gateway; ONLY='geo libraries heavy' selects groups, SERVER=redis compares
 	@COMPAT_GATEWAY='$(GATEWAY)' $(SCRIPTS)/compat '$(or $(SERVER),$(BIN))' '$(or $(BASE_PORT),23379)' $(ONLY)
 
-failover: compile ## run job queues through faults, here and at Redis with Sentinel (needs root); ONLY='redis kill celery' selects, CHECK=1 tests our promises with FAULTS=30 faults, STRICT=1 also the gateway's pauses
-	@$(SCRIPTS)/failover '$(BIN)' $(if $(CHECK),--check) $(if $(STRICT),--strict) $(if $(FAULTS),--faults '$(FAULTS)') $(ONLY)
+failover: compile ## run job queues through faults, here and at Redis with Sentinel (needs root); ONLY='redis kill celery' selects, CHECK=1 tests our promises with FAULTS=30 faults and IDLE=1000 idle clients, STRICT=1 also the gateway's pauses
+	@$(SCRIPTS)/failover '$(BIN)' $(if $(CHECK),--check) $(if $(STRICT),--strict) $(if $(FAULTS),--faults '$(FAULTS)') $(if $(IDLE),--idle '$(IDLE)') $(ONLY)
 
 move: compile ## move job queues in from Redis and Valkey and out again, under faults, with a backlog of JOBS=50000; ONLY='redis-8.8 speed' selects, and speed measures a move of KEYS=1000000
 	@$(SCRIPTS)/move '$(BIN)' $(if $(JOBS),--jobs '$(JOBS)') $(if $(KEYS),--keys '$(KEYS)') $(if $(BASE_PORT),--base-port '$(BASE_PORT)') $(ONLY)

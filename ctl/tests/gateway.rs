@@ -4,7 +4,8 @@ mod mistakes;
 pub(crate) mod process;
 mod scenarios;
 
-use std::io::Write;
+use std::io::{Read, Write};
+use std::os::unix::net::{UnixListener, UnixStream};
 use std::sync::mpsc::{self, TryRecvError};
 
 use ctl::local::metric;
@@ -159,7 +160,7 @@ async fn client_that_does_not_read_harms_no_other_and_its_memory_returns() {
 async fn clients_beyond_the_limit_of_open_files_are_refused_and_the_others_get_links() {
     let cluster = start(1, |_| {}).await;
     let arguments = format!("{} --listen 127.0.0.1:0", cluster.client_addresses()[0]);
-    let gateway = Gateway::start_with(&["--nofile=64:328"], &arguments);
+    let gateway = Gateway::start_with(&["--nofile=64:392"], &arguments);
     let mut clients = Vec::from_iter((0..400).map(|_| gateway.connect()));
     for (number, client) in (1..).zip(&mut clients[..100]) {
         client.call("INCR n", &format!(":{number}"));
@@ -174,6 +175,25 @@ async fn clients_beyond_the_limit_of_open_files_are_refused_and_the_others_get_l
     gateway.connect().call("INCR n", ":101");
     gateway.terminate();
     gateway.says("allows only 100 clients");
+}
+
+#[tokio::test]
+async fn gateway_listens_at_a_name_and_at_a_socket_that_a_crash_has_left() {
+    let (cluster, folder) = (start(1, |_| {}).await, tempfile::tempdir().unwrap());
+    let (node, path) = (&cluster.client_addresses()[0], folder.path().join("redis.sock"));
+    drop(UnixListener::bind(&path).unwrap());
+    let arguments = format!("{node} --listen localhost:0 --socket {}", path.display());
+    let mut gateway = Gateway::start_with(&[], &arguments);
+    gateway.connect().call("INCR n", ":1");
+
+    let mut second = Gateway::start_with(&[], &arguments);
+    assert_eq!(second.exit_code(), Some(2), "the socket is in use");
+    let (mut client, mut replies) = (UnixStream::connect(&path).unwrap(), String::new());
+    client.write_all(b"INCR n\r\nQUIT\r\n").unwrap();
+    client.read_to_string(&mut replies).unwrap();
+    assert_eq!(replies, ":2\r\n+OK\r\n");
+    gateway.terminate();
+    assert_eq!((gateway.exit_code(), path.exists()), (Some(0), false));
 }
 
 mod long_runs {

@@ -56,7 +56,7 @@ use rules::rule;
 
 use self::batching::Batches;
 use self::blocking::Blocking;
-use self::clients::{ClientId, Clients, Stage};
+use self::clients::{Client, ClientId, Clients, Stage};
 pub use self::confirmed_reads::{LongRead, ServedRead};
 pub use self::gateway::Profile;
 pub use self::hold::Hold;
@@ -131,6 +131,8 @@ pub struct Data {
     pub to_consensus: ToConsensus,
     pub standing: Standing,
     pub profile: Profile,
+    /// The slot of the last write that has come from a gateway through this node.
+    last_link_write_slot: u64,
     first_unapplied: Slot,
     has_dropped_store: bool,
     batches: Batches,
@@ -170,6 +172,7 @@ impl Data {
             to_consensus: ToConsensus::default(),
             standing: Standing::default(),
             profile: Profile::default(),
+            last_link_write_slot: 0,
             first_unapplied: below,
             has_dropped_store: false,
             batches: Batches::default(),
@@ -216,6 +219,12 @@ impl Data {
 
     pub fn first_unapplied(&self) -> Slot {
         self.first_unapplied
+    }
+
+    /// Returns a slot that is not before the last write of this client. The client of a gateway may have sent
+    /// it on a shared link.
+    pub fn last_write_slot(&self, client: &Client) -> u64 {
+        if client.connection.is_link { self.last_link_write_slot } else { client.last_write_slot }
     }
 
     pub fn is_blocked(&self, id: ClientId) -> bool {

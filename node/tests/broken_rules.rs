@@ -159,6 +159,12 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     MoveInvalidatesCache: moves::cache_keeps_no_old_value_if_its_invalidation_is_lost,
     BlockedCommandKeepsItsIds: moves::reader_gets_the_entry_that_was_added_during_its_move,
     ResumptionSkipsSeenFrames: moves::moved_subscriber_gets_each_message_once,
+    OnlyPlainClientShares: moves::read_of_a_client_with_a_cache_is_tracked_beside_a_neighbour,
+    SharedLinkHasModeOfItsClients: moves::clients_of_other_databases_share_no_link,
+    ClosedSharedLinkIsSettled: moves::shared_writes_are_executed_once_wherever_their_link_breaks,
+    SettleSkipsRepliesOfOthers: moves::shared_writes_are_executed_once_wherever_their_link_breaks,
+    SettledSessionIsNotUsedAgain:
+        moves::client_that_moves_alone_still_learns_the_outcome_of_its_shared_write,
 });
 
 #[cfg(feature = "mutants")]

@@ -105,7 +105,14 @@ fn choose(args: &Args) -> Result<Vec<Session>> {
     }
     sessions.retain(|Session { server, steps }| {
         let is_named = args.servers.is_empty() || args.servers.iter().any(|it| it == server.name);
-        is_named && !steps.is_empty() && (args.baseline.is_some() || !server.is_baseline())
+        let is_installed = match &args.baseline {
+            None => !server.is_baseline(),
+            Some(node) if server.name == servers::BASELINE_GATEWAY.name => {
+                node.with_file_name("paxosctl").exists()
+            }
+            Some(_) => true,
+        };
+        is_named && !steps.is_empty() && is_installed
     });
     if sessions.is_empty() {
         return Err(Error::usage(format!(

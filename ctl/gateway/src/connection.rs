@@ -7,9 +7,10 @@ use std::io::{self, BufRead, ErrorKind, Read, Write};
 use std::sync::Arc;
 
 use mio::event::Event;
-use mio::net::TcpStream;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
+
+use crate::listener::Stream;
 
 /// Maximum length of one read and of one write, so that a busy socket does not delay the others.
 const READ_BYTES_MAX: usize = 64 << 10;
@@ -31,7 +32,7 @@ impl Default for Buffers {
 }
 
 pub(crate) struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     tls: Option<Box<ClientConnection>>,
     input: Input,
     is_writable: bool,
@@ -48,7 +49,7 @@ enum Input {
 }
 
 impl Connection {
-    pub(crate) fn new(stream: TcpStream) -> Connection {
+    pub(crate) fn new(stream: Stream) -> Connection {
         Connection { stream, tls: None, input: Input::Empty, is_writable: false }
     }
 
@@ -61,8 +62,8 @@ impl Connection {
         Ok(())
     }
 
-    pub(crate) fn stream(&mut self) -> &mut TcpStream {
-        &mut self.stream
+    pub(crate) fn stream(&self) -> &Stream {
+        &self.stream
     }
 
     pub(crate) fn note(&mut self, event: &Event) {

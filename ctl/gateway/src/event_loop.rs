@@ -7,17 +7,19 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
-use std::net::{Shutdown, SocketAddr};
+use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use gateway_core::{Gateway, Output, Settings, Socket, TICK_US};
-use mio::net::{TcpListener, TcpStream};
+use gateway_core::{Gateway, Output, SHARED_LINKS_MAX, Settings, Socket, TICK_US};
+use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 use rustc_hash::FxHashMap;
 
 use crate::connection::{Buffers, Connection};
+use crate::listener::{Listener, Stream};
 use crate::mistakes::{Mistake, OwnAddress};
 use crate::names::Names;
 use crate::new_links::NewLinks;
@@ -29,8 +31,8 @@ const LISTENER: Token = Token(usize::MAX);
 const EVENTS_MAX: usize = 32 << 10;
 /// Maximum number of new clients in one round.
 const ACCEPTS_MAX: usize = 64;
-/// The number of open files that are reserved for heartbeats, refused clients, HTTP and DNS.
-const RESERVED_FILES: usize = 128;
+/// The number of open files that are reserved for shared links, heartbeats, refused clients, HTTP and DNS.
+const RESERVED_FILES: usize = SHARED_LINKS_MAX + 128;
 /// How many connections the gateway accepts above its limit of clients, only to send them an error.
 const REFUSED_MAX: usize = 32;
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
@@ -47,8 +49,8 @@ pub(crate) struct EventLoop {
     gateway: Gateway,
     report: Report,
     poll: Poll,
-    /// `None` while the gateway stops.
-    listener: Option<TcpListener>,
+    /// Empty while the gateway stops.
+    listeners: Vec<Listener>,
     own_address: SocketAddr,
     has_new_clients: bool,
     entries: FxHashMap<Socket, Entry>,
@@ -91,12 +93,15 @@ enum Peer {
 impl EventLoop {
     pub(crate) fn new(
         options: Options,
-        listener: std::net::TcpListener,
+        listeners: Vec<Listener>,
+        own_address: SocketAddr,
         report: Report,
     ) -> io::Result<EventLoop> {
         let poll = Poll::new()?;
-        let mut listener = TcpListener::from_std(listener);
-        poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
+        for listener in &listeners {
+            let source = &mut SourceFd(&listener.as_raw_fd());
+            poll.registry().register(source, LISTENER, Interest::READABLE)?;
+        }
         let secret = ring::rand::generate(&ring::rand::SystemRandom::new())
             .map_err(|_| io::Error::other("the system gives no random numbers"))?;
         let settings = Settings {
@@ -109,8 +114,8 @@ impl EventLoop {
             gateway: Gateway::new(settings),
             report,
             poll,
-            own_address: listener.local_addr()?,
-            listener: Some(listener),
+            own_address,
+            listeners,
             has_new_clients: false,
             entries: FxHashMap::default(),
             queue: VecDeque::new(),
@@ -141,7 +146,7 @@ impl EventLoop {
             self.report.check_seeds(&self.gateway)?;
         }
 
-        self.listener = None;
+        self.listeners.clear();
         self.report.begin_stop(&self.gateway);
         self.gateway.stop();
         let deadline = Instant::now() + STOP_WITHIN;
@@ -159,14 +164,20 @@ impl EventLoop {
         self.tick();
         let end_us = self.read_clock() + TICK_US;
         while self.now_us < end_us {
+            self.gateway.flush();
+            self.follow_outputs();
             while let Some((link, address)) = self.new_links.take_next() {
                 self.connect(link, address);
                 self.follow_outputs();
             }
-            let has_work = self.has_new_clients || !self.queue.is_empty();
+            let has_work =
+                self.has_new_clients || !self.queue.is_empty() || self.gateway.needs_flush();
             self.wait(events, if has_work { 0 } else { end_us - self.now_us });
             if self.has_new_clients {
-                self.has_new_clients = self.accept_some();
+                self.has_new_clients = false;
+                for index in 0..self.listeners.len() {
+                    self.has_new_clients |= self.accept_some(index);
+                }
             }
             for _ in 0..self.queue.len() {
                 let socket = self.queue.pop_front().expect("only this loop shortens the queue");
@@ -245,15 +256,14 @@ impl EventLoop {
     }
 
     /// Returns whether the next round should accept further clients.
-    fn accept_some(&mut self) -> bool {
+    fn accept_some(&mut self, listener_index: usize) -> bool {
         for _ in 0..ACCEPTS_MAX {
-            let Some(listener) = &self.listener else { return false };
             if self.report.is_starting() || self.client_count >= self.client_count_max + REFUSED_MAX
             {
                 return false;
             }
-            match listener.accept() {
-                Ok((stream, _)) => self.admit(stream),
+            match self.listeners[listener_index].accept() {
+                Ok(stream) => self.admit(stream),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
                 Err(error) => {
                     self.report.accept_failed(&error);
@@ -264,7 +274,7 @@ impl EventLoop {
         true
     }
 
-    fn admit(&mut self, stream: TcpStream) {
+    fn admit(&mut self, stream: Stream) {
         let socket = self.gateway.accept();
         let mut connection = Connection::new(stream);
         if self.client_count >= self.client_count_max {
@@ -305,16 +315,17 @@ impl EventLoop {
         if os::leads_to(target, self.own_address) {
             return Err(io::Error::other(OwnAddress));
         }
-        let mut connection = Connection::new(os::connect(target)?);
+        let mut connection = Connection::new(Stream::Tcp(os::connect(target)?));
         if let Some(config) = &self.tls {
             connection.encrypt(config, address)?;
         }
         self.add(socket, connection, Peer::Node { address: address.to_owned() })
     }
 
-    fn add(&mut self, socket: Socket, mut connection: Connection, peer: Peer) -> io::Result<()> {
+    fn add(&mut self, socket: Socket, connection: Connection, peer: Peer) -> io::Result<()> {
         let both = Interest::READABLE | Interest::WRITABLE;
-        self.poll.registry().register(connection.stream(), Token(socket.0 as usize), both)?;
+        let source = &mut SourceFd(&connection.stream().as_raw_fd());
+        self.poll.registry().register(source, Token(socket.0 as usize), both)?;
         let check_at_tick = self.tick + CHECK_TICKS;
         self.entries.insert(socket, Entry { connection, peer, is_queued: false, check_at_tick });
         Ok(())
@@ -373,7 +384,7 @@ impl EventLoop {
             match output {
                 Output::Connect { socket, address } => match self.gateway.is_heartbeat(socket) {
                     true => self.connect(socket, address),
-                    false => self.new_links.add(socket, address),
+                    false => self.new_links.add(socket, address, self.gateway.is_urgent(socket)),
                 },
                 Output::Write(socket) => self.write(socket),
                 Output::Read(socket) => self.enqueue(socket),
@@ -396,7 +407,7 @@ impl EventLoop {
         self.new_links.forget(socket);
         let Some(entry) = self.entries.get_mut(&socket) else { return };
         let may_send_more = matches!(entry.peer, Peer::Client) && !entry.connection.has_ended();
-        if !may_send_more || entry.connection.stream().shutdown(Shutdown::Write).is_err() {
+        if !may_send_more || entry.connection.stream().end_output().is_err() {
             return self.remove(socket);
         }
         entry.peer = Peer::Closed { at_tick: self.tick };

@@ -5,6 +5,7 @@
 
 mod connection;
 mod event_loop;
+mod listener;
 mod metrics;
 mod mistakes;
 mod names;

@@ -26,6 +26,7 @@ impl Metrics {
     pub(crate) fn new(memory_bytes_max: usize) -> Metrics {
         let exposition = Exposition::new(table::TABLE).expect("the table of metrics is valid");
         exposition.gauge(&table::MEMORY_LIMIT).set(memory_bytes_max as f64);
+        exposition.counter(&table::LEFT_IN_DOUBT);
         for was_executed in [true, false] {
             exposition.counter_with(&table::SETTLED, &[outcome(was_executed)]);
         }
@@ -42,18 +43,28 @@ impl Metrics {
             (table::SERVING_NODES, gateway.conditions().filter(|(_, it)| it.serves()).count()),
             (table::CLIENTS, figures.client_count),
             (table::MOVING_CLIENTS, figures.moving_count),
+            (table::SHARED_LINKS, figures.shared_link_count),
             (table::MEMORY, figures.memory_bytes),
         ] {
             self.exposition.gauge(&metric).set(value as f64);
         }
-        let commands = self.exposition.counter(&table::COMMANDS);
-        commands.inc_by(figures.answered_count - commands.get());
+        for (metric, count) in [
+            (table::COMMANDS, figures.answered_count),
+            (table::SHARED_COMMANDS, figures.shared_count),
+        ] {
+            let counter = self.exposition.counter(&metric);
+            counter.inc_by(count - counter.get());
+        }
         let health = Health { published_at: Instant::now(), readiness };
         *self.latest.lock().expect("no holder of this lock panics") = health;
     }
 
     pub(crate) fn count_move(&self) {
         self.exposition.counter(&table::MOVES).inc();
+    }
+
+    pub(crate) fn count_left_in_doubt(&self) {
+        self.exposition.counter(&table::LEFT_IN_DOUBT).inc();
     }
 
     pub(crate) fn count_settled(&self, was_executed: bool) {

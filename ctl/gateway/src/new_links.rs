@@ -1,15 +1,18 @@
 //! Limits how many links to one node are being opened at the same time. After a failure, thousands
 //! of clients move at once. But a node accepts only a thousand connections that have not logged in.
+//!
+//! Urgent links have their own queue and their own limit. So they never wait behind idle clients.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use gateway_core::Socket;
 
 const UNANSWERED_MAX: usize = 128;
 
-/// The links that have received nothing yet, for each `host:port`.
+/// The links that have received nothing yet, for each `host:port` and for whether they are urgent.
 #[derive(Default)]
-pub(crate) struct NewLinks(BTreeMap<String, Links>);
+pub(crate) struct NewLinks(BTreeMap<(Reverse<bool>, String), Links>);
 
 #[derive(Default)]
 struct Links {
@@ -18,13 +21,13 @@ struct Links {
 }
 
 impl NewLinks {
-    pub(crate) fn add(&mut self, socket: Socket, address: String) {
-        self.0.entry(address).or_default().waiting.insert(socket);
+    pub(crate) fn add(&mut self, socket: Socket, address: String, is_urgent: bool) {
+        self.0.entry((Reverse(is_urgent), address)).or_default().waiting.insert(socket);
     }
 
-    /// Returns the oldest link that may connect now.
+    /// Returns the oldest link that may connect now. Urgent links come first.
     pub(crate) fn take_next(&mut self) -> Option<(Socket, String)> {
-        for (address, links) in &mut self.0 {
+        for ((_, address), links) in &mut self.0 {
             if links.unanswered.len() < UNANSWERED_MAX
                 && let Some(socket) = links.waiting.pop_first()
             {
@@ -53,11 +56,13 @@ mod tests {
     fn links_wait_only_for_the_unanswered_links_of_their_own_node() {
         let mut links = NewLinks::default();
         for number in 0..200 {
-            links.add(Socket(number), "frozen".to_owned());
+            links.add(Socket(number), "frozen".to_owned(), false);
         }
         assert_eq!(std::iter::from_fn(|| links.take_next()).count(), 128);
-        links.add(Socket(200), "other".to_owned());
+        links.add(Socket(200), "other".to_owned(), false);
         assert_eq!(links.take_next(), Some((Socket(200), "other".to_owned())));
+        links.add(Socket(201), "frozen".to_owned(), true);
+        assert_eq!(links.take_next(), Some((Socket(201), "frozen".to_owned())));
         links.forget(Socket(128));
         assert_eq!(links.take_next(), None);
         links.forget(Socket(5));

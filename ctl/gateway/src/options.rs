@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,8 @@ pub struct Options {
     pub routes: Option<BTreeMap<String, String>>,
     /// The address for clients. With port 0, the system chooses a port.
     pub listen: SocketAddr,
+    /// The path of a Unix socket for clients, besides `listen`.
+    pub socket: Option<PathBuf>,
     /// The address for `/metrics`, `/readyz` and `/healthz`.
     pub http: Option<SocketAddr>,
     /// Encrypts the connections to the nodes.
@@ -32,6 +35,7 @@ impl Options {
             seeds,
             routes: None,
             listen,
+            socket: None,
             http: None,
             tls: None,
             hold,

@@ -49,26 +49,27 @@ fn configure(socket: &Socket, idle: Duration) -> io::Result<()> {
 
 /// Whether the other machine has stopped acknowledging data or probes. `TCP_USER_TIMEOUT` cannot
 /// replace this check, because it also ends a connection whose node has only paused reading.
-pub(crate) fn loses_all_packets(stream: &TcpStream) -> bool {
+pub(crate) fn loses_all_packets(stream: &impl AsRawFd) -> bool {
     let [_, _, retransmissions, probes] = tcp_info(stream);
     retransmissions.max(probes) >= UNANSWERED_PACKETS_MAX
 }
 
-pub(crate) fn is_connecting(stream: &TcpStream) -> bool {
+pub(crate) fn is_connecting(stream: &impl AsRawFd) -> bool {
     const SYN_SENT: u8 = 2;
     let [state, ..] = tcp_info(stream);
     state == SYN_SENT
 }
 
 /// Whether the other machine still lacks some bytes, after the sending side was shut down.
-pub(crate) fn has_undelivered(stream: &TcpStream) -> bool {
+pub(crate) fn has_undelivered(stream: &impl AsRawFd) -> bool {
     const FIN_WAIT_1: u8 = 4;
     let [state, ..] = tcp_info(stream);
     state == FIN_WAIT_1
 }
 
+/// Returns zeros for a Unix socket.
 #[expect(unsafe_code, reason = "no socket library has a function for `TCP_INFO`")]
-fn tcp_info(stream: &TcpStream) -> [u8; 4] {
+fn tcp_info(stream: &impl AsRawFd) -> [u8; 4] {
     let (fd, mut fields, mut size) = (stream.as_raw_fd(), [0_u8; 4], 4);
     // SAFETY: the kernel writes at most `size` bytes, which are the first fields of `tcp_info`.
     unsafe {

@@ -54,6 +54,7 @@ struct Summary {
     age_ticks: u64,
     move_count: u64,
     settled_count: u64,
+    doubt_count: u64,
     last_link_error: Option<String>,
     /// The number of closed clients for each explanation.
     closed: BTreeMap<String, u64>,
@@ -120,6 +121,10 @@ impl Report {
                 self.summary.get_or_insert_default().settled_count += 1;
             }
             Event::ClientClosed(reason) => self.count_closed(reason.label(), reason.to_string()),
+            Event::LeftInDoubt => {
+                self.metrics.count_left_in_doubt();
+                self.summary.get_or_insert_default().doubt_count += 1;
+            }
             Event::ClusterReplaced => {
                 warn!(
                     "the cluster was restored or created again; closing all clients, and using the new one"
@@ -235,6 +240,13 @@ impl Report {
                 settled_writes = summary.settled_count,
                 last_error = summary.last_link_error,
                 "clients have lost their links; moving them to a node that serves"
+            );
+        }
+        if summary.doubt_count > 0 {
+            warn!(
+                count = summary.doubt_count,
+                "a client has left before the reply to its write; if its library repeats the write, it \
+                 is executed twice. Give such clients a longer timeout"
             );
         }
         for (why, count) in summary.closed {

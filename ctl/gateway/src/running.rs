@@ -2,11 +2,13 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{self, JoinHandle};
 
 use crate::event_loop::EventLoop;
+use crate::listener::Listener;
 use crate::metrics::Metrics;
 use crate::mistakes::Mistake;
 use crate::options::Options;
@@ -18,6 +20,8 @@ use crate::report::Report;
 pub enum StartError {
     #[error("cannot listen for clients at {0}: {1}")]
     Listen(SocketAddr, io::Error),
+    #[error("cannot listen for clients at {0}: {1}")]
+    Socket(PathBuf, io::Error),
     #[error("cannot listen for HTTP at {0}: {1}")]
     Http(SocketAddr, io::Error),
     #[error("cannot start the gateway: {0}")]
@@ -38,6 +42,10 @@ pub fn start(options: Options) -> Result<Running, StartError> {
     let listener =
         os::listen(options.listen).map_err(|error| StartError::Listen(options.listen, error))?;
     let address = listener.local_addr()?;
+    let mut listeners = vec![Listener::Tcp(mio::net::TcpListener::from_std(listener))];
+    if let Some(path) = &options.socket {
+        listeners.push(Listener::at_path(path).map_err(|it| StartError::Socket(path.clone(), it))?);
+    }
     let metrics = Arc::new(Metrics::new(options.memory_bytes_max));
     let mut pages = None;
     if let Some(http) = options.http {
@@ -50,7 +58,8 @@ pub fn start(options: Options) -> Result<Running, StartError> {
              prefer a gateway on each machine, at 127.0.0.1"
         );
     }
-    let event_loop = EventLoop::new(options, listener, Report::new(Arc::clone(&metrics)))?;
+    let event_loop =
+        EventLoop::new(options, listeners, address, Report::new(Arc::clone(&metrics)))?;
     let must_stop = Arc::new(AtomicBool::new(false));
     let signal = Arc::clone(&must_stop);
     let thread =

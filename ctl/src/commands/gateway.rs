@@ -1,7 +1,7 @@
 //! `paxosctl gateway`: reads the options, and runs the crate `gateway` until a signal arrives.
 
 use std::io::ErrorKind;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -31,10 +31,13 @@ pub struct Args {
     #[arg(required = true, value_name = "ADDRESS", value_parser = seed, value_delimiter = ',')]
     seeds: Vec<String>,
     /// The address for clients. Their connections are not encrypted.
-    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6379", value_parser = own_address)]
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379", value_parser = own_address)]
     listen: SocketAddr,
+    /// Also listen at a Unix socket with this path. The umask decides who may connect.
+    #[arg(long, value_name = "PATH")]
+    socket: Option<PathBuf>,
     /// Serve /metrics, /readyz and /healthz at this address, such as 127.0.0.1:7383.
-    #[arg(long, value_name = "IP:PORT", value_parser = own_address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = own_address)]
     http: Option<SocketAddr>,
     /// Connect to the nodes with TLS, and trust the CAs of this machine.
     #[arg(long)]
@@ -60,8 +63,10 @@ fn seed(text: &str) -> Result<String, String> {
         .map_err(|_| "write HOST or HOST:PORT, such as 10.0.0.11:6379".to_owned())
 }
 
+/// A name stands for its first IPv4 address, or else for its first IPv6 address.
 fn own_address(text: &str) -> Result<SocketAddr, &'static str> {
-    text.parse().map_err(|_| "write an IP address and a port, such as 127.0.0.1:6380")
+    let found = text.to_socket_addrs().ok().and_then(|all| all.min_by_key(SocketAddr::is_ipv6));
+    found.ok_or("write an address of this machine and a port, such as localhost:6380")
 }
 
 fn memory_bytes(text: &str) -> Result<usize, &'static str> {
@@ -72,13 +77,13 @@ fn memory_bytes(text: &str) -> Result<usize, &'static str> {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let Args { seeds, listen, http, tls, ca, hold, memory } = args;
+    let Args { seeds, listen, socket, http, tls, ca, hold, memory } = args;
     let tls =
         if tls || ca.is_some() { Some(Trust::of(ca.as_deref())?.client_config()) } else { None };
     // With `-v`, the trace runs already.
     let _trace = (context.global.verbose == 0).then(ui::start_service_tracing);
     let options =
-        Options { seeds, routes: None, listen, http, tls, hold, memory_bytes_max: memory };
+        Options { seeds, routes: None, listen, socket, http, tls, hold, memory_bytes_max: memory };
     let running = gateway::start(options).map_err(explain_start)?;
     let mut returns = tokio::time::interval(RETURN_MEMORY_EVERY);
     while !running.has_ended() {
@@ -95,6 +100,10 @@ fn explain_start(error: StartError) -> Error {
     let (option, address, cause) = match &error {
         StartError::Listen(address, cause) => ("--listen", address, cause),
         StartError::Http(address, cause) => ("--http", address, cause),
+        StartError::Socket(..) => {
+            return Error::usage(error.to_string())
+                .hint("--socket needs a short path that is not in use, in a folder that this account may write");
+        }
         StartError::System(_) => return Error::new(Kind::Internal, error.to_string()),
     };
     Error::usage(error.to_string()).hint(match cause.kind() {

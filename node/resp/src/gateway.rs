@@ -1,12 +1,13 @@
 //! What a gateway and a node say to each other at the client port.
 //!
-//! Each client of a gateway has its own *link*: a connection to a node. The gateway passes on the commands
-//! of its client, and puts its own [`Request`]s between them. The node sends only [`Frame`]s. So the gateway
+//! A *link* is a connection from a gateway to a node, for one client or for several. The gateway passes on
+//! the commands of the clients, and puts its own [`Request`]s between them. The node sends only [`Frame`]s. So the gateway
 //! parses no reply, and no script can imitate a word of the node.
 //!
 //! If a node cannot serve, it ends its links instead of refusing their commands. It also ends a link that
 //! sends a write outside a [`Chunk`], and executes nothing from this write on.
 
+use borsh::io::{self, Read, Write};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut};
 
@@ -17,6 +18,9 @@ pub const NAME: &[u8] = b"GATEWAY";
 /// A node serves the gateways of this version and of all earlier ones, because they are updated after
 /// the cluster. It answers a request for a newer version with a [`Frame::Refusal`].
 pub const VERSION: u16 = 1;
+/// The client name of a link that several clients share. The node ends such a link instead of letting one
+/// command delay the others for long.
+pub const SHARED_LINK_NAME: &str = "gateway-shared";
 /// Limits for [`Chunk::further`].
 pub const FURTHER_COUNT_MAX: usize = 511;
 pub const FURTHER_BYTES_MAX: usize = 256 << 10;
@@ -134,6 +138,21 @@ pub struct Status {
     /// The commands that never write data and never block, such as `get` and `client|id`. Empty unless
     /// the request asks for them.
     pub repeatable: Vec<String>,
+    /// The commands that clients with the same login, database and protocol may send on one link: writes
+    /// that never block, and quick reads. Empty like `repeatable`, and at a node of release 0.1.
+    #[borsh(serialize_with = "put_unless_empty", deserialize_with = "take_unless_ended")]
+    pub shareable: Vec<String>,
+}
+
+/// Writes the last field of a message. Without items, the message is the same as before the field existed.
+fn put_unless_empty(names: &[String], out: &mut impl Write) -> io::Result<()> {
+    if names.is_empty() { Ok(()) } else { names.serialize(out) }
+}
+
+fn take_unless_ended(input: &mut impl Read) -> io::Result<Vec<String>> {
+    let mut rest = Vec::new();
+    input.read_to_end(&mut rest)?;
+    if rest.is_empty() { Ok(Vec::new()) } else { Vec::deserialize(&mut &rest[..]) }
 }
 
 /// Each frame has one byte for its kind, the length of its body as a little-endian u32, and its body.
@@ -318,6 +337,7 @@ mod tests {
             Frame::Position(position),
             Frame::Close,
             Frame::Status(Box::default()),
+            Frame::Status(Box::new(Status { shareable: vec!["get".into()], ..Status::default() })),
             Frame::Refusal(b"-ERR no\r\n"),
         ] {
             let mut bytes = Vec::new();

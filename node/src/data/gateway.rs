@@ -115,6 +115,7 @@ impl Data {
             command_bytes_max: self.command_bytes_max() as u64,
             members: self.standing.members.to_vec(),
             repeatable: if with_commands { commands::repeatable_names() } else { Vec::new() },
+            shareable: if with_commands { commands::shareable_names() } else { Vec::new() },
         }
     }
 }

@@ -134,6 +134,7 @@ impl ServerView for NodeView<'_> {
         if client.has_pending() {
             return certain;
         }
-        peers.iter().filter(|peer| peer.acked_slot >= client.last_write_slot).count().max(certain)
+        let slot = self.thread.data.last_write_slot(client);
+        peers.iter().filter(|peer| peer.acked_slot >= slot).count().max(certain)
     }
 }

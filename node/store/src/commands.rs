@@ -139,6 +139,11 @@ pub fn repeatable_names() -> Vec<String> {
     all.filter(|spec| spec.is_repeatable()).map(|spec| spec.name.to_owned()).collect()
 }
 
+/// See [`Status::shareable`](crate::resp::gateway::Status::shareable).
+pub fn shareable_names() -> Vec<String> {
+    COMMANDS.iter().filter(|spec| spec.is_shareable()).map(|spec| spec.name.to_owned()).collect()
+}
+
 /// Returns the place at which [`lookup`] begins to search. It is the same for upper and lower case.
 fn first_place(name: &[u8]) -> usize {
     let add = |hash: usize, byte: &u8| {

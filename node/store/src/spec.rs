@@ -182,6 +182,14 @@ impl Spec {
             && self.subcommands.iter().all(Spec::is_repeatable)
     }
 
+    /// Whether no call with this name blocks, or is likely to delay the commands behind it. A long write
+    /// delays all clients anyway.
+    pub(crate) fn is_shareable(&self) -> bool {
+        (self.is_write() || (self.is_read() && self.label().has_flag("fast")))
+            && self.blocks.is_none()
+            && self.variant.is_none_or(|variant| variant.spec.is_shareable())
+    }
+
     /// Returns a cursor behind the name of the command, and behind that of a subcommand.
     pub fn arguments<'a>(&self, command: Command<'a>) -> Args<'a> {
         command.words_after(1 + usize::from(self.name.bytes().any(|byte| byte == b'|')))

@@ -262,3 +262,49 @@ fn move_does_not_prolong_the_timeout_of_a_pop() {
     assert_eq!(rig.replies(), "");
     assert_eq!(rig.replies(), "*-1");
 }
+
+/// Returns a rig whose two clients have shared links for writes and for reads.
+fn sharing() -> Rig {
+    let mut rig = Rig::new();
+    for command in ["DEL nothing", "DEL nothing", "GET nothing", "DEL nothing"] {
+        rig.ask_both(command, command);
+    }
+    assert!(rig.shared_count() > 0);
+    rig
+}
+
+#[test]
+pub(crate) fn shared_writes_are_executed_once_wherever_their_link_breaks() {
+    for after_bytes in 0..=2 * NUMBER_FRAME_BYTES {
+        let mut rig = sharing();
+        let shared_count = rig.shared_count();
+        rig.break_after(Way::FromNode, after_bytes);
+        assert_eq!(rig.ask_both("INCR n", "INCR n"), [":1", ":2"], "after {after_bytes} bytes");
+        assert_eq!(rig.shared_count(), shared_count + 2);
+        assert_eq!(rig.tell("GET n"), "$2");
+    }
+}
+
+#[test]
+pub(crate) fn client_that_moves_alone_still_learns_the_outcome_of_its_shared_write() {
+    let mut rig = sharing();
+    assert_eq!(rig.ask_both_without_own_link("INCR n", "INCR n"), [":1 :3", ":2"]);
+}
+
+#[test]
+pub(crate) fn clients_of_other_databases_share_no_link() {
+    let mut rig = sharing();
+    rig.ask("SELECT 1");
+    assert_eq!(rig.ask_both("INCR n", "INCR n"), [":1", ":1"]);
+}
+
+#[test]
+pub(crate) fn read_of_a_client_with_a_cache_is_tracked_beside_a_neighbour() {
+    let mut rig = Rig::new();
+    rig.ask_both("HELLO 3", "HELLO 3; CLIENT TRACKING ON");
+    for key in ["a", "b"] {
+        rig.ask_both("GET nothing", &format!("GET {key}"));
+    }
+    rig.tell("INCR b");
+    assert_eq!(rig.replies(), ">2 $invalidate *1 $b");
+}

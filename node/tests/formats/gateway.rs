@@ -37,6 +37,7 @@ fn gateway_protocol_keeps_its_format() {
         command_bytes_max: 1 << 20,
         members: vec![(2, "10.0.0.2:6379".to_owned())],
         repeatable: vec!["get".to_owned()],
+        shareable: Vec::new(),
     };
     let pop = CommandBuf::of(["BLPOP", "k", "0"]);
     let mut today = Vec::new();

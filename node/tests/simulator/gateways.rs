@@ -30,6 +30,9 @@ struct Host {
     connections: BTreeMap<Socket, Connection>,
     /// Until these times, no bytes pass between this machine and a node.
     cut_until_us: BTreeMap<(NodeId, Way), u64>,
+    /// The longest round of the gateway. In a longer one, more commands share a link.
+    round_us_max: u64,
+    is_in_round: bool,
 }
 
 impl Simulation {
@@ -52,7 +55,9 @@ impl Simulation {
             memory_bytes_max: 64 << 20,
             secret: u128::from(self.chance.next()) << 64,
         });
-        Host { gateway, connections: BTreeMap::new(), cut_until_us: BTreeMap::new() }
+        let round_us_max = *self.chance.pick(&[100, 5 * MS, 20 * MS]);
+        let (connections, cut_until_us) = Default::default();
+        Host { gateway, connections, cut_until_us, round_us_max, is_in_round: false }
     }
 
     pub(super) fn tick_gateway(&mut self, gateway: usize) {
@@ -87,6 +92,22 @@ impl Simulation {
     /// Gives input to a gateway, and carries out its output.
     fn at_gateway(&mut self, gateway: usize, what: impl FnOnce(&mut Gateway, u64)) {
         what(&mut self.gateways.hosts[gateway].gateway, self.time_us);
+        let host = &mut self.gateways.hosts[gateway];
+        if !std::mem::replace(&mut host.is_in_round, true) {
+            let round_us = self.chance.below(host.round_us_max);
+            self.after(round_us, Event::GatewayFlush { gateway });
+        }
+        self.follow_gateway(gateway);
+    }
+
+    pub(super) fn flush_gateway(&mut self, gateway: usize) {
+        let host = &mut self.gateways.hosts[gateway];
+        host.is_in_round = false;
+        host.gateway.flush();
+        self.follow_gateway(gateway);
+    }
+
+    fn follow_gateway(&mut self, gateway: usize) {
         while let Some(output) = self.gateways.hosts[gateway].gateway.next_output() {
             match output {
                 Output::Connect { socket, address } => {
@@ -129,7 +150,7 @@ impl Simulation {
     fn note_report(&mut self, gateway: usize, report: &Report) {
         self.trace(|| format!("gateway {gateway} {report:?}"));
         let rare = match report {
-            Report::NodeChanged { .. } | Report::LinkLost => return,
+            Report::NodeChanged { .. } | Report::LinkLost | Report::LeftInDoubt => return,
             Report::Settled { was_executed: true } => Some(Rare::SettledExecuted),
             Report::Settled { was_executed: false } => Some(Rare::SettledVoid),
             _ if self.plan.has_single_faults => None,

@@ -116,6 +116,10 @@ pub enum Event {
     },
     /// Lets the clients of `feed.rs` send.
     Feed,
+    /// The round of a gateway ends.
+    GatewayFlush {
+        gateway: usize,
+    },
     GatewayTick {
         gateway: usize,
     },
@@ -505,6 +509,7 @@ impl Simulation {
             Event::ActorSends { connection } => self.actor_sends(connection),
             Event::ActorLeaves { connection } => self.actor_leaves(connection),
             Event::Feed => self.turn_feed(),
+            Event::GatewayFlush { gateway } => self.flush_gateway(gateway),
             Event::GatewayTick { gateway } => self.tick_gateway(gateway),
             Event::Flow { connection, way } => self.flow(connection, way),
             Event::Stop { node, .. } => self.at(node, |process, now| process.leave(now)),

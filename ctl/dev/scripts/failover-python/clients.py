@@ -30,7 +30,9 @@ QUEUES = {
     "bullmq": Library(_python("bullmq_jobs.py", "producer"), _python("bullmq_jobs.py", "worker")),
     "sidekiq": Library(["ruby", "sidekiq_jobs.rb"], ["sidekiq", "-r", "./sidekiq_jobs.rb", "-c", "1"]),
 }
-LIBRARIES = {**QUEUES, "lock": Library(None, _python("lock.py")), "writes": Library(_python("writes.py"), None)}
+# Each writer adds numbers to the list with its name.
+WRITERS = {name: Library(_python(f"{name}.py"), None) for name in ["writes", "impatient"]}
+LIBRARIES = {**QUEUES, "lock": Library(None, _python("lock.py")), **WRITERS}
 
 
 class Client:

@@ -49,6 +49,7 @@ class Run:
         self.programs = arguments.programs.resolve()
         self.names = arguments.names
         self.libraries = self.selected(LIBRARIES)
+        self.idle_count = arguments.idle if arguments.check else 0
 
     def selected(self, known):
         named = [name for name in known if name in self.names]
@@ -69,7 +70,7 @@ class Run:
         if name == "valkey":
             return RedisWithSentinel(folder, "valkey-server", ["COORDINATED"])
         if name == "gateway":
-            return ClusterWithGateway(folder, self.programs)
+            return ClusterWithGateway(folder, self.programs, self.idle_count)
         return Cluster(folder, self.programs, VOTERS[1] if name == "follower" else None)
 
     def trial(self, name, faults):
@@ -77,7 +78,9 @@ class Run:
         print(STORES[name], flush=True)
         if isinstance(store, RedisWithSentinel):
             print(f"  {sentinel.describe(store.program)}")
-        rounds = trial.run(store, faults, self.libraries)
+        # Without a gateway, a client must not repeat a write.
+        libraries = [library for library in self.libraries if name == "gateway" or library != "impatient"]
+        rounds = trial.run(store, faults, libraries)
         report.print_details(rounds)
         return rounds
 
@@ -127,6 +130,7 @@ def main():
     parser.add_argument("--check", action="store_true")
     parser.add_argument("--strict", action="store_true", help="also fail after a long pause with a gateway")
     parser.add_argument("--faults", type=int, default=30, help="for each store of the check; Sentinel gets a quarter")
+    parser.add_argument("--idle", type=int, default=1000, help="idle clients at the gateway of the check")
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
     arguments = parser.parse_intermixed_args()
     if arguments.faults < 1:

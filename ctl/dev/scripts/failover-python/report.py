@@ -1,6 +1,6 @@
 """Prints the results: first the damage of each library, then the table."""
 
-from clients import LIBRARIES, QUEUES
+from clients import LIBRARIES, QUEUES, WRITERS
 from promises import KILL_PAUSE_SECONDS, OTHER_PAUSE_SECONDS
 
 COLUMNS = "{:<25}{:<29}{:>7}{:>7}{:>6}{:>7}{:>7}{:>9}{:>9}{:>8}{:>9}"
@@ -35,8 +35,8 @@ def print_table(rows):
     for fault, store, rounds in rows:
         everything = _damages(rounds, LIBRARIES)
         cells = [
-            sum(damage.lost for damage in _damages(rounds, ["writes"])),
-            sum(damage.twice for damage in _damages(rounds, ["writes"])),
+            sum(damage.lost for damage in _damages(rounds, WRITERS)),
+            sum(damage.twice for damage in _damages(rounds, WRITERS)),
             sum(damage.lost for damage in _damages(rounds, QUEUES)),
             sum(damage.twice for damage in _damages(rounds, QUEUES)),
             sum(damage.twice for damage in _damages(rounds, ["lock"])),

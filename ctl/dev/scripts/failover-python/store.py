@@ -64,6 +64,9 @@ class Store(ABC):
             return {"HOST": self.fixed_host.address}
         return {"SENTINELS": " ".join(f"{host.address}:{self.sentinel_port}" for host in self.voters)}
 
+    def add_idle_clients(self):
+        """Only a gateway gets idle clients."""
+
     def counters(self):
         """Returns what a gateway has counted since its start. The names are fields of `trial.Round`."""
         return {}

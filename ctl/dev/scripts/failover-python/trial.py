@@ -6,7 +6,7 @@ from contextlib import closing
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
-from clients import QUEUES, Clients
+from clients import QUEUES, WRITERS, Clients
 from processes import Failure, happens_within, wait_until
 from witness import Witness
 
@@ -15,10 +15,10 @@ from witness import Witness
 class Damage:
     """What one fault has done to one library."""
 
-    # Jobs that were acknowledged to the producer, but never executed. For `writes`: missing elements.
+    # Jobs that were acknowledged to the producer, but never executed. For a writer: missing elements.
     lost: int = 0
     # Jobs that were executed more than once. For `lock`: turns that two holders have had.
-    # For `writes`: repeated elements.
+    # For a writer: repeated elements.
     twice: int = 0
     # Clients that still ran, but did no more work.
     stuck: int = 0
@@ -66,6 +66,7 @@ def run(store, faults, libraries):
         store.settle()
         with closing(Clients(libraries, store, witness)) as clients:
             clients.wait_for_success(clients.all)
+            store.add_idle_clients()
             rounds = []
             counted = Counter()
             for name, fault in faults:
@@ -76,10 +77,11 @@ def run(store, faults, libraries):
             clients.stop_producers()
             time.sleep(store.recovery_seconds)
             wait_until("the workers have emptied the queues", lambda: _are_queues_idle(witness))
-        written = Counter(map(int, store.connect(store.wait_for_leader()).lrange("writes", 0, -1)))
+        leader = store.connect(store.wait_for_leader())
+        written = {name: Counter(map(int, leader.lrange(name, 0, -1))) for name in WRITERS}
     for library in libraries:
         events = [event for event in witness.events() if event.library == library]
-        _count(rounds, library, events, written)
+        _count(rounds, library, events, written.get(library))
     return rounds
 
 
@@ -138,14 +140,14 @@ def _count(rounds, library, events, written):
             damage_at(times[0]).twice += 1
 
     acknowledgements = [event for event in events if event.kind == "acknowledged"]
-    found = written if library == "writes" else executions
+    found = written if library in WRITERS else executions
     for event in acknowledgements:
         if event.detail not in found:
             damage_at(event.time).lost += 1
-        elif library == "writes" and written[event.detail] > 1:
+        elif library in WRITERS and written[event.detail] > 1:
             damage_at(event.time).twice += 1
 
-    progress = "acknowledged" if library == "writes" else "executed"
+    progress = "acknowledged" if library in WRITERS else "executed"
     times = sorted(event.time for event in events if event.kind == progress)
     for earlier, later in pairwise(times):
         if rounds[0].began < later < rounds[-1].ended:

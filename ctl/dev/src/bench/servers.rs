@@ -41,7 +41,7 @@ pub(super) struct Server {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Product {
     Paxos(Layout),
-    /// The program of the option `--baseline`.
+    /// The program of the option `--baseline`. Its gateway is the `paxosctl` beside it.
     Baseline(Layout),
     /// Syncs every write. A client also waits for replicas: see [`Running::waits`].
     RedisWithDisk,
@@ -69,6 +69,8 @@ pub(super) enum Layout {
 
 pub(super) const PAXOS: Server = Server::new("paxos", Product::Paxos(Layout::Plain), 3);
 pub(super) const GATEWAY: Server = Server::new("paxos-gateway", Product::Paxos(Layout::Gateway), 3);
+pub(super) const BASELINE_GATEWAY: Server =
+    Server::new("baseline-gateway", Product::Baseline(Layout::Gateway), 3);
 pub(super) const HAPROXY: Server = Server::new("paxos-haproxy", Product::Paxos(Layout::Haproxy), 3);
 pub(super) const BASELINE: Server = Server::new("baseline", Product::Baseline(Layout::Plain), 3);
 pub(super) const REPLICATED: Server = Server::new("redis-replicated", Product::RedisWithDisk, 3);
@@ -269,7 +271,12 @@ impl Server {
         let mut proxies = Vec::new();
         if matches!(layout, Layout::Gateway | Layout::Haproxy) {
             let listen = SocketAddr::from(([127, 0, 0, 1], args.base_port + 99));
-            let proxy = start_proxy(layout, listen, &addresses[0], dir).await?;
+            let beside = match self.is_baseline() {
+                true => self.program(args)?,
+                false => std::env::current_exe().map_err(internal("find this program"))?,
+            };
+            let paxosctl = beside.with_file_name("paxosctl");
+            let proxy = start_proxy(layout, &paxosctl, listen, &addresses[0], dir).await?;
             addresses = vec![listen.to_string()];
             pids.push(proxy.0.id());
             proxies.push(proxy);
@@ -363,6 +370,7 @@ fn haproxy() -> PathBuf {
 
 async fn start_proxy(
     layout: Layout,
+    paxosctl: &Path,
     listen: SocketAddr,
     leader: &str,
     dir: &Path,
@@ -370,8 +378,7 @@ async fn start_proxy(
     check_ports(&[listen])?;
     let mut command;
     if layout == Layout::Gateway {
-        let own = std::env::current_exe().map_err(internal("find this program"))?;
-        command = Command::new(own.with_file_name("paxosctl"));
+        command = Command::new(paxosctl);
         command.args(["gateway", leader, "--listen", &listen.to_string()]);
     } else {
         let path = dir.join("haproxy.cfg");

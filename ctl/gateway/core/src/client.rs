@@ -1,17 +1,21 @@
 //! One client and its link. [`Client::advance`] decides what to send, and [`Client::on_frame`] handles the
 //! answers. `lib.rs` lists the rules.
 
+mod sharing;
+
 use std::collections::VecDeque;
 
-use resp::gateway::{Chunk, ChunkId, FURTHER_BYTES_MAX, FURTHER_COUNT_MAX, Frame, Request};
+use resp::gateway::{Chunk, ChunkId, FURTHER_COUNT_MAX, Frame, Request};
 use rules::{required, rule};
 
+use self::sharing::Sharing;
 use crate::events::{Event, Reason};
 use crate::link::{Awaited, Link};
 use crate::nodes::{NodeKey, Nodes};
 use crate::requests::Requests;
 use crate::sessions::Sessions;
-use crate::sockets::{Socket, Sockets};
+use crate::shared_links::Key;
+use crate::sockets::{Role, Socket, Sockets};
 use crate::state::{Effect, State, is_error};
 
 /// The gateway stops reading from a client with this many bytes of unanswered commands. It stops
@@ -35,7 +39,11 @@ pub(crate) struct Shared {
     pub(crate) nodes: Nodes,
     pub(crate) sessions: Sessions,
     pub(crate) now_us: u64,
+    /// The commands that clients have offered to the shared links since the last flush.
+    pub(crate) offers: Vec<(Key, Socket)>,
     pub(crate) answered_count: u64,
+    /// The number of commands that were sent on shared links.
+    pub(crate) shared_count: u64,
 }
 
 #[derive(Debug)]
@@ -53,10 +61,15 @@ pub(crate) struct Client {
     /// Maximum number of commands behind the first one in the next chunk. It shrinks when a node
     /// ends a chunk early, because the gateway must then send the rest again.
     further_count_max: usize,
+    sharing: Sharing,
+    /// The client offers no command before this time.
+    shares_from_us: u64,
     search: Option<Search>,
     last_input_us: u64,
     /// Whether the client has closed its side at least [`TIMED_OUT_US`] after its last bytes.
     has_timed_out: bool,
+    /// Whether [`Event::LeftInDoubt`] was reported for this client.
+    is_reported: bool,
     /// The error reply to invalid bytes from the client. It is sent after the replies to all
     /// earlier commands.
     protocol_error: Vec<u8>,
@@ -77,13 +90,35 @@ enum Phase {
 #[derive(Debug)]
 struct SentChunk {
     id: ChunkId,
+    /// The number of commands, up to the last one of this client.
     command_count: usize,
-    /// How many replies to this chunk the gateway has passed to the client.
+    /// How many replies to this chunk the client does not need: it has got them, or they belong to the
+    /// clients before it in a shared chunk.
     answered_count: usize,
     /// How many replies to this chunk have arrived on the current link. A new link gets all of them
     /// again.
     received_count: usize,
     is_blocked: bool,
+    /// Whether the chunk was sent on a shared link. Other clients may settle it too.
+    is_shared: bool,
+}
+
+impl SentChunk {
+    fn own(id: ChunkId, command_count: usize) -> SentChunk {
+        SentChunk {
+            id,
+            command_count,
+            answered_count: 0,
+            received_count: 0,
+            is_blocked: false,
+            is_shared: false,
+        }
+    }
+
+    /// The client has one command in this chunk, behind `index` commands of others.
+    fn shared(id: ChunkId, index: usize) -> SentChunk {
+        SentChunk { answered_count: index, is_shared: true, ..SentChunk::own(id, index + 1) }
+    }
 }
 
 /// The search of a client for a node that can serve it. It ends when the client makes progress.
@@ -109,9 +144,12 @@ impl Client {
             chunk: None,
             first_sent_us: None,
             further_count_max: FURTHER_COUNT_MAX,
+            sharing: Sharing::No,
+            shares_from_us: 0,
             search: None,
             last_input_us: 0,
             has_timed_out: false,
+            is_reported: false,
             protocol_error: Vec::new(),
         }
     }
@@ -143,9 +181,9 @@ impl Client {
         self.end_input();
     }
 
-    pub(crate) fn note_link_input(&mut self) {
+    pub(crate) fn note_link_input(&mut self, shared: &Shared) {
         if let Some(link) = &mut self.link {
-            link.is_active = true;
+            link.input_tick = Some(shared.nodes.current_tick());
         }
     }
 
@@ -161,12 +199,18 @@ impl Client {
         if self.is_left_behind(&shared.nodes) {
             return self.lose_link(shared);
         }
-        let Some(link) = &mut self.link else { return };
+        self.leave_lost_node(shared);
+    }
+
+    pub(crate) fn leave_lost_node(&mut self, shared: &mut Shared) {
+        let is_urgent = self.is_urgent() && self.state.can_move();
+        let Some(link) = &self.link else { return };
         // Keep a link that still delivers the replies to a chunk, also if its node stops. These
         // replies may be too long for the other nodes to keep.
-        let gets_replies = std::mem::take(&mut link.is_active) && self.chunk.is_some();
+        let is_active = link.input_tick.is_some_and(|tick| tick + 1 >= shared.nodes.current_tick());
+        let gets_replies = is_active && self.chunk.is_some();
         let suspicion_count = self.search.as_ref().map_or(0, |search| search.suspicion_count);
-        if shared.nodes.is_lost(link.node, suspicion_count) && !gets_replies {
+        if shared.nodes.is_lost(link.node, suspicion_count, is_urgent) && !gets_replies {
             self.lose_link(shared);
             self.begin_search(shared).suspicion_count += 1;
         }
@@ -215,7 +259,10 @@ impl Client {
     /// Opens a link if the client needs one. Closes the client if it has waited too long.
     fn choose_link(&mut self, shared: &mut Shared) {
         if let Some(link) = &self.link {
-            let is_at_rest = link.awaited.is_empty() && self.search.is_none();
+            let is_at_rest = link.awaited.is_empty()
+                && self.search.is_none()
+                && self.chunk.is_none()
+                && !self.is_sharing();
             if !(link.has_new_leader(&shared.nodes) && is_at_rest && self.state.moves_freely()) {
                 return;
             }
@@ -232,7 +279,8 @@ impl Client {
         }
         let avoids =
             |node| search.is_some_and(|it| it.broken.contains(&node) || it.useless.contains(&node));
-        let Some((node, socket)) = shared.nodes.link(self.socket, avoids, &mut shared.sockets)
+        let Some((node, socket)) =
+            shared.nodes.link(Role::Link { client: self.socket }, avoids, &mut shared.sockets)
         else {
             self.begin_search(shared);
             return;
@@ -244,21 +292,26 @@ impl Client {
             leader: shared.nodes.leader(),
             awaited,
             has_state: false,
-            is_active: false,
+            input_tick: None,
             queues: false,
         };
         if let Some(login) = self.state.login() {
             link.send(login, Awaited::Repeated { has_failed: false }, &mut shared.sockets);
         }
-        if let Some(chunk) = &mut self.chunk {
-            chunk.received_count = 0;
-            link.ask(&Request::Settle(chunk.id), Some(Awaited::Settle), &mut shared.sockets);
-        }
         self.link = Some(link);
     }
 
     fn send(&mut self, shared: &mut Shared) {
-        let Some(link) = self.link.as_mut().filter(|_| self.chunk.is_none()) else { return };
+        let is_sharing = self.is_sharing();
+        let Some(link) = self.link.as_mut().filter(|_| !is_sharing) else { return };
+        if let Some(chunk) = &mut self.chunk {
+            // The chunk was sent on another link.
+            if !matches!(link.awaited.back(), Some(Awaited::Chunk | Awaited::Settle)) {
+                chunk.received_count = 0;
+                link.ask(&Request::Settle(chunk.id), Some(Awaited::Settle), &mut shared.sockets);
+            }
+            return;
+        }
         // A new link gets the state only after the chunk is settled, because an `EXEC` in the chunk
         // changes the state.
         if !link.has_state {
@@ -273,6 +326,16 @@ impl Client {
             Some(Awaited::Plain) => {}
             Some(_) => return,
         }
+        if link.awaited.is_empty() {
+            self.offer(shared);
+        }
+        if !self.is_sharing() {
+            self.send_on_own_link(shared);
+        }
+    }
+
+    fn send_on_own_link(&mut self, shared: &mut Shared) {
+        let link = self.link.as_mut().expect("the caller has a link");
         while link.awaited.len() < PLAIN_MAX
             && let Some(command) = self.requests.get(link.awaited.len())
         {
@@ -317,10 +380,7 @@ impl Client {
         let first = unsent.next().expect("the caller has a command");
         // An `EXEC` goes alone, because it can select another database.
         let count_max = if link.queues { 0 } else { self.further_count_max };
-        // The further commands travel as one argument of a command, so they must stay below the
-        // nodes' limit for commands.
-        let half_command_bytes = shared.nodes.cluster().map_or(0, |it| it.command_bytes_max / 2);
-        let bytes_max = FURTHER_BYTES_MAX.min(half_command_bytes as usize);
+        let bytes_max = shared.nodes.further_bytes_max();
         let mut command_count = 1;
         for command in unsent.take(count_max) {
             let bytes = first.encoded().len() + chunk.further.len() + command.encoded().len();
@@ -332,13 +392,7 @@ impl Client {
         }
         link.ask(&Request::Chunk(chunk), None, &mut shared.sockets);
         link.send(first, Awaited::Chunk, &mut shared.sockets);
-        self.chunk = Some(SentChunk {
-            id,
-            command_count,
-            answered_count: 0,
-            received_count: 0,
-            is_blocked: false,
-        });
+        self.chunk = Some(SentChunk::own(id, command_count));
     }
 
     pub(crate) fn on_frame(&mut self, frame: Frame<'_>, shared: &mut Shared) {
@@ -414,6 +468,7 @@ impl Client {
         shared.sockets.send(self.socket, reply);
         shared.answered_count += 1;
         self.first_sent_us = None;
+        self.sharing = Sharing::No;
         self.search = None;
         if self.state.note(command, reply) == Effect::Quit {
             self.leave(shared);
@@ -423,7 +478,7 @@ impl Client {
     fn on_executed(&mut self, reply: &[u8], shared: &mut Shared) {
         let chunk = self.chunk.as_mut().expect("a chunk is awaited");
         assert!(
-            chunk.received_count <= chunk.answered_count,
+            chunk.received_count <= chunk.answered_count || chunk.is_shared,
             "the gateway has received a reply to a chunk, but has not passed it on to the client"
         );
         chunk.is_blocked = false;
@@ -432,10 +487,22 @@ impl Client {
             return;
         }
         if chunk.answered_count == chunk.command_count {
-            return self.close(Some(Reason::UnknownOutcome), shared);
+            // In a shared chunk, the further replies belong to other clients.
+            if !chunk.is_shared {
+                self.close(Some(Reason::UnknownOutcome), shared);
+            }
+            return;
         }
         chunk.answered_count += 1;
+        self.report_if_late(shared);
         self.answer(reply, shared);
+    }
+
+    /// Call this for a write that was executed, or whose outcome stays unknown.
+    fn report_if_late(&mut self, shared: &mut Shared) {
+        if self.has_timed_out && !std::mem::replace(&mut self.is_reported, true) {
+            shared.sockets.report(Event::LeftInDoubt);
+        }
     }
 
     /// Ends the open chunk. Its commands without a reply were not executed, so the gateway may send
@@ -452,6 +519,9 @@ impl Client {
         } else if !was_executed {
             // The store has removed this session, and so probably the older ones too.
             return shared.sessions.forget_all();
+        }
+        if rule!(SettledSessionIsNotUsedAgain, chunk.is_shared) {
+            return;
         }
         shared.sessions.put_back(chunk.id);
         let is_cut = chunk.answered_count < chunk.command_count;
@@ -506,6 +576,10 @@ impl Client {
     }
 
     fn drop_link(&mut self, shared: &mut Shared) -> Option<NodeKey> {
+        // A shared link at this node has probably failed too, so the command goes on without it.
+        if self.is_sharing() {
+            self.sharing = Sharing::Returned;
+        }
         let link = self.link.take()?;
         shared.sockets.close(link.socket);
         Some(link.node)
@@ -516,6 +590,9 @@ impl Client {
     fn give_up(&mut self, error: &[u8], reason: Reason, shared: &mut Shared) {
         if self.chunk.is_none() && !self.requests.is_empty() {
             shared.sockets.send(self.socket, error);
+        }
+        if self.chunk.as_ref().is_some_and(|chunk| !chunk.is_blocked) {
+            self.report_if_late(shared);
         }
         self.close(Some(reason), shared);
     }
@@ -538,6 +615,12 @@ impl Client {
 
     pub(crate) fn is_searching(&self) -> bool {
         self.search.is_some()
+    }
+
+    /// Whether a program waits for this client, so that its timeout may end. A blocked command or a
+    /// subscriber expects to wait.
+    pub(crate) fn is_urgent(&self) -> bool {
+        !self.requests.is_empty() && !self.chunk.as_ref().is_some_and(|chunk| chunk.is_blocked)
     }
 
     /// Whether [`Client::tick`] has something to do.

@@ -14,6 +14,8 @@ pub enum Event {
         was_executed: bool,
     },
     ClientClosed(Reason),
+    /// A client has given up its wait, and its write was executed or may have been. Its library may repeat it.
+    LeftInDoubt,
     /// The cluster has a new uuid, as after `paxosctl restore`.
     ClusterReplaced,
 }

@@ -1,12 +1,13 @@
 //! Passes the events of sockets to the clients and the nodes, and keeps the memory within its limit.
 
 use resp::gateway::{Frame, InvalidFrame};
-use rustc_hash::FxHashMap;
 
 use crate::client::{Client, Shared};
+use crate::clients::Clients;
 use crate::events::{Condition, Event, Reason};
 use crate::nodes::Nodes;
 use crate::sessions::Sessions;
+use crate::shared_links::SharedLinks;
 use crate::sockets::{Buffer, Output, Role, Socket, Sockets};
 
 /// Maximum length of the answer to a heartbeat. A server that sends more is not a node.
@@ -32,6 +33,9 @@ pub struct Figures {
     pub memory_bytes: usize,
     /// The number of commands that were answered since the start.
     pub answered_count: u64,
+    /// The number of commands that were sent on shared links since the start.
+    pub shared_count: u64,
+    pub shared_link_count: usize,
 }
 
 /// A gateway. Its caller owns the sockets and the clock:
@@ -41,22 +45,17 @@ pub struct Figures {
 /// 3. Read from each socket while [`Gateway::may_read`] allows it, and call [`Gateway::received`]. At the
 ///    end of its input, call [`Gateway::ended`] once. After an error, call [`Gateway::failed`].
 /// 4. Write [`Gateway::unsent`] to each socket, and call [`Gateway::sent`].
-/// 5. After each call, do what [`Gateway::next_output`] says.
+/// 5. Call [`Gateway::flush`] before each wait for sockets. The commands that have arrived since the last
+///    call can share a link.
+/// 6. After each call, do what [`Gateway::next_output`] says.
 ///
 /// `now_us` is the time of a monotonic clock.
 #[derive(Debug)]
 pub struct Gateway {
     shared: Shared,
-    clients: FxHashMap<Socket, CountedClient>,
-    memory_bytes: usize,
+    clients: Clients,
+    shared_links: SharedLinks,
     memory_bytes_max: usize,
-}
-
-#[derive(Debug)]
-struct CountedClient {
-    client: Client,
-    /// The memory of this client, as last added to [`Gateway::memory_bytes`].
-    bytes: usize,
 }
 
 impl Gateway {
@@ -67,9 +66,12 @@ impl Gateway {
             nodes: Nodes::new(seeds, hold_us),
             sessions: Sessions::new(secret),
             now_us: 0,
+            offers: Vec::new(),
             answered_count: 0,
+            shared_count: 0,
         };
-        Gateway { shared, clients: FxHashMap::default(), memory_bytes: 0, memory_bytes_max }
+        let (clients, shared_links) = Default::default();
+        Gateway { shared, clients, shared_links, memory_bytes_max }
     }
 
     pub fn tick(&mut self, now_us: u64) {
@@ -78,18 +80,29 @@ impl Gateway {
         if self.shared.nodes.forget_replaced_cluster() {
             self.shared.sockets.report(Event::ClusterReplaced);
             self.shared.sessions.forget_all();
-            for socket in self.clients_where(|_| true) {
+            for socket in self.clients.sockets_where(|_| true) {
                 self.change(socket, |it, shared| it.close(Some(Reason::ClusterReplaced), shared));
             }
         }
-        for socket in self.clients_where(|client| client.needs_tick(&self.shared.nodes)) {
+        self.shared_links.tick(&mut self.clients, &mut self.shared);
+        for socket in self.clients.sockets_where(|client| client.needs_tick(&self.shared.nodes)) {
             self.change(socket, Client::tick);
         }
     }
 
+    /// Sends the commands that have waited for others, so that they can share a link.
+    pub fn flush(&mut self) {
+        self.shared_links.flush(&mut self.clients, &mut self.shared);
+    }
+
+    /// Whether new commands wait for [`Gateway::flush`].
+    pub fn needs_flush(&self) -> bool {
+        !self.shared.offers.is_empty()
+    }
+
     pub fn accept(&mut self) -> Socket {
         let socket = self.shared.sockets.add(Role::Client);
-        self.clients.insert(socket, CountedClient { client: Client::new(socket), bytes: 0 });
+        self.clients.add(socket);
         socket
     }
 
@@ -97,6 +110,15 @@ impl Gateway {
     /// before any link to this address.
     pub fn is_heartbeat(&self, socket: Socket) -> bool {
         matches!(self.shared.sockets.role(socket), Some(Role::Heartbeat))
+    }
+
+    /// Whether a program waits for this link. The caller should connect it before other new links.
+    pub fn is_urgent(&self, socket: Socket) -> bool {
+        match self.shared.sockets.role(socket) {
+            Some(Role::Link { client }) => self.clients.get(client).is_some_and(Client::is_urgent),
+            Some(Role::SharedLink) => true,
+            Some(Role::Client | Role::Heartbeat) | None => false,
+        }
     }
 
     pub fn may_read(&self, socket: Socket) -> bool {
@@ -110,13 +132,23 @@ impl Gateway {
                 read(shared, socket, bytes, |shared, input| client.on_input(input, shared));
             }),
             Some(Role::Link { client }) => self.change(client, |client, shared| {
-                client.note_link_input();
+                client.note_link_input(shared);
                 if read_frames(shared, socket, bytes, |it, frame| client.on_frame(frame, it))
                     .is_err()
                 {
                     client.lose_link(shared);
                 }
             }),
+            Some(Role::SharedLink) => {
+                let Gateway { shared, clients, shared_links, .. } = self;
+                let result = read_frames(shared, socket, bytes, |shared, frame| {
+                    shared_links.on_frame(socket, frame, clients, shared);
+                });
+                match result {
+                    Ok(()) => shared_links.note_input(socket, clients, shared),
+                    Err(InvalidFrame) => shared_links.fail(socket, clients, shared),
+                }
+            }
             Some(Role::Heartbeat) => self.read_status(socket, bytes),
             None => {}
         }
@@ -132,8 +164,13 @@ impl Gateway {
         if result.is_err() || sockets.memory_bytes(socket) > STATUS_BYTES_MAX {
             nodes.disconnect(socket, Condition::Refuses(InvalidFrame.to_string()), sockets);
         }
+        if nodes.suspect_deposed_leader(sockets) {
+            for socket in self.clients.sockets_where(Client::is_urgent) {
+                self.change(socket, Client::leave_lost_node);
+            }
+        }
         if self.is_ready() && !had_service {
-            for socket in self.clients_where(Client::is_searching) {
+            for socket in self.clients.sockets_where(Client::is_searching) {
                 self.change(socket, |_, _| {});
             }
         }
@@ -159,6 +196,9 @@ impl Gateway {
                 self.change(socket, Client::hang_up);
             }
             Some(Role::Link { client }) => self.change(client, Client::lose_link),
+            Some(Role::SharedLink) => {
+                self.shared_links.fail(socket, &mut self.clients, &mut self.shared)
+            }
             Some(Role::Heartbeat) => {
                 nodes.disconnect(socket, Condition::Unreachable(why.to_owned()), sockets);
             }
@@ -176,7 +216,7 @@ impl Gateway {
         match self.shared.sockets.role(socket) {
             Some(Role::Client) => self.change(socket, |_, _| {}),
             Some(Role::Link { client }) => self.change(client, |_, _| {}),
-            Some(Role::Heartbeat) | None => {}
+            Some(Role::SharedLink | Role::Heartbeat) | None => {}
         }
     }
 
@@ -188,7 +228,7 @@ impl Gateway {
     /// and closes each client. The caller must accept no more clients, and continue until
     /// [`Figures::client_count`] is 0.
     pub fn stop(&mut self) {
-        for socket in self.clients_where(|_| true) {
+        for socket in self.clients.sockets_where(|_| true) {
             self.change(socket, |client, _| client.end_input());
         }
     }
@@ -210,39 +250,29 @@ impl Gateway {
 
     pub fn figures(&self) -> Figures {
         Figures {
-            client_count: self.clients.len(),
-            moving_count: self.clients.values().filter(|it| it.client.is_searching()).count(),
-            memory_bytes: self.memory_bytes,
+            client_count: self.clients.iter().len(),
+            moving_count: self.clients.iter().filter(|client| client.is_searching()).count(),
+            memory_bytes: self.memory_bytes(),
+            shared_count: self.shared.shared_count,
+            shared_link_count: self.shared_links.count(),
             answered_count: self.shared.answered_count,
         }
     }
 
-    /// Returns the sockets of the wanted clients, the oldest first.
-    fn clients_where(&self, is_wanted: impl Fn(&Client) -> bool) -> Vec<Socket> {
-        let wanted = self.clients.iter().filter(|(_, counted)| is_wanted(&counted.client));
-        let mut sockets = Vec::from_iter(wanted.map(|(socket, _)| *socket));
-        sockets.sort_unstable();
-        sockets
+    fn change(&mut self, socket: Socket, change: impl FnOnce(&mut Client, &mut Shared)) {
+        self.clients.change(socket, &mut self.shared, change);
     }
 
-    /// Changes a client, lets it advance, and counts its memory.
-    fn change(&mut self, socket: Socket, change: impl FnOnce(&mut Client, &mut Shared)) {
-        let Some(CountedClient { client, bytes }) = self.clients.get_mut(&socket) else { return };
-        change(client, &mut self.shared);
-        self.memory_bytes -= *bytes;
-        if client.advance(&mut self.shared) {
-            *bytes = client.memory_bytes(&self.shared.sockets);
-            self.memory_bytes += *bytes;
-        } else {
-            self.clients.remove(&socket);
-        }
+    fn memory_bytes(&self) -> usize {
+        self.clients.memory_bytes() + self.shared_links.memory_bytes()
     }
 
     fn limit_memory(&mut self) {
-        while self.memory_bytes > self.memory_bytes_max
-            && let Some((_, socket)) = self.clients.iter().map(|(id, it)| (it.bytes, *id)).max()
+        while self.memory_bytes() > self.memory_bytes_max
+            && let Some((_, socket)) = self.clients.largest().max(self.shared_links.largest())
         {
             self.shared.sockets.close(socket);
+            self.shared_links.close(socket, &mut self.clients, &mut self.shared);
             self.change(socket, |client, shared| client.close(Some(Reason::Memory), shared));
         }
     }

@@ -14,11 +14,13 @@
 //! 5. The gateway closes the client if it cannot learn the outcome of a chunk, or if a subscriber
 //!    would miss messages.
 //!
-//! `client.rs` has these rules, and `nodes.rs` decides which node to use. [`Gateway`] is the interface.
+//! `client.rs` has these rules, and `nodes.rs` decides which node to use. Under load, short commands of many
+//! clients travel together (`shared_links.rs`). [`Gateway`] is the interface.
 
 #![forbid(unsafe_code)]
 
 mod client;
+mod clients;
 mod events;
 mod gateway;
 mod link;
@@ -27,6 +29,7 @@ mod requests;
 #[cfg(feature = "mutants")]
 mod rule;
 mod sessions;
+mod shared_links;
 mod sockets;
 mod state;
 
@@ -35,4 +38,5 @@ pub use gateway::{Figures, Gateway, Settings};
 pub use nodes::TICK_US;
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
+pub use shared_links::SHARED_LINKS_MAX;
 pub use sockets::{Output, Socket};

@@ -19,8 +19,8 @@ pub(crate) struct Link {
     /// The answers that the gateway expects from the node, oldest first.
     pub(crate) awaited: VecDeque<Awaited>,
     pub(crate) has_state: bool,
-    /// Whether bytes have arrived since the last tick.
-    pub(crate) is_active: bool,
+    /// When bytes have last arrived. `None` until the node has answered on this link.
+    pub(crate) input_tick: Option<u64>,
     /// Whether the link is inside `MULTI` after all sent commands, assuming that they succeed.
     pub(crate) queues: bool,
 }

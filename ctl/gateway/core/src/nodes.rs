@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use resp::Command;
-use resp::gateway::{Frame, InvalidFrame, Request, Status, VERSION};
+use resp::gateway::{FURTHER_BYTES_MAX, Frame, InvalidFrame, Request, Status, VERSION};
 use rustc_hash::FxHashSet;
 
 use crate::events::{Condition, Event};
@@ -18,6 +18,9 @@ const SILENT_TICKS: u64 = 4;
 /// Clients leave a node that has not served for this many ticks while another node has served. They
 /// do not leave at once, because followers serve a little later than a new leader.
 const LOST_TICKS: u64 = 3;
+/// Like [`LOST_TICKS`], for a client whose program waits for a reply. Some libraries repeat a write after
+/// one second. These clients also get their new links before the crowd of idle ones.
+const URGENT_LOST_TICKS: u64 = 1;
 /// How long a client waits for the return of a failed node, if no other node has its replies or
 /// messages.
 const RETURN_TICKS: u64 = 20;
@@ -58,6 +61,7 @@ pub(crate) struct Nodes {
     /// The latest status of a serving node. The first one decides which cluster this gateway serves.
     cluster: Option<Status>,
     repeatable: FxHashSet<Vec<u8>>,
+    shareable: FxHashSet<Vec<u8>>,
     leader: Option<NodeKey>,
     tick: u64,
     served_at_tick: u64,
@@ -71,6 +75,7 @@ impl Nodes {
             last_key: 0,
             cluster: None,
             repeatable: FxHashSet::default(),
+            shareable: FxHashSet::default(),
             leader: None,
             tick: 0,
             served_at_tick: 0,
@@ -158,6 +163,9 @@ impl Nodes {
         if !status.repeatable.is_empty() {
             self.repeatable = status.repeatable.drain(..).map(String::into_bytes).collect();
         }
+        if !status.shareable.is_empty() {
+            self.shareable = status.shareable.drain(..).map(String::into_bytes).collect();
+        }
         let condition = match (status.serves, status.leads) {
             (true, true) => Condition::Leads,
             (true, false) => Condition::Follows,
@@ -175,6 +183,22 @@ impl Nodes {
             self.cluster = Some(status);
         }
         self.forget_former_leader();
+    }
+
+    /// Stops waiting for a former leader that owes a heartbeat, as soon as another node leads. The cluster
+    /// has then found it silent too. Returns true if there is such a node.
+    pub(crate) fn suspect_deposed_leader(&mut self, sockets: &mut Sockets) -> bool {
+        let Some(leader) = self.leader else { return false };
+        let mut has_found = false;
+        for (key, node) in &mut self.by_key {
+            let owes_heartbeat = node.asked_at_tick.is_some_and(|asked| asked < self.tick);
+            if *key != leader && node.condition == Condition::Leads && owes_heartbeat {
+                node.set(Condition::Silent, sockets);
+                node.lost_ticks = URGENT_LOST_TICKS;
+                has_found = true;
+            }
+        }
+        has_found
     }
 
     pub(crate) fn disconnect(&mut self, socket: Socket, why: Condition, sockets: &mut Sockets) {
@@ -216,14 +240,14 @@ impl Nodes {
     /// Opens a link to the leader, or else to a follower.
     pub(crate) fn link(
         &self,
-        client: Socket,
+        role: Role,
         avoids: impl Fn(NodeKey) -> bool,
         sockets: &mut Sockets,
     ) -> Option<(NodeKey, Socket)> {
         let cluster = self.cluster.as_ref()?;
         let usable = self.by_key.iter().filter(|(key, it)| it.condition.serves() && !avoids(**key));
         let (key, node) = usable.min_by_key(|(key, _)| Some(**key) != self.leader)?;
-        let socket = sockets.connect(Role::Link { client }, &node.address);
+        let socket = sockets.connect(role, &node.address);
         let request =
             Request::Link { version: VERSION, cluster_uuid: cluster.cluster_uuid.clone() };
         sockets.write(socket, |out| request.put(out));
@@ -266,13 +290,23 @@ impl Nodes {
 
     /// Whether a client must leave this node. The client waits four times as long for each node
     /// that it has left before. Its own slow command may be the reason why nodes do not answer.
-    pub(crate) fn is_lost(&self, key: NodeKey, suspicion_count: u32) -> bool {
-        let ticks = LOST_TICKS.saturating_mul(4_u64.saturating_pow(suspicion_count));
+    pub(crate) fn is_lost(&self, key: NodeKey, suspicion_count: u32, is_urgent: bool) -> bool {
+        let ticks = match suspicion_count {
+            0 if is_urgent => URGENT_LOST_TICKS,
+            _ => LOST_TICKS.saturating_mul(4_u64.saturating_pow(suspicion_count)),
+        };
         self.is_down() || self.by_key.get(&key).is_none_or(|node| node.lost_ticks >= ticks)
     }
 
     pub(crate) fn cluster(&self) -> Option<&Status> {
         self.cluster.as_ref()
+    }
+
+    /// Returns the limit for the further commands of a chunk. They travel as one argument of a command, so
+    /// they must stay below the nodes' limit for commands.
+    pub(crate) fn further_bytes_max(&self) -> usize {
+        let half_command_bytes = self.cluster.as_ref().map_or(0, |it| it.command_bytes_max / 2);
+        FURTHER_BYTES_MAX.min(half_command_bytes as usize)
     }
 
     pub(crate) fn conditions(&self) -> impl Iterator<Item = (&str, &Condition)> {
@@ -282,20 +316,30 @@ impl Nodes {
     /// Whether the command never writes and never blocks, so that it needs no chunk. See
     /// [`Status::repeatable`].
     pub(crate) fn is_repeatable(&self, command: Command<'_>) -> bool {
-        let mut name = [b'|'; NAME_BYTES_MAX];
-        let mut start = 0;
-        for word in command.words().take(2) {
-            let end = start + word.len();
-            let Some(part) = name.get_mut(start..end) else { return false };
-            part.copy_from_slice(word);
-            part.make_ascii_lowercase();
-            if self.repeatable.contains(&name[..end]) {
-                return true;
-            }
-            start = end + 1;
-        }
-        false
+        is_named(command, &self.repeatable)
     }
+
+    /// See [`Status::shareable`].
+    pub(crate) fn is_shareable(&self, command: Command<'_>) -> bool {
+        is_named(command, &self.shareable)
+    }
+}
+
+/// Whether `names` has the name of the command, or `command|subcommand`.
+fn is_named(command: Command<'_>, names: &FxHashSet<Vec<u8>>) -> bool {
+    let mut name = [b'|'; NAME_BYTES_MAX];
+    let mut start = 0;
+    for word in command.words().take(2) {
+        let end = start + word.len();
+        let Some(part) = name.get_mut(start..end) else { return false };
+        part.copy_from_slice(word);
+        part.make_ascii_lowercase();
+        if names.contains(&name[..end]) {
+            return true;
+        }
+        start = end + 1;
+    }
+    false
 }
 
 impl Node {

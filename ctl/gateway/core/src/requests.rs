@@ -52,6 +52,10 @@ impl Requests {
         self.unanswered.get(index).map(CommandBuf::as_command)
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.unanswered.len()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.unanswered.is_empty()
     }

@@ -10,4 +10,9 @@ rules::names! {
     MoveInvalidatesCache,
     BlockedCommandKeepsItsIds,
     ResumptionSkipsSeenFrames,
+    OnlyPlainClientShares,
+    SharedLinkHasModeOfItsClients,
+    ClosedSharedLinkIsSettled,
+    SettleSkipsRepliesOfOthers,
+    SettledSessionIsNotUsedAgain,
 }

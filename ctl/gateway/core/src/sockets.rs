@@ -34,6 +34,7 @@ pub enum Output {
 pub(crate) enum Role {
     Client,
     Link { client: Socket },
+    SharedLink,
     Heartbeat,
 }
 

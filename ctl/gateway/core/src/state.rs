@@ -3,12 +3,14 @@
 //! checks the password and the rights again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use resp::gateway::{Position, Resumption};
 use resp::{Args, Command, CommandBuf};
 use rules::rule;
 
 use crate::requests::command_bytes;
+use crate::shared_links::Mode;
 
 /// The channel for the invalidations of `CLIENT TRACKING … REDIRECT`. Its messages have no position
 /// in the log, so its subscribers cannot move.
@@ -101,6 +103,8 @@ impl Commands {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     settings: BTreeMap<Setting, CommandBuf>,
+    /// The part of `settings` that a shared link needs.
+    mode: Arc<Mode>,
     /// Each `CLIENT TRACKING ON` since the last `OFF`. A new link needs all of them, because each
     /// can add prefixes.
     tracking: Commands,
@@ -162,6 +166,9 @@ impl State {
             Effect::Unsubscribe(topic) => self.unsubscribe(topic, args),
             Effect::None | Effect::Quit | Effect::Reset | Effect::Exec | Effect::Discard => {}
         }
+        if matches!(effect, Effect::Auth | Effect::Hello | Effect::Select | Effect::Exec) {
+            self.update_mode();
+        }
         if effect != Effect::Client && !self.is_in_transaction() {
             self.caching = None;
         }
@@ -179,6 +186,22 @@ impl State {
 
     fn set(&mut self, setting: Setting, command: CommandBuf) {
         self.settings.insert(setting, command);
+    }
+
+    fn update_mode(&mut self) {
+        let words = |setting| self.settings.get(&setting).map(|it| it.as_command().words_after(1));
+        let mode = Mode {
+            login: words(Setting::Login).map_or(Vec::new(), |it| it.map(<[u8]>::to_vec).collect()),
+            db: words(Setting::Database).map_or(0, |mut index| index.integer().unwrap_or(0)),
+            is_resp3: self.settings.contains_key(&Setting::Resp3),
+        };
+        if *self.mode != mode {
+            self.mode = Arc::new(mode);
+        }
+    }
+
+    pub(crate) fn mode(&self) -> Arc<Mode> {
+        Arc::clone(&self.mode)
     }
 
     fn end_transaction(&mut self, reply: &[u8]) {

@@ -1,4 +1,4 @@
-//! A real gateway with one client, in front of three nodes. A test decides which bytes arrive.
+//! A real gateway with a client and its neighbour, in front of three nodes. A test decides which bytes arrive.
 
 use std::collections::BTreeMap;
 
@@ -35,8 +35,10 @@ pub(super) struct Rig {
     /// What the client has got.
     pub(super) received: Vec<u8>,
     pub(super) is_closed: bool,
+    received_by_neighbour: Vec<u8>,
     gateway: Gateway,
     client: Socket,
+    neighbour: Socket,
     wires: BTreeMap<Socket, Wire>,
     next_tick_us: u64,
 }
@@ -65,7 +67,9 @@ impl Rig {
             stalled: None,
             received: Vec::new(),
             is_closed: false,
+            received_by_neighbour: Vec::new(),
             client: gateway.accept(),
+            neighbour: gateway.accept(),
             gateway,
             wires: BTreeMap::new(),
             next_tick_us: 0,
@@ -78,11 +82,62 @@ impl Rig {
 
     /// Sends commands as one pipeline. A semicolon and a space separate them.
     pub(super) fn send(&mut self, lines: &str) {
+        self.send_as(self.client, lines);
+    }
+
+    /// The neighbour and then the client send commands at the same moment. Returns the replies of each.
+    pub(super) fn ask_both(&mut self, of_neighbour: &str, own: &str) -> [String; 2] {
+        self.send_as(self.neighbour, of_neighbour);
+        let own = self.ask(own);
+        [as_text(std::mem::take(&mut self.received_by_neighbour)), own]
+    }
+
+    /// Returns the number of commands that were sent on shared links.
+    pub(super) fn shared_count(&self) -> u64 {
+        self.gateway.figures().shared_count
+    }
+
+    /// Like [`Rig::ask_both`], but the own link of the client breaks when the commands are sent. The neighbour
+    /// sends its command twice.
+    pub(super) fn ask_both_without_own_link(
+        &mut self,
+        of_neighbour: &str,
+        own: &str,
+    ) -> [String; 2] {
+        self.send_as(self.neighbour, of_neighbour);
+        self.send(own);
+        self.carry_out();
+        let links = self.wires.iter().filter(|(_, wire)| !wire.is_heartbeat);
+        let oldest = *links.map(|(socket, _)| socket).next().expect("the client has a link");
+        self.gateway.failed(self.now_us(), oldest, "reset");
+        // The new link is slow, and the neighbour writes again meanwhile.
+        self.carry_out();
+        let newest = self.wires.values().last().expect("the client has a new link");
+        self.stalled = Some(newest.place);
+        self.await_neighbour();
+        self.send_as(self.neighbour, of_neighbour);
+        self.await_neighbour();
+        self.stalled = None;
+        let own = self.replies();
+        [as_text(std::mem::take(&mut self.received_by_neighbour)), own]
+    }
+
+    fn await_neighbour(&mut self) {
+        let count = self.received_by_neighbour.len();
+        for _ in 0..STEPS_MAX {
+            if self.received_by_neighbour.len() > count {
+                return;
+            }
+            self.step();
+        }
+    }
+
+    fn send_as(&mut self, client: Socket, lines: &str) {
         let mut bytes = Vec::new();
         for line in lines.split("; ") {
             put_command(&mut bytes, Vec::from_iter(line.split(' ').map(str::as_bytes)).into_iter());
         }
-        self.gateway.received(self.now_us(), self.client, &bytes);
+        self.gateway.received(self.now_us(), client, &bytes);
     }
 
     pub(super) fn ask(&mut self, lines: &str) -> String {
@@ -164,6 +219,7 @@ impl Rig {
     }
 
     fn carry_out(&mut self) {
+        self.gateway.flush();
         while let Some(output) = self.gateway.next_output() {
             match output {
                 Output::Connect { socket, address } => self.connect(socket, &address),
@@ -199,6 +255,9 @@ impl Rig {
         self.gateway.sent(socket, bytes.len());
         if socket == self.client {
             return self.received.extend(bytes);
+        }
+        if socket == self.neighbour {
+            return self.received_by_neighbour.extend(bytes);
         }
         if self.cut_at_break(socket, Way::ToNode, &mut bytes) {
             self.gateway.failed(self.now_us(), socket, "reset");

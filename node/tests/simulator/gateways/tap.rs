@@ -13,6 +13,7 @@ pub struct Tap {
     /// The number of replies that the gateway has got for `request`.
     executed_count: usize,
     is_blocked: bool,
+    is_shared: bool,
     unread: BytesMut,
 }
 
@@ -22,6 +23,7 @@ impl Tap {
         let (mut parser, limits) =
             (RequestParser::default(), RequestLimits::authenticated(1 << 20));
         while let Some(parsed) = parser.parse(bytes, &limits).expect("a gateway speaks RESP") {
+            self.is_shared |= parsed.command.words().last() == Some(b"gateway-shared");
             if let Some(request) = Request::read(parsed.command) {
                 self.request = Some(request);
                 self.executed_count = 0;
@@ -44,7 +46,14 @@ impl Tap {
                     let is_cut = (1..=further_count).contains(&self.executed_count);
                     coverage.add(Rare::ChunkCut, is_cut.into());
                     coverage.add(Rare::ChunkOfSeveral, (self.executed_count > 1).into());
+                    coverage
+                        .add(Rare::SharedChunk, (self.is_shared && self.executed_count > 1).into());
                     self.request = None;
+                }
+                (Frame::Reply(reply), Some(Request::Link { .. }))
+                    if self.is_shared && reply.starts_with(b"$") =>
+                {
+                    coverage.count(Rare::SharedRead);
                 }
                 (Frame::End, _) | (Frame::Reply(_), Some(Request::Chunk(_))) => self.request = None,
                 (Frame::Unknown, Some(Request::Settle(_))) => coverage.count(Rare::SettledUnknown),
@@ -73,6 +82,7 @@ impl Tap {
     pub fn gateway_leaves(&self, coverage: &mut Coverage) {
         coverage.add(Rare::LeftInFrame, (!self.unread.is_empty()).into());
         match self.request {
+            Some(Request::Chunk(_)) if self.is_shared => coverage.count(Rare::LeftSharedChunk),
             Some(Request::Chunk(_)) if self.executed_count > 0 => coverage.count(Rare::LeftInChunk),
             Some(Request::Chunk(_)) if self.is_blocked => coverage.count(Rare::LeftBlocked),
             Some(Request::Settle(_)) => coverage.count(Rare::LeftInSettle),

@@ -3,4 +3,5 @@
 mod limits;
 mod members;
 mod moves;
+mod sharing;
 mod stage;

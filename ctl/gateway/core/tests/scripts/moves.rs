@@ -251,3 +251,43 @@ fn client_waits_a_moment_for_the_only_node_that_can_have_its_reply() {
         }
     }
 }
+
+#[test]
+fn write_of_a_client_that_has_timed_out_is_reported_unless_it_is_void() {
+    for (answer, count) in [(&[Executed(OK), End][..], 1), (&[End], 0)] {
+        let (mut stage, client) = writing("INCR n");
+        stage.break_link();
+        stage.pass(10);
+        stage.end(client);
+        stage.expect("link; settle 1.1", answer);
+        assert_eq!(stage.doubt_count(), count);
+    }
+}
+
+#[test]
+fn waiting_write_leaves_a_silent_leader_as_soon_as_another_node_leads() {
+    let (mut stage, _) = writing("INCR n");
+    let worker = stage.gateway.accept();
+    stage.send(worker, "BLPOP jobs 0");
+    stage.expect("link; open 2", &[End]);
+    stage.expect(
+        "chunk 2.1+0; BLPOP jobs 0",
+        &[Blocked(CommandBuf::of(["BLPOP", "jobs", "0"]).as_command())],
+    );
+    stage.nodes.remove("n1");
+    stage.pass(1);
+    stage.nodes.get_mut("n2").unwrap().leads = true;
+    stage.pass(1);
+    assert_eq!(stage.link().1, "n2");
+    stage.expect("link; settle 1.1", &[]);
+    stage.pass(2);
+    stage.expect("link; settle 2.1", &[]);
+}
+
+#[test]
+fn waiting_write_leaves_a_silent_node_within_half_a_second_without_a_new_leader() {
+    let (mut stage, _) = writing("INCR n");
+    stage.nodes.remove("n1");
+    stage.pass(5);
+    stage.expect("link; settle 1.1", &[]);
+}

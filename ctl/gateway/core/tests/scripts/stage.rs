@@ -19,6 +19,8 @@ pub(crate) struct Stage {
     links: BTreeMap<Socket, String>,
     closed: BTreeSet<Socket>,
     reasons: Vec<Reason>,
+    /// The number of [`Event::LeftInDoubt`].
+    doubt_count: usize,
 }
 
 pub(crate) fn status(node: u32, members: &[u32]) -> Status {
@@ -32,6 +34,7 @@ pub(crate) fn status(node: u32, members: &[u32]) -> Status {
         command_bytes_max: 4 << 20,
         members: members.iter().map(|id| (*id, format!("n{id}"))).collect(),
         repeatable: vec!["get".into(), "object|encoding".into()],
+        shareable: Vec::new(),
     }
 }
 
@@ -44,10 +47,21 @@ impl Stage {
             memory_bytes_max: MEMORY_BYTES_MAX,
             secret: 0,
         });
-        let (nodes, heartbeats, links, closed, reasons) = Default::default();
-        let mut stage = Stage { gateway, nodes, now_us: 0, heartbeats, links, closed, reasons };
+        let (nodes, heartbeats, links, closed, reasons, doubt_count) = Default::default();
+        let mut stage =
+            Stage { gateway, nodes, now_us: 0, heartbeats, links, closed, reasons, doubt_count };
         stage.set_members(&[1, 2, 3]);
         stage.pass(2);
+        stage
+    }
+
+    /// Like [`Stage::new`], with nodes that let `GET` and `INCR` share links.
+    pub(crate) fn sharing() -> Stage {
+        let mut stage = Stage::new(&["n1"]);
+        for status in stage.nodes.values_mut() {
+            status.shareable = vec!["get".into(), "incr".into()];
+        }
+        stage.pass(1);
         stage
     }
 
@@ -71,6 +85,7 @@ impl Stage {
     }
 
     fn take_outputs(&mut self) {
+        self.gateway.flush();
         while let Some(output) = self.gateway.next_output() {
             match output {
                 Output::Connect { socket, address } => {
@@ -84,6 +99,7 @@ impl Stage {
                     self.closed.insert(socket);
                 }
                 Output::Event(Event::ClientClosed(reason)) => self.reasons.push(reason),
+                Output::Event(Event::LeftInDoubt) => self.doubt_count += 1,
                 Output::Write(_) | Output::Read(_) | Output::Event(_) => {}
             }
         }
@@ -122,6 +138,12 @@ impl Stage {
         self.answer(link, answers);
     }
 
+    /// Returns what the gateway has sent on this link since the last call.
+    pub(crate) fn sent_on(&mut self, link: Socket) -> String {
+        self.take_outputs();
+        show(&self.take(link))
+    }
+
     pub(crate) fn break_link(&mut self) {
         let (link, _) = self.link();
         self.end(link);
@@ -144,6 +166,11 @@ impl Stage {
     pub(crate) fn is_closed(&mut self, socket: Socket) -> bool {
         self.take_outputs();
         self.closed.contains(&socket)
+    }
+
+    pub(crate) fn doubt_count(&mut self) -> usize {
+        self.take_outputs();
+        self.doubt_count
     }
 
     pub(crate) fn reasons(&mut self) -> &[Reason] {

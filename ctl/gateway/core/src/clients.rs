@@ -1,0 +1,73 @@
+//! All clients of a gateway, and the sum of their memory.
+
+use rustc_hash::FxHashMap;
+
+use crate::client::{Client, Shared};
+use crate::sockets::Socket;
+
+#[derive(Debug, Default)]
+pub(crate) struct Clients {
+    by_socket: FxHashMap<Socket, CountedClient>,
+    memory_bytes: usize,
+}
+
+#[derive(Debug)]
+struct CountedClient {
+    client: Client,
+    /// The memory of this client, as last added to [`Clients::memory_bytes`].
+    bytes: usize,
+}
+
+impl Clients {
+    pub(crate) fn add(&mut self, socket: Socket) {
+        self.by_socket.insert(socket, CountedClient { client: Client::new(socket), bytes: 0 });
+    }
+
+    pub(crate) fn get(&self, socket: Socket) -> Option<&Client> {
+        self.by_socket.get(&socket).map(|counted| &counted.client)
+    }
+
+    /// For a change after which the client has nothing to do. Otherwise use [`Clients::change`].
+    pub(crate) fn get_mut(&mut self, socket: Socket) -> Option<&mut Client> {
+        self.by_socket.get_mut(&socket).map(|counted| &mut counted.client)
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Client> {
+        self.by_socket.values().map(|counted| &counted.client)
+    }
+
+    /// Changes a client, lets it advance, and counts its memory.
+    pub(crate) fn change(
+        &mut self,
+        socket: Socket,
+        shared: &mut Shared,
+        change: impl FnOnce(&mut Client, &mut Shared),
+    ) {
+        let Some(CountedClient { client, bytes }) = self.by_socket.get_mut(&socket) else { return };
+        change(client, shared);
+        self.memory_bytes -= *bytes;
+        if client.advance(shared) {
+            *bytes = client.memory_bytes(&shared.sockets);
+            self.memory_bytes += *bytes;
+        } else {
+            self.by_socket.remove(&socket);
+        }
+    }
+
+    /// Returns the sockets of the wanted clients, the oldest first.
+    pub(crate) fn sockets_where(&self, is_wanted: impl Fn(&Client) -> bool) -> Vec<Socket> {
+        let wanted = self.by_socket.iter().filter(|(_, counted)| is_wanted(&counted.client));
+        let mut sockets = Vec::from_iter(wanted.map(|(socket, _)| *socket));
+        sockets.sort_unstable();
+        sockets
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// Returns the memory and the socket of the client that has the most.
+    pub(crate) fn largest(&self) -> Option<(usize, Socket)> {
+        self.by_socket.iter().map(|(socket, counted)| (counted.bytes, *socket)).max()
+    }
+}

@@ -1,0 +1,402 @@
+//! Links that clients share. A node needs much less time for one message with many commands than for
+//! many messages with one.
+//!
+//! 1. A client *offers* a short command if it has no other unanswered one. It sends nothing else until the
+//!    reply, so its order holds.
+//! 2. [`SharedLinks::flush`] sends all offers with the same [`Key`] as one *batch*: writes as one chunk,
+//!    and reads plainly. A shared link has at most one batch in flight.
+//! 3. **A shared link never repeats a command, and never moves.** If anything is unusual, each command without
+//!    a reply goes back to its client. If it may have been executed, the client first settles the chunk on its
+//!    own link, and skips the replies to the others.
+//!
+//! Each client keeps its own link too. So the node checks its login, lists it, and can close it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use resp::gateway::{Chunk, ChunkId, Frame, Request, SHARED_LINK_NAME, SessionId, put_command};
+use rules::rule;
+
+use crate::client::Shared;
+use crate::clients::Clients;
+use crate::nodes::NodeKey;
+use crate::sockets::{Role, Socket};
+use crate::state::is_error;
+
+/// Maximum number of links with the same key. If all are busy, offers wait for the next free one.
+const LINKS_OF_KEY_MAX: usize = 4;
+/// Maximum number of all shared links of a gateway.
+pub const SHARED_LINKS_MAX: usize = 64;
+/// A longer command is not offered.
+pub(crate) const COMMAND_BYTES_MAX: usize = 4 << 10;
+/// The limits of a batch. They are far below those at which a node ends a chunk.
+const BATCH_COUNT_MAX: usize = 128;
+const BATCH_BYTES_MAX: usize = 48 << 10;
+/// A longer reply delays the other clients of its batch.
+pub(crate) const REPLY_BYTES_MAX: usize = 64 << 10;
+/// A link is closed after this many ticks without input, if it waits for some.
+const STALLED_TICKS: u64 = 3;
+/// A link is closed after this many ticks without work.
+const IDLE_TICKS: u64 = 20;
+/// After a link has failed, the gateway opens no other for this many ticks.
+const PAUSE_TICKS: u64 = 2;
+
+/// What must be equal for all commands on a shared link.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Key {
+    /// The node of the clients' own links.
+    pub(crate) node: NodeKey,
+    /// A read does not share a link with writes, because it would wait for their sync.
+    pub(crate) writes: bool,
+    pub(crate) mode: Arc<Mode>,
+}
+
+/// The settings of a connection on which the replies to commands on data depend.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Mode {
+    /// The arguments of `AUTH`. Empty without a login.
+    pub(crate) login: Vec<Vec<u8>>,
+    pub(crate) db: i64,
+    pub(crate) is_resp3: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct SharedLinks {
+    links: BTreeMap<Socket, SharedLink>,
+    /// The clients that have offered a command, oldest first. A client may have withdrawn its offer since.
+    offers: BTreeMap<Key, VecDeque<Socket>>,
+    opens_at_tick: u64,
+    memory_bytes: usize,
+}
+
+#[derive(Debug)]
+struct SharedLink {
+    key: Key,
+    work: Work,
+    /// The clients of the batch that have no reply yet, in the order of their commands.
+    clients: VecDeque<Socket>,
+    /// When the link has last received bytes, or has begun its work.
+    active_at_tick: u64,
+    /// The part of [`SharedLinks::memory_bytes`] that its buffers take.
+    bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Work {
+    /// The link waits for this many replies to its login and its settings.
+    Greeting(usize),
+    Idle,
+    Open(SessionId),
+    Reads,
+    Chunk {
+        id: ChunkId,
+        was_executed: bool,
+        /// Whether a client settles this chunk by itself. The session must then stay at this number.
+        is_settled: bool,
+    },
+}
+
+impl SharedLinks {
+    /// Sends or declines the offers, except those that wait for a busy link.
+    pub(crate) fn flush(&mut self, clients: &mut Clients, shared: &mut Shared) {
+        for (key, client) in shared.offers.drain(..) {
+            self.offers.entry(key).or_default().push_back(client);
+        }
+        for (key, mut offers) in std::mem::take(&mut self.offers) {
+            let must_wait = self.send_offers(&key, &mut offers, clients, shared);
+            if must_wait {
+                self.offers.insert(key, offers);
+                continue;
+            }
+            for socket in offers {
+                clients.change(socket, shared, |client, _| client.decline_offer(&key));
+            }
+        }
+    }
+
+    /// Returns true if the remaining offers must wait. Otherwise they go back to their clients.
+    fn send_offers(
+        &mut self,
+        key: &Key,
+        offers: &mut VecDeque<Socket>,
+        clients: &mut Clients,
+        shared: &mut Shared,
+    ) -> bool {
+        while !offers.is_empty() {
+            let links = || self.links.iter().filter(|(_, link)| link.key == *key);
+            let busy_count = links().filter(|(_, link)| link.has_batch()).count();
+            // A lone command gains nothing.
+            if offers.len() == 1 && busy_count == 0 {
+                return false;
+            }
+            let Some((&socket, _)) = links().find(|(_, link)| link.work == Work::Idle) else {
+                let count = links().count();
+                if count == busy_count && count < LINKS_OF_KEY_MAX {
+                    self.open(key, shared);
+                }
+                return busy_count == LINKS_OF_KEY_MAX;
+            };
+            let link = self.links.get_mut(&socket).expect("it was just found");
+            link.send_batch(socket, offers, clients, shared);
+        }
+        false
+    }
+
+    fn open(&mut self, key: &Key, shared: &mut Shared) {
+        let Shared { nodes, sockets, .. } = shared;
+        if self.links.len() >= SHARED_LINKS_MAX || nodes.current_tick() < self.opens_at_tick {
+            return;
+        }
+        let Some((_, socket)) = nodes.link(Role::SharedLink, |node| node != key.node, sockets)
+        else {
+            return;
+        };
+        let Mode { login, db, is_resp3 } = &*key.mode;
+        let (db, protocol) = (db.to_string(), if *is_resp3 { b"3" } else { b"2" });
+        let mut greeting: Vec<Vec<&[u8]>> = Vec::new();
+        if !login.is_empty() {
+            greeting
+                .push([&b"AUTH"[..]].into_iter().chain(login.iter().map(Vec::as_slice)).collect());
+        }
+        greeting.push(vec![b"HELLO", protocol, b"SETNAME", SHARED_LINK_NAME.as_bytes()]);
+        // A user without the right to `SELECT` is in database 0.
+        if db != "0" {
+            greeting.push(vec![b"SELECT", db.as_bytes()]);
+        }
+        let link = SharedLink {
+            key: key.clone(),
+            work: Work::Greeting(greeting.len()),
+            clients: VecDeque::new(),
+            active_at_tick: nodes.current_tick(),
+            bytes: 0,
+        };
+        for words in greeting {
+            sockets.write(socket, |out| put_command(out, words.into_iter()));
+        }
+        self.links.insert(socket, link);
+    }
+
+    pub(crate) fn on_frame(
+        &mut self,
+        socket: Socket,
+        frame: Frame<'_>,
+        clients: &mut Clients,
+        shared: &mut Shared,
+    ) {
+        let Some(link) = self.links.get_mut(&socket) else { return };
+        if !link.on_frame(socket, frame, clients, shared) {
+            self.fail(socket, clients, shared);
+        }
+    }
+
+    /// Call this after each input of a link.
+    pub(crate) fn note_input(
+        &mut self,
+        socket: Socket,
+        clients: &mut Clients,
+        shared: &mut Shared,
+    ) {
+        let Some(link) = self.links.get_mut(&socket) else { return };
+        link.active_at_tick = shared.nodes.current_tick();
+        let bytes = shared.sockets.memory_bytes(socket);
+        self.memory_bytes = self.memory_bytes - std::mem::replace(&mut link.bytes, bytes) + bytes;
+        if bytes <= REPLY_BYTES_MAX {
+            return;
+        }
+        if link.work == Work::Reads {
+            return self.close(socket, clients, shared);
+        }
+        // The long reply to a write is read to its end, because it may be too long for nodes to keep. So its
+        // clients must stay at this node meanwhile.
+        for client in &link.clients {
+            if let Some(client) = clients.get_mut(*client).filter(|it| it.has_lent_to(socket)) {
+                client.note_link_input(shared);
+            }
+        }
+    }
+
+    pub(crate) fn tick(&mut self, clients: &mut Clients, shared: &mut Shared) {
+        let tick = shared.nodes.current_tick();
+        let is_over = |socket: Socket, link: &SharedLink| {
+            let waits =
+                |client: &Socket| clients.get(*client).is_some_and(|it| it.has_lent_to(socket));
+            match link.work {
+                Work::Idle => tick >= link.active_at_tick + IDLE_TICKS,
+                // A write would be no faster on another link. Its clients leave a lost node by themselves.
+                Work::Chunk { .. } if link.clients.iter().any(waits) => false,
+                _ => tick >= link.active_at_tick + STALLED_TICKS,
+            }
+        };
+        let ended = self.links.iter().filter(|(socket, link)| is_over(**socket, link));
+        for socket in Vec::from_iter(ended.map(|(socket, _)| *socket)) {
+            self.close(socket, clients, shared);
+        }
+    }
+
+    /// Call this if a link has broken.
+    pub(crate) fn fail(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
+        self.opens_at_tick = shared.nodes.current_tick() + PAUSE_TICKS;
+        self.close(socket, clients, shared);
+    }
+
+    /// Closes a link, and gives its commands back.
+    pub(crate) fn close(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
+        let Some(link) = self.links.remove(&socket) else { return };
+        shared.sockets.close(socket);
+        self.memory_bytes -= link.bytes;
+        // The first command may have caused this, for example with a long reply.
+        if let Some(first) = link.clients.front() {
+            clients.change(*first, shared, |client, shared| client.stop_sharing(shared));
+        }
+        let may_be_executed = rule!(ClosedSharedLinkIsSettled, true);
+        for client in link.clients {
+            clients.change(client, shared, |client, _| client.take_back(socket, may_be_executed));
+        }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.links.len()
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// Returns the memory and the socket of the link that has the most.
+    pub(crate) fn largest(&self) -> Option<(usize, Socket)> {
+        self.links.iter().map(|(socket, link)| (link.bytes, *socket)).max()
+    }
+}
+
+impl SharedLink {
+    fn has_batch(&self) -> bool {
+        matches!(self.work, Work::Reads | Work::Chunk { .. })
+    }
+
+    /// Sends the oldest offers. If they are writes and no session is free, only opens one.
+    fn send_batch(
+        &mut self,
+        socket: Socket,
+        offers: &mut VecDeque<Socket>,
+        clients: &mut Clients,
+        shared: &mut Shared,
+    ) {
+        assert!(
+            self.clients.is_empty(),
+            "a shared link gets a batch before its last one has ended"
+        );
+        offers.retain(|socket| clients.get(*socket).is_some_and(|it| it.has_offered(&self.key)));
+        if offers.is_empty() {
+            return;
+        }
+        self.active_at_tick = shared.nodes.current_tick();
+        let mut chunk = None;
+        if self.key.writes {
+            let Some(id) = shared.sessions.take() else {
+                let session = shared.sessions.new_id();
+                self.work = Work::Open(session);
+                return shared.sockets.write(socket, |out| Request::Open(session).put(out));
+            };
+            chunk = Some(Chunk { id, waited_ms: 0, further: Vec::new() });
+        }
+        let (chunk_id, mut bytes) = (chunk.as_ref().map(|chunk| chunk.id), 0);
+        let bytes_max = BATCH_BYTES_MAX.min(shared.nodes.further_bytes_max());
+        while self.clients.len() < BATCH_COUNT_MAX
+            && let Some(client) = offers.front().and_then(|socket| clients.get_mut(*socket))
+        {
+            // A client is in the list twice if it has withdrawn an offer, and has made another.
+            if client.has_offered(&self.key) {
+                bytes += size_of::<u32>() + client.oldest_command().encoded().len();
+                if bytes > bytes_max && !self.clients.is_empty() {
+                    break;
+                }
+                client.lend(socket, chunk_id, self.clients.len());
+                let command = client.oldest_command();
+                match &mut chunk {
+                    Some(_) if self.clients.is_empty() => {}
+                    Some(chunk) => chunk.push(command),
+                    None => shared.sockets.write(socket, |out| put_command(out, command.words())),
+                }
+                self.clients.push_back(offers[0]);
+            }
+            offers.pop_front();
+        }
+        shared.shared_count += self.clients.len() as u64;
+        let Some(chunk) = chunk else { return self.work = Work::Reads };
+        self.work = Work::Chunk { id: chunk.id, was_executed: false, is_settled: false };
+        let first = clients.get(self.clients[0]).expect("it has just lent its command");
+        shared.sockets.write(socket, |out| {
+            Request::Chunk(chunk).put(out);
+            put_command(out, first.oldest_command().words());
+        });
+    }
+
+    /// Returns false if the link must be closed.
+    fn on_frame(
+        &mut self,
+        socket: Socket,
+        frame: Frame<'_>,
+        clients: &mut Clients,
+        shared: &mut Shared,
+    ) -> bool {
+        match (self.work, frame) {
+            (Work::Greeting(count), Frame::Reply(reply)) if !is_error(reply) => {
+                self.work = if count == 1 { Work::Idle } else { Work::Greeting(count - 1) };
+            }
+            (Work::Open(session), Frame::End) => {
+                shared.sessions.put_back(ChunkId { session, number: 0 });
+                self.work = Work::Idle;
+            }
+            (Work::Reads, Frame::Reply(reply)) => {
+                self.pass_on(socket, Some(reply), clients, shared);
+                if self.clients.is_empty() {
+                    self.work = Work::Idle;
+                }
+            }
+            (Work::Chunk { .. }, Frame::Executed(reply)) if !self.clients.is_empty() => {
+                self.pass_on(socket, Some(reply), clients, shared);
+            }
+            // The node has refused the first command, and has not looked at the others.
+            (Work::Chunk { was_executed: false, .. }, Frame::Reply(reply)) => {
+                self.pass_on(socket, Some(reply), clients, shared);
+                self.end_chunk(socket, clients, shared);
+            }
+            (Work::Chunk { .. }, Frame::End) => self.end_chunk(socket, clients, shared),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Gives the next client its reply. Without a reply, its command was not executed, and goes back.
+    fn pass_on(
+        &mut self,
+        socket: Socket,
+        reply: Option<&[u8]>,
+        clients: &mut Clients,
+        shared: &mut Shared,
+    ) {
+        let client = self.clients.pop_front().expect("each reply has a client");
+        let has_left = !clients.get(client).is_some_and(|client| client.has_lent_to(socket));
+        if let Work::Chunk { was_executed, is_settled, .. } = &mut self.work {
+            *was_executed |= reply.is_some();
+            *is_settled |= rule!(SettledSessionIsNotUsedAgain, has_left);
+        }
+        if !has_left {
+            clients.change(client, shared, |client, shared| match reply {
+                Some(reply) => client.on_shared_reply(reply, shared),
+                None => client.take_back(socket, false),
+            });
+        }
+    }
+
+    fn end_chunk(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
+        while !self.clients.is_empty() {
+            self.pass_on(socket, None, clients, shared);
+        }
+        // A chunk without a reply may have lost its session.
+        if let Work::Chunk { id, was_executed: true, is_settled: false } = self.work {
+            shared.sessions.put_back(id);
+        }
+        self.work = Work::Idle;
+    }
+}

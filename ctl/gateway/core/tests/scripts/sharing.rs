@@ -1,0 +1,199 @@
+//! What a shared link carries, and what becomes of its commands if something is unusual.
+
+use gateway_core::{Reason, Socket};
+use resp::gateway::Frame::{Close, End, Executed, Reply, Unknown};
+
+use crate::stage::{MEMORY_BYTES_MAX, OK, Stage};
+
+/// Three clients with their own links, and a shared link on which `command` can go.
+struct Crowd {
+    stage: Stage,
+    clients: [Socket; 3],
+    own: [Socket; 3],
+    shared: Socket,
+}
+
+impl Crowd {
+    fn new(command: &str) -> Crowd {
+        let mut stage = Stage::sharing();
+        let clients = [(); 3].map(|()| stage.gateway.accept());
+        let own = clients.map(|client| {
+            stage.send(client, "AUTH app secret; SELECT 2");
+            stage.expect("link; AUTH app secret; SELECT 2", &vec![Reply(OK); 2]);
+            stage.replies(client);
+            stage.link().0
+        });
+        // The first commands do not wait until the shared link is open.
+        for client in clients {
+            stage.send(client, command);
+        }
+        let greeting = "link; AUTH app secret; HELLO 2 SETNAME gateway-shared; SELECT 2";
+        stage.expect(greeting, &vec![Reply(OK); 3]);
+        let shared = stage.link().0;
+        for (client, link) in clients.into_iter().zip(own) {
+            if stage.sent_on(link).starts_with("open") {
+                stage.answer(link, &[End]);
+                stage.sent_on(link);
+            }
+            stage.answer(link, &[Reply(OK)]);
+            stage.replies(client);
+        }
+        Crowd { stage, clients, own, shared }
+    }
+
+    /// Each client has a write in the chunk 3.2.
+    fn writing() -> Crowd {
+        let mut crowd = Crowd::new("INCR n");
+        crowd.send_all("INCR n");
+        assert_eq!(crowd.sent_on_shared(), "chunk 3.2+2; INCR n");
+        crowd
+    }
+
+    fn send_all(&mut self, command: &str) {
+        for client in self.clients {
+            self.stage.send(client, command);
+        }
+    }
+
+    fn sent_on_shared(&mut self) -> String {
+        self.stage.sent_on(self.shared)
+    }
+
+    fn sent_on_own(&mut self) -> [String; 3] {
+        self.own.map(|link| self.stage.sent_on(link))
+    }
+
+    fn replies(&mut self) -> [String; 3] {
+        self.clients.map(|client| self.stage.replies(client))
+    }
+}
+
+#[test]
+fn simultaneous_writes_share_a_chunk_and_a_lone_one_does_not() {
+    let mut crowd = Crowd::writing();
+    crowd.stage.answer(crowd.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
+    assert_eq!(crowd.replies(), ["a", "b", "c"]);
+    crowd.stage.send(crowd.clients[1], "INCR n");
+    assert_eq!(crowd.sent_on_own(), ["", "chunk 3.3+0; INCR n", ""]);
+}
+
+#[test]
+fn next_command_waits_for_the_shared_one() {
+    let mut crowd = Crowd::writing();
+    crowd.stage.send(crowd.clients[0], "GET n; GET m");
+    assert_eq!(crowd.sent_on_own(), ["", "", ""]);
+    crowd.stage.answer(crowd.shared, &[Executed(b"a")]);
+    assert_eq!(crowd.sent_on_own(), ["GET n; GET m", "", ""]);
+}
+
+#[test]
+fn error_of_the_first_client_sends_the_others_to_their_own_links() {
+    let mut crowd = Crowd::writing();
+    crowd.stage.answer(crowd.shared, &[Reply(b"-NOPERM\r\n")]);
+    assert_eq!(crowd.replies(), ["-NOPERM\r\n", "", ""]);
+    assert_eq!(crowd.sent_on_own(), ["", "chunk 2.2+0; INCR n", "chunk 1.2+0; INCR n"]);
+}
+
+#[test]
+fn each_client_settles_a_broken_chunk_and_gets_only_its_own_reply() {
+    let mut crowd = Crowd::writing();
+    crowd.stage.answer(crowd.shared, &[Close]);
+    assert_eq!(crowd.sent_on_own(), ["settle 3.2"; 3]);
+    for link in crowd.own {
+        crowd.stage.answer(link, &[Executed(b"a"), Executed(b"b"), End]);
+    }
+    assert_eq!(crowd.replies(), ["a", "b", ""]);
+    assert_eq!(crowd.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
+}
+
+#[test]
+fn unknown_outcome_closes_the_clients_of_the_chunk_that_have_no_reply() {
+    let mut crowd = Crowd::writing();
+    crowd.stage.answer(crowd.shared, &[Executed(b"a"), Executed(b"b")]);
+    crowd.stage.end(crowd.shared);
+    for _ in ["n1", "n2", "n3"] {
+        let link =
+            if crowd.stage.is_closed(crowd.own[2]) { crowd.stage.link().0 } else { crowd.own[2] };
+        if crowd.stage.sent_on(link).starts_with("link") {
+            crowd.stage.answer(link, &[Reply(OK)]);
+        }
+        crowd.stage.answer(link, &[Unknown]);
+    }
+    assert_eq!(crowd.clients.map(|it| crowd.stage.is_closed(it)), [false, false, true]);
+    assert_eq!(crowd.stage.reasons(), [Reason::UnknownOutcome]);
+}
+
+#[test]
+fn slow_read_delays_its_neighbours_only_once() {
+    let mut crowd = Crowd::new("GET k");
+    crowd.send_all("GET k");
+    assert_eq!(crowd.sent_on_shared(), "GET k; GET k; GET k");
+    crowd.stage.pass(3);
+    assert_eq!(crowd.sent_on_own(), ["GET k"; 3]);
+    for link in crowd.own {
+        crowd.stage.answer(link, &[Reply(OK)]);
+    }
+    crowd.stage.send(crowd.clients[0], "GET k");
+    assert!(!crowd.stage.gateway.unsent(crowd.own[0]).is_empty(), "it must wait for no others");
+}
+
+#[test]
+fn slow_write_keeps_its_link_until_its_node_is_lost() {
+    let mut crowd = Crowd::writing();
+    crowd.stage.pass(30);
+    assert!(!crowd.stage.is_closed(crowd.shared));
+    crowd.stage.nodes.remove("n1");
+    crowd.stage.pass(6);
+    assert!(crowd.stage.is_closed(crowd.shared));
+    crowd.stage.expect("link; AUTH app secret; settle 3.2", &[]);
+}
+
+#[test]
+fn first_command_of_a_client_uses_its_own_link() {
+    let mut stage = Stage::sharing();
+    for client in [(); 2].map(|()| stage.gateway.accept()) {
+        stage.send(client, "GET k");
+    }
+    stage.expect("link; GET k", &[]);
+}
+
+#[test]
+fn long_reply_to_a_read_comes_on_the_own_link() {
+    let mut crowd = Crowd::new("GET k");
+    crowd.send_all("GET k");
+    crowd.sent_on_shared();
+    let mut frame = Vec::new();
+    Reply(&vec![b'x'; 1 << 20]).put(&mut frame);
+    crowd.stage.receive(crowd.shared, &frame[..128 << 10]);
+    assert!(crowd.stage.is_closed(crowd.shared));
+    assert_eq!(crowd.sent_on_own(), ["GET k"; 3]);
+}
+
+#[test]
+fn reply_on_a_shared_link_counts_for_the_memory_limit() {
+    let mut crowd = Crowd::writing();
+    let mut frame = Vec::new();
+    Executed(&vec![b'x'; 2 * MEMORY_BYTES_MAX]).put(&mut frame);
+    for piece in frame.chunks(64 << 10) {
+        crowd.stage.receive(crowd.shared, piece);
+        assert!(crowd.stage.gateway.figures().memory_bytes <= MEMORY_BYTES_MAX);
+    }
+    assert!(crowd.stage.is_closed(crowd.shared));
+}
+
+#[test]
+fn killed_client_gets_no_reply_and_its_neighbours_go_on() {
+    let mut crowd = Crowd::writing();
+    crowd.stage.answer(crowd.own[1], &[Close]);
+    crowd.stage.answer(crowd.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
+    assert_eq!(crowd.replies(), ["a", "", "c"]);
+    crowd.stage.expect("link; AUTH app secret; settle 3.2", &[]);
+}
+
+#[test]
+fn idle_shared_link_is_closed() {
+    let mut crowd = Crowd::new("GET k");
+    crowd.stage.pass(20);
+    assert!(crowd.stage.is_closed(crowd.shared));
+    assert_eq!(crowd.own.map(|link| crowd.stage.is_closed(link)), [false; 3]);
+}
