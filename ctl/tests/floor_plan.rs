@@ -287,6 +287,7 @@ fn files_of_the_data_half_call_each_other_in_one_direction() {
         "monitors",
         "reads",
         "tracking",
+        "trials",
     ];
     for (file, text) in &files {
         let is_part = parts.contains(&module_in_data_half(file).as_str());

@@ -65,6 +65,7 @@ pub const HOLD_REASONS: &[&str] = &[
     "unread_replies",
     "client_memory",
     "older_pops",
+    "trial",
 ];
 
 /// The result of a command (label `code` of `paxos_client_requests_total`).

@@ -15,6 +15,7 @@
 //!   the messages of each log entry (`messages.rs`).
 //! - Clients that cache replies are told when their keys change (`tracking.rs`).
 //! - A gateway's write and the commands behind it are one numbered log command (`chunk_plan.rs`).
+//! - A new script first runs on a copy of the store, because it may be endless (`trials.rs`).
 //! - Operators change the users through the log (`users.rs`).
 //! - Gateways put their own requests between the commands of their clients (`gateway.rs`).
 //!
@@ -43,6 +44,7 @@ mod requests;
 mod route;
 mod tracking;
 mod transactions;
+mod trials;
 mod users;
 
 use std::cell::RefCell;
@@ -65,6 +67,8 @@ use self::messages::Messages;
 use self::monitors::Monitors;
 use self::reads::{PendingReads, ReadPath};
 use self::tracking::Trackers;
+use self::trials::Trials;
+pub use self::trials::{FinishedTrial, Trial};
 pub use self::users::Deferred;
 use crate::exchange::{Event, Lease, Report, Standing, ToConsensus, ToData};
 use crate::os::{crash, memory};
@@ -146,6 +150,7 @@ pub struct Data {
     /// See [`Effects::sent_away`].
     sent_away: BTreeSet<ClientId>,
     trackers: Trackers,
+    trials: Trials,
     /// The users of the store. They stay while the store is dropped for a snapshot.
     users: Arc<Users>,
     deferred: Vec<Deferred>,
@@ -185,6 +190,7 @@ impl Data {
             messages: Messages::new(memory::ring_bytes_max(&behaviour) as usize),
             sent_away: BTreeSet::new(),
             trackers: Trackers::default(),
+            trials: Trials::default(),
             users: Arc::default(),
             deferred: Vec::new(),
             served_us: 0,
@@ -206,10 +212,22 @@ impl Data {
             self.reads.forget(id);
         }
         self.blocking.forget_waiter(id);
+        self.trials.forget_client(id);
         self.trackers.update(&mut self.clients.table, id);
         if client.subscribed_bytes > 0 && !self.batches.has_update_of(id) {
             self.messages.unsubscribe_all(&mut self.clients.table, id);
         }
+    }
+
+    /// Call this after each [`Data::turn`]. Run the result on another thread, and then call
+    /// [`Data::finish_trial`].
+    pub fn begin_trial(&mut self) -> Option<Trial> {
+        if self.has_dropped_store { None } else { self.trials.next_round(&self.store) }
+    }
+
+    pub fn finish_trial(&mut self, finished: FinishedTrial) {
+        self.clients.table.renew_deadline(finished.id());
+        self.trials.finish_round(finished);
     }
 
     /// Whether clients wait for the writes of other nodes.

@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 use self::connection_scheduler::ConnectionScheduler;
 use self::connections::Connections;
 use crate::client_tls::ClientTls;
-use crate::data::{Data, Effects, Hold, LongRead, ServedRead};
+use crate::data::{Data, Effects, Hold};
 use crate::exchange::ToData;
 use crate::mailboxes::{Mailboxes, Order};
 use crate::os::tick_timer::TickTimer;
@@ -129,6 +129,7 @@ pub async fn run(
 ) {
     let (mailboxes, mut more) = (&handle.mailboxes, false);
     let (send_served, mut served) = mpsc::unbounded_channel();
+    let (send_tried, mut tried) = mpsc::unbounded_channel();
     let watchdog = Watchdog::start("data").expect("the watchdog cannot be started");
     loop {
         watchdog.note_iteration();
@@ -143,6 +144,7 @@ pub async fn run(
                 Order::End => return,
             },
             Some(read) = served.recv() => handle.thread.borrow_mut().data.finish_long_read(read),
+            Some(trial) = tried.recv() => handle.thread.borrow_mut().data.finish_trial(trial),
             () = mailboxes.wake_data.notified() => {}
             () = handle.scheduler.closed.notified() => {}
             () = timer.expired() => {}
@@ -155,7 +157,10 @@ pub async fn run(
             timer.set(thread.iterate(mailboxes).min(timer.due_us()));
             more = thread.effects.more;
             if let Some(read) = thread.effects.long_read.take() {
-                start_long_read(read, send_served.clone());
+                run_apart("long read", move || read.run(), send_served.clone());
+            }
+            if let Some(trial) = thread.data.begin_trial() {
+                run_apart("trial", move || trial.run(), send_tried.clone());
             }
         }
         // Let the runtime ask the kernel for events, and run the connections. Otherwise a stream of
@@ -165,12 +170,16 @@ pub async fn run(
     }
 }
 
-/// Serves the read in a new thread. The memory that it frees is available to other threads only
+/// Does the work in a new thread. The memory that it frees is available to other threads only
 /// when this thread ends. Starting a thread costs little: 1 % of the time of the shortest long read.
-fn start_long_read(read: LongRead, served: mpsc::UnboundedSender<ServedRead>) {
+fn run_apart<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+    results: mpsc::UnboundedSender<T>,
+) {
     // Ignore an error: sending fails only if the node is stopping.
-    let started = threads::start_behind("long read", move || drop(served.send(read.run())));
-    started.expect("the thread for a long read cannot be started");
+    let started = threads::start_behind(name, move || drop(results.send(work())));
+    started.unwrap_or_else(|error| panic!("the thread for a {name} cannot be started: {error}"));
 }
 
 impl DataThread {

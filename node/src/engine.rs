@@ -62,7 +62,7 @@ impl Engine {
     }
 
     /// Runs both halves in turn, until the data half has nothing new for the consensus half. Serves
-    /// a long read at once.
+    /// a long read and runs the trials at once.
     pub fn turn(&mut self, now: Now, effects: &mut Effects) {
         let mut of_data = data::Effects::default();
         self.consensus.turn(now, effects);
@@ -72,6 +72,10 @@ impl Engine {
         effects.more |= of_data.more || of_data.long_read.is_some();
         if let Some(read) = of_data.long_read {
             self.data.finish_long_read(read.run());
+        }
+        while let Some(trial) = self.data.begin_trial() {
+            self.data.finish_trial(trial.run());
+            effects.more = true;
         }
     }
 

@@ -63,8 +63,12 @@ pub(crate) fn request_behind_a_queued_select_uses_the_new_database() {
 #[test]
 pub(crate) fn long_write_behind_endless_scripts_is_stopped() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
-    let endless = "EVAL redis.call('sadd','s',1)redis.call('srandmember','s',-1e12) 0";
+    let script = "EVAL redis.call('sadd','s',1)redis.call('srandmember','s',ARGV[1]) 0";
+    let endless = format!("{script} -1000000000000");
     let long = "EVAL for\ti=1,1e7\tdo\tend\treturn{ok='OK'} 0";
+    // Only a script that has ended once goes into the log without a trial.
+    cluster.ask(leader, client, &format!("{script} 1"));
+    cluster.ask(leader, client, long);
     let pipeline = format!("{endless}; {endless}; {endless}; {long}; INCR n");
     let replies = cluster.ask(leader, client, &pipeline);
     assert_eq!(replies.matches("-BUSY").count(), 3, "{replies}");

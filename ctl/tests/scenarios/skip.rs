@@ -39,8 +39,10 @@ fn request_that_exhausts_the_memory_is_named_and_left_out() {
     for (host, group) in HOSTS.iter().zip(&groups) {
         take_memory_away(&site, host, group);
     }
-    let script = "for i = 1, 32 do redis.call('SETRANGE', i, 4000000, 'x') end";
-    let requests = format!("SET before 1\r\nEVAL \"{script}\" 0\r\n");
+    // After its first call, the script goes into the log without a trial.
+    let eval =
+        "EVAL \"for i = 1, tonumber(ARGV[1]) do redis.call('SETRANGE', i, 4000000, 'x') end\" 0";
+    let requests = format!("SET before 1\r\n{eval} 0\r\n{eval} 32\r\n");
     let mut client = TcpStream::connect((site.address("n2"), 6379)).unwrap();
     client.write_all(requests.as_bytes()).unwrap();
     let cause = "killed by the kernel for lack of memory during EVAL in slot";

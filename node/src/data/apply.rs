@@ -176,6 +176,9 @@ impl Data {
         match applied {
             Applied::Write(command, _) => {
                 self.note_write(current, command);
+                if log.refusal() == Some(Limit::Steps) {
+                    self.trials.forget_known();
+                }
                 // The log does not say whether the command of a direct client may sleep.
                 let sleeps = current.chunk.is_none()
                     && self.blocking.sleeps_after(&mut self.clients, &self.store, id, &self.reply);

@@ -82,7 +82,10 @@ impl Data {
             let (read_steps, reply_bytes) = self.try_read(mode, command)?;
             return Some(Load { steps: steps.max(read_steps), reply_bytes, may_grow: false });
         }
-        // The admission would run each script on trial, and delay the other clients.
+        if call.script_key().is_some_and(|key| !self.trials.knows(key)) {
+            return None;
+        }
+        // The admission would run each script on a copy, and delay the other clients.
         if spec.runs_script && self.standing.disks_are_full {
             return None;
         }

@@ -34,7 +34,7 @@ use store::activity::CallLog;
 use store::commands::{ConnectionState, Transaction};
 use store::resp::{Command, CommandBuf, Reply, ReplyWriter};
 
-pub use call::{Call, Growth, OwnedCommand};
+pub use call::{Call, Growth, OwnedCommand, ScriptKey};
 use chunks::LinkChunk;
 pub use held::{BorrowedRequest, ClientRequest, HeldRequest};
 use memory_limit::ClientMemory;

@@ -3,6 +3,7 @@
 use rules::rule;
 use store::apply::SessionAction;
 use store::resp::Reply;
+use store::resp::gateway::SHARED_LINK_NAME;
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind, own_steps};
@@ -12,6 +13,7 @@ use super::clients::{
 };
 use super::hold::Hold;
 use super::route::Route;
+use super::trials::Verdict;
 use crate::log::batch::Mode;
 use crate::status::metrics::Op;
 
@@ -82,13 +84,14 @@ impl Data {
         });
     }
 
-    fn dispatch(&mut self, id: RequestId, request: BorrowedRequest<'_>) -> Result<(), Hold> {
+    fn dispatch(&mut self, id: RequestId, mut request: BorrowedRequest<'_>) -> Result<(), Hold> {
         // Drop the request if the node has given up an earlier one, because it must not overtake it.
         let Some(client) = self.clients.table.get(id.client_id).filter(|it| !it.is_closing())
         else {
             return Ok(());
         };
-        let (route, bytes_max) = (self.route(id, client, request)?, self.command_bytes_max());
+        let route = self.route(id, client, request.reborrow())?;
+        let bytes_max = self.command_bytes_max();
         let Data { clients, batches, random, .. } = self;
         match route {
             Route::Write { call, chunk: ChunkPlan { head, further }, mode, may_grow } => {
@@ -146,6 +149,15 @@ impl Data {
                 self.messages.request(clients, batches, id, call, change, bytes_max);
             }
             Route::Resume(resume) => self.messages.request_resume(clients, batches, id, resume),
+            Route::Try(candidate) => {
+                let is_long = self.trials.begin(&self.store, id, candidate) == Verdict::InTrial;
+                let name =
+                    clients.table.get(id.client_id).map(|client| &client.connection.name[..]);
+                if is_long && name == Some(SHARED_LINK_NAME) {
+                    clients.table.end_link(id.client_id);
+                }
+                return self.dispatch(id, request);
+            }
             Route::Sleep => self.blocking.sleep(clients, &self.store, id),
             Route::LocalExec(exec) => {
                 let reply = match exec.has_failed_watch() {

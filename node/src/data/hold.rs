@@ -25,10 +25,12 @@ pub enum Hold {
     ClientMemory,
     /// Blocked clients must first get their elements. In Redis, a push and these pops are one step.
     OlderPops,
+    /// A new script runs on a copy of the store (`trials.rs`).
+    Trial,
 }
 
 impl Hold {
-    pub const ALL: [Hold; 10] = [
+    pub const ALL: [Hold; 11] = [
         Hold::NoLeader,
         Hold::EarlierRequest,
         Hold::EarlierRead,
@@ -39,6 +41,7 @@ impl Hold {
         Hold::UnreadReplies,
         Hold::ClientMemory,
         Hold::OlderPops,
+        Hold::Trial,
     ];
 
     pub fn label(self) -> &'static str {
@@ -53,6 +56,7 @@ impl Hold {
             Hold::UnreadReplies => "unread_replies",
             Hold::ClientMemory => "client_memory",
             Hold::OlderPops => "older_pops",
+            Hold::Trial => "trial",
         }
     }
 
@@ -68,7 +72,8 @@ impl Hold {
             | Hold::EarlierWrite
             | Hold::LargeWrites
             | Hold::UnreadReplies
-            | Hold::OlderPops => None,
+            | Hold::OlderPops
+            | Hold::Trial => None,
         }
     }
 

@@ -7,15 +7,16 @@ use rules::rule;
 use store::Limit;
 use store::apply::SessionAction;
 use store::commands::{self, SubscriptionChange, Transaction};
-use store::resp::{CommandBuf, Reply, longer_than, whole_bytes_max};
+use store::resp::{Command, CommandBuf, Reply, longer_than, whole_bytes_max};
 
 use super::Data;
 use super::batching::LARGE_BYTES;
 use super::blocking::Attempt;
 use super::chunk_plan::{ChunkPlan, head_for_exec};
-use super::clients::{BorrowedRequest, Call, Client, Exec, Growth, RequestId, Resume};
+use super::clients::{BorrowedRequest, Call, Client, Exec, Growth, RequestId, Resume, ScriptKey};
 use super::hold::Hold;
 use super::messages::change_of;
+use super::trials::{Candidate, Verdict};
 use crate::log::batch::Mode;
 
 pub(super) enum Route<'a> {
@@ -46,6 +47,8 @@ pub(super) enum Route<'a> {
     /// The action joins the open batch, even if memory or disks are full.
     Session(SessionAction),
     Resume(&'a Resume),
+    /// The script runs on a copy of the store. Then the request is routed again.
+    Try(Candidate),
     /// The blocking command waits for its keys.
     Sleep,
     /// The transaction needs no log entry.
@@ -87,7 +90,11 @@ impl Data {
                 None if client.awaits_alone(id.sequence) => self.route_blocking(id, client, call),
                 None if call.spec.is_write() => {
                     self.check_write(id, client, call.len_bytes())?;
-                    Ok(self.route_write(id, client, call))
+                    let parts = [call.command.encoded()];
+                    let refusal = |text: &str| Reply::error(text.to_owned());
+                    let detour =
+                        self.route_script(id, client, call.script_key(), &parts, refusal)?;
+                    Ok(detour.unwrap_or_else(|| self.route_write(id, client, call)))
                 }
                 None => self.route_read(id, client, call),
             },
@@ -144,6 +151,31 @@ impl Data {
     fn check_value(&self, id: RequestId, client: &Client) -> Result<(), Hold> {
         hold_if(!client.has_room_for_value(), Hold::EarlierWrite)?;
         hold_if(!self.clients.table.has_memory_for_value(id.client_id), Hold::ClientMemory)
+    }
+
+    /// Returns `None` if a write may go into the log, because it has no script or has passed its trial.
+    fn route_script<'a>(
+        &self,
+        id: RequestId,
+        client: &Client,
+        key: Option<ScriptKey>,
+        parts: &[&[u8]],
+        refusal: fn(&str) -> Reply,
+    ) -> Result<Option<Route<'a>>, Hold> {
+        let Some(key) = key.filter(|_| !self.batches.has_begun(id)) else { return Ok(None) };
+        match self.trials.verdict(id, key) {
+            Verdict::Passed => Ok(None),
+            Verdict::InTrial => Err(Hold::Trial),
+            Verdict::Endless => {
+                Ok(Some(Route::Refuse(Limit::Steps, refusal(&self.store.refusal(Limit::Steps)))))
+            }
+            Verdict::Untried => {
+                hold_if(client.count_in_batches() > 0, Hold::EarlierWrite)?;
+                let command = Command::decode(&parts.concat()).to_buf();
+                let sender = client.mode(id.sequence).sender();
+                Ok(Some(Route::Try(Candidate { key, sender, command })))
+            }
+        }
     }
 
     fn route_write<'a>(&self, id: RequestId, client: &Client, call: Call<'a>) -> Route<'a> {
@@ -217,6 +249,10 @@ impl Data {
             let longer = longer_than(bytes_max);
             let because = format!("the transaction, together with its watched keys, is {longer}");
             return Ok(Route::Refuse(Limit::Size, Transaction::discarded(&because)));
+        }
+        let key = exec.queue.script_key;
+        if let Some(detour) = self.route_script(id, client, key, &parts, Transaction::discarded)? {
+            return Ok(detour);
         }
         Ok(match self.admit(exec.queue.growth, mode.sender(), &parts) {
             Ok(may_grow) => {

@@ -11,6 +11,7 @@ mod holding;
 mod long_requests;
 mod memory;
 mod threads;
+mod trials;
 
 use paxos::{
     Ballot, BatchId, Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output,

@@ -56,7 +56,7 @@ pub use access::{authorize, has_unknown_password};
 pub use acl::{check_rights, check_rules};
 pub use blocking::{Awaited, BlockingCall, Readiness};
 pub use cluster::{moved, split_address};
-pub use entry_points::Cost;
+pub use entry_points::{Cost, Tried};
 pub use execute::reply_is_too_long;
 pub use pubsub::SubscriberUpdate;
 pub use sentinel::switch_master_texts;

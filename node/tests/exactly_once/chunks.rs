@@ -186,6 +186,8 @@ fn all_nodes_end_a_chunk_at_the_same_costly_command() {
         ("SET k v; GETDEL a", 2),
         ("SET k v; EVAL for\ti=1,3000000\tdo\tend 0", 2),
     ];
+    // A chunk would end before a script that its node does not know.
+    tell(&mut cluster, link.place, "EVAL for\ti=1,3000000\tdo\tend 0");
     for ((lines, count), number) in cases.into_iter().zip(1..) {
         let frames = link.ask_chunk(&mut cluster, number, &format!("{lines}; INCR n"));
         assert_eq!(frames.matches('[').count(), count, "{lines}: {frames:.200}");
@@ -217,6 +219,7 @@ fn messages_and_invalidations_have_the_same_order_as_for_a_direct_client() {
     let setup = "HELLO 3; CLIENT TRACKING ON; SUBSCRIBE c";
     let lines =
         "SET k 1; GET k; PUBLISH c hi; SET k 2; GET j; EVAL return(redis.call('get','k')) 0; DEL k";
+    tell(&mut cluster, link.place, "EVAL return(redis.call('get','k')) 0");
     link.ask_plain(&mut cluster, setup);
     let frames = link.ask_chunk(&mut cluster, 1, lines);
     assert_eq!(frames.matches("invalidate").count(), 2, "{frames}");

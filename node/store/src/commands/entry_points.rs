@@ -3,6 +3,7 @@
 use super::execute::{self, check_reply, write_error};
 use super::transaction::{self, Answered, Transaction};
 use crate::activity::CallLog;
+use crate::apply::NULL_BYTES_MAX;
 use crate::budget::{Budget, Limit};
 use crate::resp::{Args, Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::state::{
@@ -15,6 +16,18 @@ use crate::state::{
 pub struct Cost {
     pub steps: usize,
     pub peak_bytes: usize,
+}
+
+/// The result of [`Store::try_write`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tried {
+    Succeeded,
+    /// A command has failed, perhaps before its script began, or a transaction was aborted.
+    Failed,
+    /// The request needs more steps than it was given.
+    Unfinished,
+    /// The request needs more steps than the settings allow.
+    Endless,
 }
 
 impl Store {
@@ -96,6 +109,27 @@ impl Store {
         let outcome = self.clone().atomically(|copy| copy.execute(&execution, command, &[], reply));
         request.consumption.get() == Consumption::None
             && (request.has_added.get() || outcome.is_err())
+    }
+
+    /// Runs a write or a transaction on a copy of the store, with at most `steps_max` steps.
+    pub fn try_write(
+        &self,
+        (Sender { login, db }, command): (Sender, Command<'_>),
+        steps_max: usize,
+    ) -> Tried {
+        let (log, steps_max) = (CallLog::default(), steps_max.min(self.steps_max()));
+        let budget = Budget::new(steps_max, self.free_bytes().saturating_add(self.working_bytes()));
+        let request = Request::new(budget, login, &log);
+        let execution = Execution::new(db, self.time_ms(), 0, &request);
+        let is_transaction = command.name() == Transaction::NAME;
+        let reply = &mut ReplyWriter::new(Protocol::Resp2, NULL_BYTES_MAX);
+        match self.clone().atomically(|copy| copy.execute(&execution, command, &[], reply)) {
+            Ok(()) if log.has_failed_call() || (is_transaction && reply.is_null()) => Tried::Failed,
+            Ok(()) => Tried::Succeeded,
+            Err(Stop::Limit(Limit::Steps)) if steps_max < self.steps_max() => Tried::Unfinished,
+            Err(Stop::Limit(Limit::Steps)) => Tried::Endless,
+            Err(_) => Tried::Failed,
+        }
     }
 
     /// Executes a read with at most `steps_max` steps, and returns how many it has needed. With

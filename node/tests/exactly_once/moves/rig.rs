@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use gateway_core::{Gateway, Output, Settings, Socket, TICK_US};
+use gateway_core::{Event, Gateway, Output, Settings, Socket, TICK_US};
 use node::data::clients::ClientId;
 use store::resp::gateway::{Request, put_command};
 use store::resp::{RequestLimits, RequestParser};
@@ -35,6 +35,7 @@ pub(super) struct Rig {
     /// What the client has got.
     pub(super) received: Vec<u8>,
     pub(super) is_closed: bool,
+    pub(super) settled_count: usize,
     received_by_neighbour: Vec<u8>,
     gateway: Gateway,
     client: Socket,
@@ -67,6 +68,7 @@ impl Rig {
             stalled: None,
             received: Vec::new(),
             is_closed: false,
+            settled_count: 0,
             received_by_neighbour: Vec::new(),
             client: gateway.accept(),
             neighbour: gateway.accept(),
@@ -230,6 +232,7 @@ impl Rig {
                         wire.is_left = true;
                     }
                 }
+                Output::Event(Event::Settled { .. }) => self.settled_count += 1,
                 Output::Read(_) | Output::Event(_) => {}
             }
         }

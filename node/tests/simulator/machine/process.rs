@@ -174,6 +174,10 @@ impl Process {
         data.turn(now, news, &mut effects);
         effects.more |= answering::resume_deferred(data, now);
         self.served = effects.long_read.map(data::LongRead::run);
+        if let Some(trial) = data.begin_trial() {
+            data.finish_trial(trial.run());
+            effects.more = true;
+        }
         self.data_is_woken = effects.more || self.served.is_some();
         turned.is_urgent = data.to_consensus.is_urgent();
         turned.counts = std::mem::take(&mut data.counts);
