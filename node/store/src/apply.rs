@@ -136,11 +136,13 @@ impl Store {
 }
 
 impl<'a> Run<'a> {
+    #[inline]
     pub fn new(origin: Origin, command: LogCommand<'a>) -> Run<'a> {
         Run { origin, next: Next::Begin(command) }
     }
 
     /// Returns the name of the command for the next step, or `None` if the run has ended.
+    #[inline]
     pub fn next_name(&self) -> Option<&'a [u8]> {
         Some(match &self.next {
             Next::Begin(
@@ -161,6 +163,7 @@ impl<'a> Run<'a> {
     }
 
     /// Executes at most one command. Panics if the run has ended.
+    #[inline]
     pub fn step(&mut self, store: &mut Store, output: Output<'_>) -> Applied<'a> {
         match std::mem::replace(&mut self.next, Next::Ended) {
             Next::Begin(command) => self.begin(store, command, output),
@@ -175,6 +178,7 @@ impl<'a> Run<'a> {
         }
     }
 
+    #[inline]
     fn begin(
         &mut self,
         store: &mut Store,
@@ -205,6 +209,7 @@ impl<'a> Run<'a> {
         }
     }
 
+    #[inline]
     fn write(&self, store: &mut Store, command: Command<'_>, output: &mut Output<'_>) -> Cost {
         let Origin { applying, sender, protocol, .. } = self.origin;
         output.reply.restart(protocol, output.reply_bytes_max);

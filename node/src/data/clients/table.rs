@@ -43,10 +43,12 @@ impl ClientTable {
         Some(client)
     }
 
+    #[inline]
     pub fn get(&self, id: ClientId) -> Option<&Client> {
         self.by_id.get(&id)
     }
 
+    #[inline]
     pub fn get_mut(&mut self, id: ClientId) -> Option<&mut Client> {
         self.by_id.get_mut(&id)
     }

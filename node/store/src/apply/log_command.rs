@@ -63,6 +63,7 @@ pub struct ChunkHead {
 
 impl<'a> LogCommand<'a> {
     /// Accepts any bytes, so that all nodes treat even a wrong command alike.
+    #[inline]
     pub fn decode(command: Command<'a>) -> LogCommand<'a> {
         match command.name() {
             _ if command.is_empty() => LogCommand::Refused,
