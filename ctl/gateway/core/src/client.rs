@@ -12,9 +12,9 @@ use self::sharing::Sharing;
 use crate::events::{Event, Reason};
 use crate::link::{Awaited, Link};
 use crate::nodes::{NodeKey, Nodes};
+use crate::offers::Key;
 use crate::requests::Requests;
 use crate::sessions::Sessions;
-use crate::shared_links::Key;
 use crate::sockets::{Role, Socket, Sockets};
 use crate::state::{Effect, State, is_error};
 

@@ -25,6 +25,7 @@ mod events;
 mod gateway;
 mod link;
 mod nodes;
+mod offers;
 mod requests;
 #[cfg(feature = "mutants")]
 mod rule;

@@ -12,14 +12,13 @@
 //! Each client keeps its own link too. So the node checks its login, lists it, and can close it.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use resp::gateway::{Chunk, ChunkId, Frame, Request, SHARED_LINK_NAME, SessionId, put_command};
 use rules::rule;
 
 use crate::client::Shared;
 use crate::clients::Clients;
-use crate::nodes::NodeKey;
+use crate::offers::{Key, Mode, REPLY_BYTES_MAX};
 use crate::sockets::{Role, Socket};
 use crate::state::is_error;
 
@@ -27,38 +26,15 @@ use crate::state::is_error;
 const LINKS_OF_KEY_MAX: usize = 4;
 /// Maximum number of all shared links of a gateway.
 pub const SHARED_LINKS_MAX: usize = 64;
-/// A longer command is not offered.
-pub(crate) const COMMAND_BYTES_MAX: usize = 4 << 10;
 /// The limits of a batch. They are far below those at which a node ends a chunk.
 const BATCH_COUNT_MAX: usize = 128;
 const BATCH_BYTES_MAX: usize = 48 << 10;
-/// A longer reply delays the other clients of its batch.
-pub(crate) const REPLY_BYTES_MAX: usize = 64 << 10;
 /// A link is closed after this many ticks without input, if it waits for some.
 const STALLED_TICKS: u64 = 3;
 /// A link is closed after this many ticks without work.
 const IDLE_TICKS: u64 = 20;
 /// After a link has failed, the gateway opens no other for this many ticks.
 const PAUSE_TICKS: u64 = 2;
-
-/// What must be equal for all commands on a shared link.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key {
-    /// The node of the clients' own links.
-    pub(crate) node: NodeKey,
-    /// A read does not share a link with writes, because it would wait for their sync.
-    pub(crate) writes: bool,
-    pub(crate) mode: Arc<Mode>,
-}
-
-/// The settings of a connection on which the replies to commands on data depend.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Mode {
-    /// The arguments of `AUTH`. Empty without a login.
-    pub(crate) login: Vec<Vec<u8>>,
-    pub(crate) db: i64,
-    pub(crate) is_resp3: bool,
-}
 
 #[derive(Debug, Default)]
 pub(crate) struct SharedLinks {

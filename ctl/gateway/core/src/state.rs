@@ -9,8 +9,8 @@ use resp::gateway::{Position, Resumption};
 use resp::{Args, Command, CommandBuf};
 use rules::rule;
 
+use crate::offers::Mode;
 use crate::requests::command_bytes;
-use crate::shared_links::Mode;
 
 /// The channel for the invalidations of `CLIENT TRACKING … REDIRECT`. Its messages have no position
 /// in the log, so its subscribers cannot move.

@@ -5,7 +5,7 @@ use resp::gateway::ChunkId;
 use rules::{required, rule};
 
 use super::{Client, Phase, SentChunk, Shared};
-use crate::shared_links::{COMMAND_BYTES_MAX, Key, REPLY_BYTES_MAX};
+use crate::offers::{COMMAND_BYTES_MAX, Key, REPLY_BYTES_MAX};
 use crate::sockets::Socket;
 
 /// A client that has delayed others uses only its own link for this long.
