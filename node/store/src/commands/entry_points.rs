@@ -3,7 +3,6 @@
 use super::execute::{self, check_reply, write_error};
 use super::transaction::{self, Answered, Transaction};
 use crate::activity::CallLog;
-use crate::apply::NULL_BYTES_MAX;
 use crate::budget::{Budget, Limit};
 use crate::resp::{Args, Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::state::{
@@ -122,7 +121,8 @@ impl Store {
         let request = Request::new(budget, login, &log);
         let execution = Execution::new(db, self.time_ms(), 0, &request);
         let is_transaction = command.name() == Transaction::NAME;
-        let reply = &mut ReplyWriter::new(Protocol::Resp2, NULL_BYTES_MAX);
+        // The writer keeps only enough for the reply to an aborted transaction.
+        let reply = &mut ReplyWriter::new(Protocol::Resp2, b"*-1\r\n".len());
         match self.clone().atomically(|copy| copy.execute(&execution, command, &[], reply)) {
             Ok(()) if log.has_failed_call() || (is_transaction && reply.is_null()) => Tried::Failed,
             Ok(()) => Tried::Succeeded,
