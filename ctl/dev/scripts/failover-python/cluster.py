@@ -76,7 +76,10 @@ class Cluster(Store):
         # After SIGTERM, a watcher would start its node again.
         os.kill(watcher, signal.SIGINT if how == signal.SIGTERM else how)
         for end in ends:
-            wait_until(f"the node of {host.name} ends", lambda: select.select([end], [], [], 1)[0])
+            # With many idle clients, the number of this file is too high for `select.select`.
+            poller = select.poll()
+            poller.register(end, select.POLLIN)
+            wait_until(f"the node of {host.name} ends", lambda: poller.poll(1000))
             os.close(end)
         del self._node_pids[host]
 

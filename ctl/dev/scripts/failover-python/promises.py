@@ -5,7 +5,7 @@ from faults import KILLED
 SENTINEL_PAUSE_SECONDS_MAX = 3
 # The limits with a gateway. A measured pause includes the 0.1 s between two jobs.
 KILL_PAUSE_SECONDS = 0.5
-OTHER_PAUSE_SECONDS = 1.5
+OTHER_PAUSE_SECONDS = 0.6
 
 
 def no_damage(rounds):
