@@ -22,11 +22,11 @@ mod plot;
 mod queues;
 mod report;
 mod rows;
-mod servers;
+pub(crate) mod servers;
 mod session;
 mod summary;
 mod tables;
-mod usage;
+pub(crate) mod usage;
 
 use self::curves::CURVES;
 use self::report::Report;

@@ -1,3 +1,4 @@
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -15,6 +16,9 @@ use ctl::local::{self, LocalCluster, Spec};
 use ctl::local_setup::{self, NodeProgram};
 use ctl::ui::{Cell, Style};
 
+use crate::bench::servers::{Layout, start_proxy};
+use crate::bench::usage::peak_bytes;
+
 /// Measure how much greedy clients slow down other clients, with a cluster on this machine.
 ///
 /// Each kind of greedy client is measured alone. It requests as much as the protocol allows, or
@@ -31,6 +35,9 @@ pub struct Args {
     /// Measure only the kinds of greedy clients whose name contains this text.
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
+    /// Connect all clients through one gateway, and show its peak memory.
+    #[arg(long)]
+    gateway: bool,
     /// Folder for the data of the nodes.
     #[arg(long, value_name = "DIR", default_value = ".run/greedy")]
     dir: PathBuf,
@@ -56,11 +63,14 @@ struct Outcome {
     /// The maximum processor time that an iteration needed, over all nodes.
     work_ms: f64,
     elections: u64,
+    gateway_mib: Option<u64>,
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let only = &args.only;
-    let chosen: Vec<Greedy> = KINDS.into_iter().filter(|kind| kind.name.contains(only)).collect();
+    // A gateway uses the leader.
+    let is_chosen = |kind: &Greedy| kind.name.contains(only) && !(args.gateway && kind.at_follower);
+    let chosen: Vec<Greedy> = KINDS.into_iter().filter(is_chosen).collect();
     if chosen.is_empty() {
         let names = KINDS.map(|kind| format!("`{}`", kind.name)).join(", ");
         return Err(Error::usage(format!("`--only {only}` matches no kind of greedy clients"))
@@ -78,7 +88,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             context.ui.step("greedy", &format!("skipped: {why}"));
             continue;
         }
-        items.push(row(greedy, &measure(greedy, spec, args.duration).await?));
+        items.push(row(greedy, &measure(greedy, spec, &args).await?));
         context.ui.step("greedy", "done");
     }
     let head = [
@@ -92,6 +102,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         "idle thread late ms",
         "consensus processor ms",
         "elections",
+        "gateway MiB",
     ];
     context.print_list("clients", &head, items);
     Ok(())
@@ -99,12 +110,22 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 
 /// Measures one kind of greedy clients. Starts a new cluster each time, so that earlier
 /// measurements cannot affect the result.
-async fn measure(greedy: Greedy, spec: Spec, lasts: Duration) -> Result<Outcome> {
+async fn measure(greedy: Greedy, spec: Spec, args: &Args) -> Result<Outcome> {
     let idle_threads = [(); MEMBERS as usize].map(|()| start_idle_thread());
+    let dir = spec.dir.clone();
     let mut cluster = LocalCluster::start(spec)?;
     let leader = cluster.wait_until_caught_up(START_WITHIN).await?;
-    let leader_address = cluster.node(leader).listen.client.to_string();
+    let mut leader_address = cluster.node(leader).listen.client.to_string();
     let follower = cluster.node(leader % MEMBERS + 1).listen.client.to_string();
+    let mut gateway = None;
+    if args.gateway {
+        let paxosctl = std::env::current_exe().unwrap_or_default().with_file_name("paxosctl");
+        let listen = SocketAddr::from(([127, 0, 0, 1], args.base_port + 99));
+        gateway =
+            Some(start_proxy(Layout::Gateway, &paxosctl, listen, &leader_address, &dir).await?);
+        leader_address = listen.to_string();
+    }
+    let lasts = args.duration;
     let before = rounds(&cluster).await;
     let measure = move || ::bench::greedy::measure(greedy, &leader_address, &follower, lasts);
     let measured = tokio::task::spawn_blocking(measure).await;
@@ -116,8 +137,9 @@ async fn measure(greedy: Greedy, spec: Spec, lasts: Duration) -> Result<Outcome>
     })?;
     // Each election raises the round of the ballot. So the difference is the number of elections.
     let elections = rounds(&cluster).await.saturating_sub(before);
+    let gateway_mib = gateway.map(|process| peak_bytes(process.0.id()) >> 20);
     let mut outcome =
-        Outcome { measured, late_ms: 0.0, idle_late_ms: 0.0, work_ms: 0.0, elections };
+        Outcome { measured, late_ms: 0.0, idle_late_ms: 0.0, work_ms: 0.0, elections, gateway_mib };
     for node in &cluster.nodes {
         let Outcome { late_ms, work_ms, .. } = &mut outcome;
         for (max_ms, metric) in [(late_ms, TICK_LATEST), (work_ms, LOOP_MOST_WORK)] {
@@ -148,7 +170,7 @@ fn start_idle_thread() -> impl FnOnce() -> Duration {
 }
 
 fn row(greedy: Greedy, outcome: &Outcome) -> (Value, Vec<Cell>) {
-    let &Outcome { late_ms, idle_late_ms, work_ms, elections, .. } = outcome;
+    let &Outcome { late_ms, idle_late_ms, work_ms, elections, gateway_mib, .. } = outcome;
     let Measurement { requests, latencies, slowest_write } = &outcome.measured;
     let write_ms = slowest_write.as_secs_f64() * 1e3;
     let [p50, p99, max] =
@@ -164,6 +186,7 @@ fn row(greedy: Greedy, outcome: &Outcome) -> (Value, Vec<Cell>) {
         "idle_thread_late_max_ms": idle_late_ms,
         "consensus_processor_max_ms": work_ms,
         "elections": elections,
+        "gateway_peak_mib": gateway_mib,
     });
     let style = |is_bad| if is_bad { Style::Bad } else { Style::Plain };
     let row = vec![
@@ -177,6 +200,7 @@ fn row(greedy: Greedy, outcome: &Outcome) -> (Value, Vec<Cell>) {
         format!("{idle_late_ms:.1}").into(),
         format!("{work_ms:.1}").into(),
         Cell::new(elections.to_string(), style(elections > 0)),
+        gateway_mib.map_or("-".to_owned(), grouped).into(),
     ];
     (json, row)
 }

@@ -43,6 +43,11 @@ impl LocalGateway {
             .map(|it| self.count(&format!("paxos_gateway_settled_total{{outcome=\"{it}\"}}")))
     }
 
+    /// Returns how many commands were sent on shared links.
+    pub fn shared_count(&self) -> usize {
+        self.count("paxos_gateway_shared_commands_total")
+    }
+
     fn count(&self, series: &str) -> usize {
         let value = metric_value(&self.running.metrics(), series);
         value.expect("each series exists from the start") as usize

@@ -22,7 +22,7 @@ pub struct Greedy {
     pub node_mib: Option<u64>,
     manner: Manner,
     /// If true, the client connects to a follower. If false, it connects to the leader.
-    at_follower: bool,
+    pub at_follower: bool,
     /// The number of keys that expire together when the measurement begins.
     expiring: usize,
 }
@@ -52,7 +52,7 @@ impl Manner {
 const LONG_VALUE: usize = 1 << 20;
 const MANY: usize = 200_000;
 
-pub const KINDS: [Greedy; 25] = [
+pub const KINDS: [Greedy; 28] = [
     reading("no greedy clients", 0, Vec::new),
     unread("4 000 x GET of 1 MB, not read", 1),
     unread("4 000 x GET of 1 MB, not read, on 20 connections", 20),
@@ -86,6 +86,11 @@ pub const KINDS: [Greedy; 25] = [
     reading("APPEND to a value of 7 MB", 4, || {
         let append = pipeline(100, |_| command(&["APPEND", "grown", "x"]));
         [command(&["SETRANGE", "grown", "7000000", "x"]), append].concat()
+    }),
+    reading("GET of 1 MB, by 20 clients", 20, || command(&["GET", "long"])),
+    reading("endless script, by 4 clients", 4, || command(&["EVAL", "while true do end", "0"])),
+    reading("known script that turns endless, by 4 clients", 4, || {
+        pipeline(2, |n| command(&["EVAL", "while ARGV[1] == '1' do end", "0", &n.to_string()]))
     }),
     reading("10 000 x INFO in a pipeline", 1, || pipeline(10_000, |_| command(&["INFO"]))),
     reading("10 000 x CLUSTER SLOTS, COMMAND", 1, || {

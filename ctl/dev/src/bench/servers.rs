@@ -54,7 +54,7 @@ pub(super) enum Product {
 
 /// Unless the variant says otherwise, the clients are at the leader, and the nodes use no TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Layout {
+pub(crate) enum Layout {
     Plain,
     /// The clients are spread over all nodes.
     Spread,
@@ -368,7 +368,7 @@ fn haproxy() -> PathBuf {
     if of_debian.exists() { of_debian } else { "haproxy".into() }
 }
 
-async fn start_proxy(
+pub(crate) async fn start_proxy(
     layout: Layout,
     paxosctl: &Path,
     listen: SocketAddr,

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::rows::{Row, Table, or_dash};
 use super::servers::Layout::{Plain, Spread, Tls};
 use super::servers::Product::{Baseline, Paxos};
-use super::servers::{BASELINE, ETCD, PAXOS, REDIS, REPLICATED, SYNCED, Server, VALKEY};
+use super::servers::{BASELINE, ETCD, GATEWAY, PAXOS, REDIS, REPLICATED, SYNCED, Server, VALKEY};
 use super::session::{Load, Results, Session, Step, Work, distinct};
 use super::summary::{Summary, ratio};
 use super::{gateway, large, queues};
@@ -23,9 +23,10 @@ const STANDARD: &[Workload] = &{
 const BUSY: &[Workload] = &[Workload::MANY_CLIENTS, Workload::PIPELINED];
 
 /// The servers of the first table, each with its workloads.
-const COMPARED: [(Server, &[Workload]); 12] = [
+const COMPARED: [(Server, &[Workload]); 13] = [
     (BASELINE, STANDARD),
     (PAXOS, STANDARD),
+    (GATEWAY, STANDARD),
     (REPLICATED, STANDARD),
     (VALKEY, STANDARD),
     (Server::new("paxos-spread", Paxos(Spread), 3), STANDARD),
@@ -187,6 +188,7 @@ fn comparison(results: &Results) -> Table {
         legend: &[
             "Each figure is the median of the rounds. A ratio compares the servers within a round, and has its range.",
             "paxos: three nodes, clients at the leader. -spread: clients at all nodes. -tls: TLS between the nodes.",
+            "paxos-gateway: the clients use `paxosctl gateway`.",
             "redis-replicated, valkey-replicated: three processes that sync every write. Clients wait for one replica.",
             "waits with: the faster of WAITAOF 1 1 and WAIT 1, and in how many rounds. Redis 7.0 has only WAIT.",
             "Only WAITAOF promises that the replica has synced the write.",

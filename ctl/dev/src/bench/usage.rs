@@ -38,6 +38,11 @@ pub(super) fn resident_bytes(pid: u32) -> u64 {
     number_after(&format!("/proc/{pid}/status"), "VmRSS:").unwrap_or(0) << 10
 }
 
+/// Returns the most resident memory that a process has had.
+pub(crate) fn peak_bytes(pid: u32) -> u64 {
+    number_after(&format!("/proc/{pid}/status"), "VmHWM:").unwrap_or(0) << 10
+}
+
 pub(super) fn available_bytes() -> u64 {
     number_after("/proc/meminfo", "MemAvailable:").unwrap_or(0) << 10
 }
