@@ -233,7 +233,10 @@ async fn cluster_settings_change_under_load() {
     let load = start_load(&cluster);
     let founded = status_of(&cluster, 1).await;
     assert_eq!(founded.configuration.lease_ms, Some(100));
-    assert_eq!((founded.configuration.store_version, founded.file_differs), (1, Vec::new()));
+    assert_eq!(
+        (founded.configuration.store_version, founded.file_differs),
+        (crate::node_program::store_version(), Vec::new())
+    );
 
     let shorter = change(&mut cluster, &load, &["settings", "--lease-ms", "60"]).await;
     let both = ["settings", "--lease-ms", "80", "--drift-percent", "30"];

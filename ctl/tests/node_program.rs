@@ -50,10 +50,15 @@ pub(crate) fn store_versions_of(program: &Path) -> StoreVersions {
     StoreVersions::of_program(&std::fs::read(program).unwrap()).expect("each node has a marker")
 }
 
+/// Returns the store version of a new cluster.
+pub(crate) fn store_version() -> u32 {
+    store_versions_of(node_binary()).newest
+}
+
 /// Writes a node program that poses as the release `count` store versions after this one. Only its marker
 /// differs. Returns its newest store version.
 pub(crate) fn write_later_release(path: &Path, count: u32) -> u32 {
-    let newest = store_versions_of(node_binary()).newest + count;
+    let newest = store_version() + count;
     let mut program = std::fs::read(node_binary()).unwrap();
     let offset = Marker::find(&program).unwrap();
     program[offset..][..8]

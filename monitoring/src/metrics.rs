@@ -51,7 +51,8 @@ pub const BATCH_BUCKETS: &[f64] =
 pub const OPS: &[&str] = &["read", "write", "local", "invalid"];
 
 /// The label `limit` of `paxos_limit_refusals_total`.
-pub const LIMITS: &[&str] = &["data", "disk", "working_memory", "steps", "size", "reply"];
+pub const LIMITS: &[&str] =
+    &["data", "disk", "working_memory", "steps", "size", "reply", "sessions"];
 
 /// The values of the label `reason` of [`HELD_REQUESTS`].
 pub const HOLD_REASONS: &[&str] = &[

@@ -159,7 +159,7 @@ pub async fn run(
             if let Some(read) = thread.effects.long_read.take() {
                 run_apart("long read", move || read.run(), send_served.clone());
             }
-            if let Some(trial) = thread.data.begin_trial() {
+            while let Some(trial) = thread.data.begin_trial() {
                 run_apart("trial", move || trial.run(), send_tried.clone());
             }
         }

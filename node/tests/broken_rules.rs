@@ -13,8 +13,8 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(feature = "mutants")]
 use crate::exactly_once::{
-    self, chunks, delivery, forwarding, full, held, links, moves, order, pace, resuming, time,
-    tracking, users, waiting,
+    self, chunks, delivery, forwarding, full, held, links, long_requests, moves, order, pace,
+    resuming, sessions, time, tracking, users, waiting,
 };
 #[cfg(feature = "mutants")]
 use crate::{follower_reads, rules, rules::replay};
@@ -79,6 +79,12 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     WritersAreThrottledForPeer: pace::throttled_writers_let_a_peer_catch_up_with_one_snapshot,
     KeptRepliesBelongToOneNumber:
         chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
+    KeptRepliesUseFreeDataMemory: moves::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
+    LinkWithoutMemoryIsSettled: moves::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
+    NewScriptIsTried:
+        long_requests::endless_script_of_a_direct_client_stops_the_stores_only_if_known_and_only_once,
+    SuspectIsTried:
+        long_requests::endless_script_of_a_direct_client_stops_the_stores_only_if_known_and_only_once,
     LinkWritesOnlyInChunks: chunks::write_outside_a_chunk_ends_the_link_behind_the_earlier_replies,
     ChunkCarriesAnsweredReplies: chunks::transaction_has_all_its_replies_at_every_node,
     ChunkEndsBeforeBlockingCommand:
@@ -142,6 +148,14 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     ExpiredKeyNeverReturns: time::expired_keys_do_not_return_if_the_clocks_are_set_back,
     ReadWaitsForTimeMark: time::read_of_an_expired_key_waits_for_the_time_mark,
     EndlessRequestsShareSteps: exactly_once::long_write_behind_endless_scripts_is_stopped,
+    UntriedWriteIsPostponed:
+        long_requests::endless_write_behind_a_gateway_never_gets_all_steps_in_the_log,
+    PostponedRequestsShareSteps:
+        long_requests::write_behind_a_postponed_one_gets_fewer_steps_in_their_entry,
+    PostponedChunkKeepsItsNumber: long_requests::postponed_write_is_executed_once_and_in_order,
+    LoginKeepsItsShareOfSessions:
+        sessions::waiting_worker_keeps_its_session_while_another_user_takes_all,
+    LoginGetsItsShareOfSessions: sessions::user_with_all_sessions_is_refused_and_others_still_write,
     LimitStopsWholeRequest: exactly_once::read_beyond_a_limit_stops_its_transaction_at_all_nodes,
     RightsAreCheckedAtExecution: users::removed_user_can_do_nothing_at_a_lagging_node,
     RightsAreCheckedAtExecution: users::narrower_rules_hold_at_once_at_a_lagging_node,
@@ -159,6 +173,9 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     MoveInvalidatesCache: moves::cache_keeps_no_old_value_if_its_invalidation_is_lost,
     BlockedCommandKeepsItsIds: moves::reader_gets_the_entry_that_was_added_during_its_move,
     ResumptionSkipsSeenFrames: moves::moved_subscriber_gets_each_message_once,
+    VoidTransactionIsQueuedAgain: moves::transaction_is_executed_although_its_session_was_removed,
+    SilentNodeGetsNoWrite:
+        moves::write_is_not_executed_if_its_client_gives_up_while_all_stores_are_busy,
     OnlyPlainClientShares: moves::read_of_a_client_with_a_cache_is_tracked_beside_a_neighbour,
     SharedLinkHasModeOfItsClients: moves::clients_of_other_databases_share_no_link,
     ClosedSharedLinkIsSettled: moves::shared_writes_are_executed_once_wherever_their_link_breaks,

@@ -10,13 +10,14 @@
 use crate::processes::{Process, Site};
 use wait::blocking::until;
 
-const NEXT: &[(&str, &str)] = &[("PAXOS_STORE_VERSION", "2")];
+const CURRENT: u64 = store::STORE_VERSION_NEWEST as u64;
+const NEXT: u64 = CURRENT + 1;
 
 /// Sends the request to raise the store version to every node, because only the leader executes it.
 /// Repeats this until a node replies with `wanted`.
 #[track_caller]
 fn raise(site: &Site, wanted: &str) {
-    let words = ["admin", "member", "settings", "--store-version", "2"];
+    let words = ["admin", "member", "settings", "--store-version", &NEXT.to_string()];
     let mut heard = String::new();
     until(wanted, || {
         (1..=3).any(|id| {
@@ -37,28 +38,34 @@ fn in_effect(site: &Site, id: u32) -> Option<u64> {
 #[test]
 fn store_version_is_raised_when_all_members_support_it() {
     let site = Site::format();
-    let _upgraded = [site.start(1, NEXT), site.start(2, NEXT)];
+    let newer = [("PAXOS_STORE_VERSION", &NEXT.to_string()[..])];
+    let _upgraded = [site.start(1, &newer), site.start(2, &newer)];
     let old: Process = site.start(3, &[]);
-    raise(&site, "n3 supports store versions up to 1, not 2");
-    until("version 1 on all nodes", || (1..=3).all(|id| in_effect(&site, id) == Some(1)));
-    let refusal = "-ERR 'setnext' needs store version 2, but the cluster has version 1: update \
-                   all nodes, then run `paxosctl up --finish`";
-    assert!(site.ask_all("SETNEXT k\r\n", refusal));
+    raise(&site, &format!("n3 supports store versions up to {CURRENT}, not {NEXT}"));
+    until("the current version on all nodes", || {
+        (1..=3).all(|id| in_effect(&site, id) == Some(CURRENT))
+    });
+    let refusal = format!(
+        "-ERR 'setnext' needs store version {NEXT}, but the cluster has version {CURRENT}: update \
+         all nodes, then run `paxosctl up --finish`"
+    );
+    assert!(site.ask_all("SETNEXT k\r\n", &refusal));
 
     drop(old);
-    let upgraded = site.start(3, NEXT);
+    let upgraded = site.start(3, &newer);
     raise(&site, "\"configuration\"");
-    until("version 2 on all nodes", || (1..=3).all(|id| in_effect(&site, id) == Some(2)));
+    until("the next version on all nodes", || (1..=3).all(|id| in_effect(&site, id) == Some(NEXT)));
     until("the new command", || site.ask_all("SETNEXT next\r\n", "+OK"));
     until("its effect", || site.has("next"));
 
     // An operator starts n3 with the older release again. It must stop, because it does not support
-    // store version 2.
+    // the new store version.
     drop(upgraded);
     let (code, said) = site.start(3, &[]).ended();
     assert_eq!(code, Some(1), "{said}");
-    let words = "needs store version 2, but this release supports only up to 1";
-    assert!(said.contains(words), "{said}");
-    let _upgraded = site.start(3, NEXT);
-    until("n3 again", || in_effect(&site, 3) == Some(2));
+    let words =
+        format!("needs store version {NEXT}, but this release supports only up to {CURRENT}");
+    assert!(said.contains(&words), "{said}");
+    let _upgraded = site.start(3, &newer);
+    until("n3 again", || in_effect(&site, 3) == Some(NEXT));
 }

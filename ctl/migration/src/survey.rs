@@ -127,6 +127,13 @@ impl Findings {
             used.len()
         );
         self.add(Level::Ok, "commands", text);
+        // No server says which commands its scripts have called.
+        let runs_scripts = used.keys().any(|it| it.starts_with("eval") || it.starts_with("fcall"));
+        if runs_scripts && target.facts.is_paxos {
+            let text = "here a script can call commands on data, PING, ECHO, TIME, SELECT, and an INFO \
+                        with few fields; the source does not show whether its scripts need more";
+            self.add(Level::Warning, "scripts", text);
+        }
         if !of_tools.is_empty() {
             let text =
                 format!("the target lacks these, which mostly tools use: {}", of_tools.join(", "));

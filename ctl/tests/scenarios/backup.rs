@@ -159,7 +159,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
         .unwrap();
     let mut restore = site.command(&older, &["restore", "one.paxos", "--set-aside", "--yes"]);
     let said = Said::of(restore.env("PAXOS_STORE_VERSION", "0").output().unwrap());
-    said.expect(2).says("needs store version 1");
+    said.expect(2).says(&format!("needs store version {}", crate::node_program::store_version()));
     site.ctl(inventory, &["destroy", "--yes-destroy", &name]).expect(0);
     site.ctl(inventory, &["restore", "one.paxos"]).expect(2).says("users come back: app.");
     let restore = ["restore", "one.paxos", "--yes"];

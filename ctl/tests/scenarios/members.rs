@@ -343,8 +343,10 @@ fn pitfall_25_harmful_change_is_refused_with_a_solution() {
     // do.
     cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0);
     cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0).says("No changes");
-    let settings = "settings: leases of 80 ms, clock drift of 20 %, store version 1";
-    cluster.ctl(&["status", "-o", "wide"]).expect(0).says(settings);
+    let version = crate::node_program::store_version();
+    let settings =
+        format!("settings: leases of 80 ms, clock drift of 20 %, store version {version}");
+    cluster.ctl(&["status", "-o", "wide"]).expect(0).says(&settings);
 
     // While one voter is down, no other voter may be removed, but a learner may be added. Before
     // that, move the leadership to n2 and back, because the audit log must contain a move to n1.

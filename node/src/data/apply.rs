@@ -10,13 +10,13 @@ use store::apply::{Applied, EntryFacts, LogCommand, Origin, Output, PREFETCHED, 
 use store::commands::{Answered, Transaction};
 use store::resp::gateway::{ChunkId, Frame};
 use store::resp::{Command, Reply};
-use store::{Applying, Joined, KeyList, Limit, Reading, Settled};
+use store::{Applying, BRIEF_STEPS, Joined, KeyList, Limit, Reading, Settled, TooManySessions};
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind};
 use super::clients::{
-    Client, ClientId, ClientRequest, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REFUSE, OwnedCommand,
-    RequestId,
+    Call, Client, ClientId, ClientRequest, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REFUSE,
+    OwnedCommand, RequestId,
 };
 use super::kept_replies::ChunkReplies;
 use crate::exchange::ValidEntry;
@@ -25,7 +25,8 @@ use crate::log::skip;
 use crate::os::crash;
 use crate::status::metrics::Op;
 
-/// The reply to a read that is not executed, because there are too many unread replies.
+/// The reply to a read that is not executed, because of unread replies, or because an earlier write of its
+/// pipeline has made it long.
 const TOO_LONG: &str =
     "TRYAGAIN The command was not executed: read the earlier replies, then retry";
 
@@ -95,12 +96,18 @@ impl Data {
             }
             self.note_changed_keys(None);
             self.count_expired_keys();
+            self.limit_kept_replies();
         }
         self.messages.end_slot(&mut self.clients.table, &mut self.store, slot);
         crash::note_applied(slot.0);
         self.first_unapplied = slot.next();
         self.reads.confirmed.retry_past_deadline();
         self.to_consensus.states.push((slot, self.store.state_hash()));
+    }
+
+    fn limit_kept_replies(&mut self) {
+        let unused_bytes = rule!(KeptRepliesUseFreeDataMemory, self.store.unused_bytes());
+        self.kept_replies.limit(unused_bytes, &mut self.clients.table.memory);
     }
 
     /// Returns the requests of this node's oldest batch, which the store executes now.
@@ -151,7 +158,7 @@ impl Data {
     fn apply_command(&mut self, current: &mut Current, command: Command<'_>) {
         let command = LogCommand::decode(command);
         if let LogCommand::Chunk(chunk) = &command {
-            current.chunk = Some(ChunkReplies::new(chunk.head, &self.clients.table.memory));
+            current.chunk = Some(self.kept_replies.begin(chunk.head, &self.clients.table.memory));
         }
         let (id, mut run) = (current.id(), Run::new(current.origin, command));
         while let Some(name) = run.next_name() {
@@ -177,6 +184,7 @@ impl Data {
             Applied::Write(command, _) => {
                 self.note_write(current, command);
                 if log.refusal() == Some(Limit::Steps) {
+                    self.trials.suspect(command);
                     self.trials.forget_known();
                 }
                 // The log does not say whether the command of a direct client may sleep.
@@ -198,9 +206,11 @@ impl Data {
                 self.choose_recording();
                 self.pass_on_changes(current.client_id());
             }
+            Applied::Postponed(first) => self.send_to_trial(current, first),
             Applied::ChunkEnded => {
                 let replies = current.chunk.take().expect("only a chunk ends");
                 self.kept_replies.keep(replies, &self.clients.table.memory);
+                self.limit_kept_replies();
                 // No limit counts a long reply that stays in the writer.
                 self.reply.truncate(0);
                 self.clients.complete_with_end(id);
@@ -226,9 +236,7 @@ impl Data {
                 self.messages.finish_update(clients, &mut self.store, has_effect, request);
             }
             Applied::SessionOpened(Ok(())) => self.clients.complete_with_end(id),
-            Applied::SessionOpened(Err(error)) => {
-                self.clients.complete(id, &Reply::error(error.to_string()));
-            }
+            Applied::SessionOpened(Err(error)) => self.refuse_session(current, error),
             Applied::Settled(chunk, settled) => self.answer_settle(id, chunk, settled),
         }
     }
@@ -289,6 +297,30 @@ impl Data {
         }
     }
 
+    /// Lets a postponed request begin again. Only the log still has its commands.
+    fn send_to_trial(&mut self, current: &mut Current, command: Command<'_>) {
+        self.trials.suspect(command);
+        let Some(BatchedRequest { id, kind }) = current.request.take() else { return };
+        let request = match kind {
+            RequestKind::Exec(mut exec) => {
+                let head_bytes = exec.log_command_head().as_command().encoded().len();
+                exec.queue.data = command.encoded()[head_bytes..].to_vec();
+                ClientRequest::Exec(exec)
+            }
+            _ => ClientRequest::Command(Call::of(command).expect("it has run").into_owned()),
+        };
+        self.trials.forget_client(id.client_id);
+        self.clients.restart(id, request);
+    }
+
+    fn refuse_session(&mut self, current: &Current, error: TooManySessions) {
+        let id = current.id();
+        let Some(client) = self.clients.table.get(id.client_id) else { return };
+        let user = self.users.of(current.origin.sender.login).map_or("", |user| &user.name);
+        self.clients.statistics.note_refused_session(&client.connection, user);
+        self.clients.complete(id, &Reply::error(error.to_string()));
+    }
+
     fn answer_settle(&mut self, id: RequestId, chunk: ChunkId, settled: Settled) {
         match (settled, self.kept_replies.get(chunk)) {
             (Settled::Executed, Some(frames)) => self.clients.table.send_kept(id, frames),
@@ -316,10 +348,8 @@ impl Data {
         let bytes_max = if is_far_above { LONG_REPLY_BYTES } else { self.store.reply_bytes_max() };
         self.reply.restart(mode.protocol, bytes_max);
         let (mut log, read) = (self.call_log_for(id), (mode.sender(), read.call().command));
-        self.store
-            .read_command(reading, read, usize::MAX, &log, &mut self.reply)
-            .expect("no key is past its deadline by log time");
-        if !self.reply.is_complete() {
+        let steps = self.store.read_command(reading, read, BRIEF_STEPS, &log, &mut self.reply);
+        if steps.is_err() || !self.reply.is_complete() {
             return self.clients.complete(id, &Reply::error(TOO_LONG));
         }
         let read_keys = log.take_read_keys();

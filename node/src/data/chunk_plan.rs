@@ -4,14 +4,15 @@
 //! this command again. So no refusal and no reason to wait needs a second form for chunks.
 
 use rules::rule;
-use store::apply::ChunkHead;
+use store::apply::{ChunkHead, ChunkKind};
 use store::commands::{self, Answered, BlockingCall};
-use store::resp::gateway::FURTHER_COUNT_MAX;
+use store::resp::gateway::{Chunk, FURTHER_COUNT_MAX};
 use store::resp::{Command, CommandBuf};
 
 use super::Data;
 use super::batching::{STEPS_MAX, own_steps};
 use super::clients::{Call, Client, Growth, RequestId};
+use super::trials::Verdict;
 use crate::log::batch::Mode;
 
 /// What a chunk adds to its first command. For the write of a direct client, all fields are empty.
@@ -55,8 +56,7 @@ impl Data {
             further.may_grow |= load.may_grow;
             end = next_end;
         }
-        let head =
-            ChunkHead { id: chunk.id, may_sleep, is_muted: !client.wants_reply(id.sequence) };
+        let head = self.chunk_head(id, client, chunk);
         ChunkPlan { head: head.command(&[], mode.protocol, &chunk.further[..end]), further }
     }
 
@@ -82,7 +82,7 @@ impl Data {
             let (read_steps, reply_bytes) = self.try_read(mode, command)?;
             return Some(Load { steps: steps.max(read_steps), reply_bytes, may_grow: false });
         }
-        if call.script_key().is_some_and(|key| !self.trials.knows(key)) {
+        if self.trials.needs_trial(call.script_key(), &[command.encoded()]) {
             return None;
         }
         // The admission would run each script on a copy, and delay the other clients.
@@ -92,16 +92,30 @@ impl Data {
         let may_grow = self.admit(Growth::of(spec), mode.sender(), &[command.encoded()]).ok()?;
         Some(Load { steps, reply_bytes: 0, may_grow })
     }
-}
 
-/// Returns the words of the log command before a transaction. It is alone in its chunk.
-pub(super) fn head_for_exec(id: RequestId, client: &Client, answered: &[Answered]) -> CommandBuf {
-    let Some(chunk) = client.chunk_of(id.sequence) else { return CommandBuf::default() };
-    let head =
-        ChunkHead { id: chunk.id, may_sleep: false, is_muted: !client.wants_reply(id.sequence) };
-    head.command(
-        rule!(ChunkCarriesAnsweredReplies, answered),
-        client.mode(id.sequence).protocol,
-        b"",
-    )
+    /// Returns the words of the log command before a transaction. It is alone in its chunk.
+    pub(super) fn head_for_exec(
+        &self,
+        id: RequestId,
+        client: &Client,
+        answered: &[Answered],
+    ) -> CommandBuf {
+        let Some(chunk) = client.chunk_of(id.sequence) else { return CommandBuf::default() };
+        self.chunk_head(id, client, chunk).command(
+            rule!(ChunkCarriesAnsweredReplies, answered),
+            client.mode(id.sequence).protocol,
+            b"",
+        )
+    }
+
+    fn chunk_head(&self, id: RequestId, client: &Client, chunk: &Chunk) -> ChunkHead {
+        let kind = if client.awaits_alone(id.sequence) {
+            ChunkKind::MaySleep
+        } else if self.trials.verdict(id) == Some(Verdict::Long) && self.store.version() >= 2 {
+            ChunkKind::Tried
+        } else {
+            ChunkKind::Untried
+        };
+        ChunkHead { id: chunk.id, kind, is_muted: !client.wants_reply(id.sequence) }
+    }
 }

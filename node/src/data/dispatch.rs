@@ -14,7 +14,6 @@ use super::clients::{
 use super::hold::Hold;
 use super::route::Route;
 use super::trials::Verdict;
-use crate::log::batch::Mode;
 use crate::status::metrics::Op;
 
 impl Data {
@@ -112,12 +111,8 @@ impl Data {
                 let steps = own_steps(call.command.len(), call.len_bytes()) + further.steps;
                 batches.add_request(BatchedRequest { id, kind }, steps);
             }
-            Route::Session(action) => {
-                batches.add_command(
-                    Mode::default(),
-                    &[action.command().as_command().encoded()],
-                    false,
-                );
+            Route::Session(action, mode) => {
+                batches.add_command(mode, &[action.command().as_command().encoded()], false);
                 clients.set_stage(id, Stage::InBatch, 0);
                 batches.add_request(BatchedRequest { id, kind: RequestKind::Write }, 1);
             }

@@ -25,7 +25,7 @@ pub enum Hold {
     ClientMemory,
     /// Blocked clients must first get their elements. In Redis, a push and these pops are one step.
     OlderPops,
-    /// A new script runs on a copy of the store (`trials.rs`).
+    /// The request runs on a copy of the store (`trials.rs`).
     Trial,
 }
 

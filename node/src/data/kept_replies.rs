@@ -2,6 +2,9 @@
 //!
 //! They are not replicated state: each node computes them when it applies the chunk, also in the replay
 //! after a restart. A node may drop them at any time. The gateway then asks another node.
+//!
+//! The replies first use the memory that the data leaves free, because a pop frees as much as its reply needs.
+//! Beyond that, they get a third of the memory for clients.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -22,7 +25,11 @@ const ENTRY_BYTES: usize = 160;
 pub(super) struct KeptReplies {
     by_session: BTreeMap<SessionId, Kept>,
     bytes: usize,
-    /// The seconds in which this node has served. In other times, no gateway can get the replies.
+    /// The part of the data limit that the data does not use.
+    unused_bytes: usize,
+    /// The number of chunks that were kept so far.
+    chunk_count: u64,
+    /// The clock by which replies expire. It stops while this node cannot serve.
     second: u64,
     next_second_us: u64,
 }
@@ -30,6 +37,8 @@ pub(super) struct KeptReplies {
 struct Kept {
     number: u64,
     second: u64,
+    /// The value of [`KeptReplies::chunk_count`] before this chunk.
+    index: u64,
     frames: Arc<SharedBytes>,
 }
 
@@ -37,12 +46,6 @@ impl Kept {
     fn bytes(&self) -> usize {
         ENTRY_BYTES + self.frames.as_slice().len()
     }
-}
-
-/// The limit for the frames of one chunk, and for all frames after an eviction. The longest value takes at
-/// most a quarter of the memory for clients.
-fn bytes_max(memory: &MemoryLimit) -> usize {
-    memory.bytes_max() / 3
 }
 
 /// The replies of the chunk that the node applies.
@@ -55,11 +58,6 @@ pub(super) struct ChunkReplies {
 }
 
 impl ChunkReplies {
-    pub(super) fn new(head: ChunkHead, memory: &MemoryLimit) -> ChunkReplies {
-        let frames = Some(Vec::new());
-        ChunkReplies { head, frames, reply_bytes: 0, bytes_max: bytes_max(memory) }
-    }
-
     /// A longer reply is not kept.
     pub(super) fn bytes_max(&self) -> usize {
         self.bytes_max
@@ -80,13 +78,24 @@ impl ChunkReplies {
 }
 
 impl KeptReplies {
+    pub(super) fn begin(&self, head: ChunkHead, memory: &MemoryLimit) -> ChunkReplies {
+        let frames = Some(Vec::new());
+        ChunkReplies { head, frames, reply_bytes: 0, bytes_max: self.bytes_max(memory) }
+    }
+
+    /// The limit for the frames of one chunk, and for all frames after an eviction. The longest value takes at
+    /// most a quarter of the memory for clients.
+    fn bytes_max(&self, memory: &MemoryLimit) -> usize {
+        self.unused_bytes.saturating_add(memory.bytes_max() / 3)
+    }
+
     pub(super) fn get(&self, id: ChunkId) -> Option<&Arc<SharedBytes>> {
         let kept = self.by_session.get(&id.session)?;
         rules::required!(KeptRepliesBelongToOneNumber, kept.number == id.number)
             .then_some(&kept.frames)
     }
 
-    /// Replaces the frames of a session. They count as memory of the clients.
+    /// Replaces the frames of a session. Call [`KeptReplies::limit`] next.
     pub(super) fn keep(&mut self, replies: ChunkReplies, memory: &MemoryLimit) {
         let id = replies.head.id;
         let Some(frames) = replies.frames else { return self.forget(id.session) };
@@ -94,12 +103,17 @@ impl KeptReplies {
             !frames.is_empty(),
             "{id:?} was executed but has no reply, so its gateway would send it again"
         );
-        let kept = Kept { number: id.number, second: self.second, frames: memory.share(frames) };
+        let kept = Kept {
+            number: id.number,
+            second: self.second,
+            index: self.chunk_count,
+            frames: memory.share(frames),
+        };
+        self.chunk_count += 1;
         self.bytes += kept.bytes();
         if let Some(former) = self.by_session.insert(id.session, kept) {
             self.bytes -= former.bytes();
         }
-        self.evict(bytes_max(memory));
     }
 
     pub(super) fn forget(&mut self, id: SessionId) {
@@ -118,17 +132,25 @@ impl KeptReplies {
                 self.forget(id);
             }
         }
-        self.evict(bytes_max(memory));
-        memory.recount_shared();
+        self.limit(self.unused_bytes, memory);
+    }
+
+    /// Call this when the data or the replies have grown.
+    pub(super) fn limit(&mut self, unused_bytes: usize, memory: &mut MemoryLimit) {
+        self.unused_bytes = unused_bytes;
+        let bytes_max = self.bytes_max(memory);
+        // The margin makes evictions rare, because each one sorts all replies.
+        if self.bytes.saturating_sub(memory.bytes_max() / 24) > bytes_max {
+            self.evict(bytes_max);
+        }
+        let frame_bytes = self.bytes - self.by_session.len() * ENTRY_BYTES;
+        memory.set_borrowed_bytes(frame_bytes.min(unused_bytes));
     }
 
     /// Drops the replies with the highest product of size and age. So a long reply never pushes out a
-    /// much shorter one. The sorting is rare, because it begins only at an eighth above `bytes_max`.
+    /// much shorter one. The age is counted in chunks, because many long replies can come in one second.
     fn evict(&mut self, bytes_max: usize) {
-        if self.bytes <= bytes_max + bytes_max / 8 {
-            return;
-        }
-        let weight = |kept: &Kept| kept.bytes() as u64 * (1 + self.second - kept.second);
+        let weight = |kept: &Kept| kept.bytes() as u64 * (self.chunk_count - kept.index);
         let mut order = Vec::from_iter(self.by_session.iter().map(|(id, it)| (weight(it), *id)));
         order.sort_unstable_by_key(|entry| Reverse(*entry));
         for (_, id) in order {
@@ -142,6 +164,8 @@ impl KeptReplies {
 
 #[cfg(test)]
 mod tests {
+    use store::apply::ChunkKind;
+
     use super::*;
 
     fn chunk(session: u64) -> ChunkId {
@@ -149,7 +173,7 @@ mod tests {
     }
 
     fn replies(session: u64, bytes: usize) -> ChunkReplies {
-        let head = ChunkHead { id: chunk(session), may_sleep: false, is_muted: false };
+        let head = ChunkHead { id: chunk(session), kind: ChunkKind::Untried, is_muted: false };
         ChunkReplies { head, frames: Some(vec![0; bytes]), reply_bytes: bytes, bytes_max: bytes }
     }
 

@@ -12,7 +12,7 @@ use store::resp::{Command, CommandBuf, Reply, longer_than, whole_bytes_max};
 use super::Data;
 use super::batching::LARGE_BYTES;
 use super::blocking::Attempt;
-use super::chunk_plan::{ChunkPlan, head_for_exec};
+use super::chunk_plan::ChunkPlan;
 use super::clients::{BorrowedRequest, Call, Client, Exec, Growth, RequestId, Resume, ScriptKey};
 use super::hold::Hold;
 use super::messages::change_of;
@@ -45,9 +45,9 @@ pub(super) enum Route<'a> {
     Read(Option<Call<'a>>),
     Subscription(Call<'a>, SubscriptionChange),
     /// The action joins the open batch, even if memory or disks are full.
-    Session(SessionAction),
+    Session(SessionAction, Mode),
     Resume(&'a Resume),
-    /// The script runs on a copy of the store. Then the request is routed again.
+    /// The request runs on a copy of the store. Then it is routed again.
     Try(Candidate),
     /// The blocking command waits for its keys.
     Sleep,
@@ -93,7 +93,7 @@ impl Data {
                     let parts = [call.command.encoded()];
                     let refusal = |text: &str| Reply::error(text.to_owned());
                     let detour =
-                        self.route_script(id, client, call.script_key(), &parts, refusal)?;
+                        self.route_to_trial(id, client, call.script_key(), &parts, refusal)?;
                     Ok(detour.unwrap_or_else(|| self.route_write(id, client, call)))
                 }
                 None => self.route_read(id, client, call),
@@ -101,7 +101,7 @@ impl Data {
             BorrowedRequest::Session(action) => {
                 hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
                 self.check_write(id, client, 0)?;
-                Ok(Route::Session(action))
+                Ok(Route::Session(action, client.mode(id.sequence)))
             }
             BorrowedRequest::Resume(resume) => {
                 self.check_alone(id, client, resume.bytes)?;
@@ -153,8 +153,8 @@ impl Data {
         hold_if(!self.clients.table.has_memory_for_value(id.client_id), Hold::ClientMemory)
     }
 
-    /// Returns `None` if a write may go into the log, because it has no script or has passed its trial.
-    fn route_script<'a>(
+    /// Returns `None` if a write may go into the log, because it needs no trial or has passed it.
+    fn route_to_trial<'a>(
         &self,
         id: RequestId,
         client: &Client,
@@ -162,14 +162,14 @@ impl Data {
         parts: &[&[u8]],
         refusal: fn(&str) -> Reply,
     ) -> Result<Option<Route<'a>>, Hold> {
-        let Some(key) = key.filter(|_| !self.batches.has_begun(id)) else { return Ok(None) };
-        match self.trials.verdict(id, key) {
-            Verdict::Passed => Ok(None),
-            Verdict::InTrial => Err(Hold::Trial),
-            Verdict::Endless => {
+        match self.trials.verdict(id) {
+            Some(Verdict::Short | Verdict::Long) => Ok(None),
+            Some(Verdict::InTrial) => Err(Hold::Trial),
+            Some(Verdict::Endless) => {
                 Ok(Some(Route::Refuse(Limit::Steps, refusal(&self.store.refusal(Limit::Steps)))))
             }
-            Verdict::Untried => {
+            None if self.batches.has_begun(id) || !self.trials.needs_trial(key, parts) => Ok(None),
+            None => {
                 hold_if(client.count_in_batches() > 0, Hold::EarlierWrite)?;
                 let command = Command::decode(&parts.concat()).to_buf();
                 let sender = client.mode(id.sequence).sender();
@@ -205,6 +205,8 @@ impl Data {
         client: &Client,
         call: Call<'a>,
     ) -> Routed<'a> {
+        // An earlier write can make a script endless. Outside a batch, it delays no other client.
+        hold_if(call.spec.runs_script, Hold::EarlierWrite)?;
         hold_if(call.is_watch() || call.len_bytes() > LARGE_BYTES, Hold::EarlierWrite)?;
         self.check_write(id, client, 0)?;
         self.check_value(id, client)?;
@@ -251,12 +253,14 @@ impl Data {
             return Ok(Route::Refuse(Limit::Size, Transaction::discarded(&because)));
         }
         let key = exec.queue.script_key;
-        if let Some(detour) = self.route_script(id, client, key, &parts, Transaction::discarded)? {
+        if let Some(detour) =
+            self.route_to_trial(id, client, key, &parts, Transaction::discarded)?
+        {
             return Ok(detour);
         }
         Ok(match self.admit(exec.queue.growth, mode.sender(), &parts) {
             Ok(may_grow) => {
-                let chunk_head = head_for_exec(id, client, &exec.queue.answered);
+                let chunk_head = self.head_for_exec(id, client, &exec.queue.answered);
                 Route::Exec { exec, chunk_head, head, mode, may_grow }
             }
             Err(limit) => Route::Refuse(limit, Transaction::discarded(&self.store.refusal(limit))),

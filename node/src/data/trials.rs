@@ -1,45 +1,50 @@
-//! Keeps endless scripts out of the log, where they would stop all nodes for many seconds.
+//! Keeps endless requests from running in the log, where they would stop all nodes for many seconds.
 //!
 //! 1. A script that is new to this node first runs on a copy of the store: its *trial*. So does a
-//!    transaction with such a script.
+//!    transaction with such a script, and any request that has run out of steps in the log before.
 //! 2. The first round of a trial is short, and runs in place. Each further round has eight times the steps,
 //!    and runs on another thread. The shortest round comes first, and a closed client gets no further one.
-//! 3. If the trial ends, the request goes into the log as usual. If it needs more than `steps_max`, it is
-//!    refused.
-//! 4. A script that has ended without an error is *known*, and gets no further trial. If a request runs out
-//!    of steps in the log all the same, the node forgets all known scripts.
+//! 3. If the trial ends, the request goes into the log. If it needs more than `steps_max`, it is refused.
+//! 4. A script that has ended without an error is *known*, and needs no further trial.
+//! 5. A known script can turn endless with other arguments or data. So the write of a gateway gets only few
+//!    steps in the log, unless it has passed a long trial. Beyond them, the store *postpones* it, and rule 1
+//!    applies. A direct client gets all steps, because its later writes may be in the log already.
 //!
-//! None of this is replicated, and apply does not depend on it.
+//! None of this is replicated. Apply learns only whether a chunk was tried.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use rules::rule;
 use rustc_hash::FxHashSet;
 use store::commands::Tried;
-use store::resp::CommandBuf;
-use store::{Sender, Store};
+use store::resp::{Command, CommandBuf};
+use store::{BRIEF_STEPS, Sender, Store};
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::clients::{ClientId, RequestId, ScriptKey};
 
 /// The steps of the first round, which takes a few milliseconds.
 const FIRST_STEPS: usize = 1 << 16;
 const STEPS_FACTOR: usize = 8;
-/// At this number, the node forgets all known scripts.
+/// At this number, the node forgets all known scripts, or all suspects.
 const KNOWN_MAX: usize = 16 * 1024;
 
 /// A request that needs a trial.
 #[derive(Debug)]
 pub(super) struct Candidate {
-    pub(super) key: ScriptKey,
+    pub(super) key: Option<ScriptKey>,
     pub(super) sender: Sender,
     pub(super) command: CommandBuf,
 }
 
-/// What a request with a script does next.
+/// The state of a trial.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    Untried,
     InTrial,
-    Passed,
+    /// The request has ended in the first round.
+    Short,
+    /// The request has ended in a later round.
+    Long,
     Endless,
 }
 
@@ -64,14 +69,33 @@ struct Round {
 #[derive(Debug, Default)]
 pub(super) struct Trials {
     known: FxHashSet<ScriptKey>,
+    /// The length and the hash of each request that has run out of steps in the log.
+    suspects: BTreeSet<(usize, u64)>,
     /// The last tried request of each connection.
     verdicts: BTreeMap<ClientId, (RequestId, Verdict)>,
     waiting: Vec<Round>,
-    /// There is at most one copy for trials, because it keeps replaced values in memory.
-    is_running: bool,
+    /// Whether a round runs in each [`Round::lane`]. Each copy keeps replaced values in memory.
+    is_running: [bool; 2],
+}
+
+fn len_bytes(parts: &[&[u8]]) -> usize {
+    parts.iter().map(|part| part.len()).sum()
+}
+
+fn fingerprint(parts: &[&[u8]]) -> (usize, u64) {
+    let mut hasher = Xxh3Default::new();
+    for part in parts {
+        hasher.update(part);
+    }
+    (len_bytes(parts), hasher.digest())
 }
 
 impl Round {
+    /// Brief rounds have their own lane, so that they never wait for an endless script.
+    fn lane(&self) -> usize {
+        usize::from(self.steps_max > BRIEF_STEPS)
+    }
+
     fn run(&self, store: &Store) -> Tried {
         let Candidate { sender, command, .. } = &self.candidate;
         store.try_write((*sender, command.as_command()), self.steps_max)
@@ -91,37 +115,42 @@ impl FinishedTrial {
 }
 
 impl Trials {
-    pub(super) fn knows(&self, key: ScriptKey) -> bool {
-        self.known.contains(&key)
+    /// The request is encoded in `parts`.
+    pub(super) fn needs_trial(&self, key: Option<ScriptKey>, parts: &[&[u8]]) -> bool {
+        let is_new = key.is_some_and(|key| !self.known.contains(&key));
+        // Few requests have the length of a suspect, and only these are hashed.
+        let bytes = len_bytes(parts);
+        let is_suspect = self.suspects.range((bytes, 0)..(bytes + 1, 0)).next().is_some()
+            && self.suspects.contains(&fingerprint(parts));
+        rule!(NewScriptIsTried, is_new) || rule!(SuspectIsTried, is_suspect)
     }
 
-    pub(super) fn verdict(&self, id: RequestId, key: ScriptKey) -> Verdict {
-        match self.verdicts.get(&id.client_id) {
-            _ if self.knows(key) => Verdict::Passed,
-            Some((tried, verdict)) if *tried == id => *verdict,
-            _ => Verdict::Untried,
-        }
+    /// Returns `None` unless the trial of this request has begun.
+    pub(super) fn verdict(&self, id: RequestId) -> Option<Verdict> {
+        let (tried, verdict) = self.verdicts.get(&id.client_id)?;
+        (*tried == id).then_some(*verdict)
     }
 
     /// Runs the first round.
     pub(super) fn begin(&mut self, store: &Store, id: RequestId, candidate: Candidate) -> Verdict {
         let round = Round { id, candidate, steps_max: FIRST_STEPS };
         let tried = round.run(store);
+        if tried == Tried::Succeeded {
+            self.suspects.remove(&fingerprint(&[round.candidate.command.as_command().encoded()]));
+        }
         self.waiting.retain(|round| round.id.client_id != id.client_id);
         self.note(round, tried)
     }
 
     pub(super) fn next_round(&mut self, store: &Store) -> Option<Trial> {
-        if self.is_running {
-            return None;
-        }
-        let (index, _) = self.waiting.iter().enumerate().min_by_key(|(_, it)| it.steps_max)?;
-        self.is_running = true;
+        let ready = self.waiting.iter().enumerate().filter(|(_, it)| !self.is_running[it.lane()]);
+        let (index, round) = ready.min_by_key(|(_, it)| it.steps_max)?;
+        self.is_running[round.lane()] = true;
         Some(Trial { store: store.clone(), round: self.waiting.remove(index) })
     }
 
     pub(super) fn finish_round(&mut self, FinishedTrial { round, tried }: FinishedTrial) {
-        self.is_running = false;
+        self.is_running[round.lane()] = false;
         if self.verdicts.get(&round.id.client_id) == Some(&(round.id, Verdict::InTrial)) {
             self.note(round, tried);
         }
@@ -129,16 +158,17 @@ impl Trials {
 
     fn note(&mut self, round: Round, tried: Tried) -> Verdict {
         let id = round.id;
+        let ended = if round.steps_max == FIRST_STEPS { Verdict::Short } else { Verdict::Long };
         let verdict = match tried {
             Tried::Succeeded => {
                 if self.known.len() >= KNOWN_MAX {
                     self.forget_known();
                 }
-                self.known.insert(round.candidate.key);
-                Verdict::Passed
+                self.known.extend(round.candidate.key);
+                ended
             }
             // An error such as `NOSCRIPT` says nothing about the next call.
-            Tried::Failed => Verdict::Passed,
+            Tried::Failed => ended,
             Tried::Unfinished => {
                 let steps_max = round.steps_max.saturating_mul(STEPS_FACTOR);
                 self.waiting.push(Round { steps_max, ..round });
@@ -148,6 +178,14 @@ impl Trials {
         };
         self.verdicts.insert(id.client_id, (id, verdict));
         verdict
+    }
+
+    /// Call this if a request has run out of steps in the log. Its library may send it again, to any node.
+    pub(super) fn suspect(&mut self, request: Command<'_>) {
+        if self.suspects.len() >= KNOWN_MAX {
+            self.suspects.clear();
+        }
+        self.suspects.insert(fingerprint(&[request.encoded()]));
     }
 
     pub(super) fn forget_known(&mut self) {

@@ -169,6 +169,10 @@ impl Metrics {
         self.exposition.counter_with(&table::LIMIT_REFUSALS, &[label])
     }
 
+    pub fn refused_sessions(&self) -> IntCounter {
+        self.exposition.counter_with(&table::LIMIT_REFUSALS, &["sessions"])
+    }
+
     pub fn observe_sync(&self, took: Duration) {
         self.sync_seconds.observe(took.as_secs_f64());
         self.recent_syncs.record(Instant::now(), took);

@@ -8,7 +8,7 @@
 
 mod log_command;
 
-pub use log_command::{ChunkHead, LogCommand, LoggedChunk, SessionAction};
+pub use log_command::{ChunkHead, ChunkKind, LogCommand, LoggedChunk, SessionAction};
 
 use rules::rule;
 
@@ -66,6 +66,9 @@ pub enum Applied<'a> {
     Read,
     /// The blocking command of a chunk has found nothing. Let it sleep. Its number is still free.
     EmptyAttempt(Command<'a>),
+    /// The first command of a chunk needs many steps, and was undone. Try it on a copy of the store, and log
+    /// it again if it ends. Its number is still free.
+    Postponed(Command<'a>),
     /// The chunk has ended. Keep its replies, because its gateway may ask for them.
     ChunkEnded,
     /// The chunk with this first command was not executed, because its number is used or void.
@@ -185,7 +188,7 @@ impl<'a> Run<'a> {
         command: LogCommand<'a>,
         mut output: Output<'_>,
     ) -> Applied<'a> {
-        let Origin { applying, node, .. } = self.origin;
+        let Origin { applying, node, sender, .. } = self.origin;
         match command {
             LogCommand::Write(write) => {
                 Applied::Write(write, self.write(store, write, &mut output))
@@ -198,7 +201,9 @@ impl<'a> Run<'a> {
             LogCommand::Subscribers(update) => Applied::Subscribers {
                 has_effect: store.update_subscribers(applying, node, update),
             },
-            LogCommand::OpenSession(session) => Applied::SessionOpened(store.open_session(session)),
+            LogCommand::OpenSession(session) => {
+                Applied::SessionOpened(store.open_session(session, sender.login))
+            }
             LogCommand::Chunk(chunk) => self.begin_chunk(store, chunk, output),
             LogCommand::BrokenChunk => Applied::VoidChunk(Command::default()),
             LogCommand::Settle(chunk) => Applied::Settled(chunk, store.settle_chunk(chunk)),
@@ -216,6 +221,25 @@ impl<'a> Run<'a> {
         store.apply_command(applying, (sender, command), output.answered, output.log, output.reply)
     }
 
+    /// Returns `None` if the write is postponed. Only a chunk allows this, because no later write of its
+    /// client is in the log.
+    #[inline]
+    fn write_untried(
+        &self,
+        store: &mut Store,
+        command: Command<'_>,
+        output: &mut Output<'_>,
+    ) -> Option<Cost> {
+        if !rule!(UntriedWriteIsPostponed, store.version() >= 2) {
+            return Some(self.write(store, command, output));
+        }
+        let Origin { applying, sender, protocol, .. } = self.origin;
+        let Output { reply, reply_bytes_max, answered, log } = output;
+        let steps = store.steps_for_untried_write(command.encoded().len());
+        reply.restart(protocol, *reply_bytes_max);
+        store.apply_or_postpone(applying, (sender, command), steps, answered, log, reply)
+    }
+
     /// Executes the first command of a chunk, if its number is new.
     fn begin_chunk(
         &mut self,
@@ -229,13 +253,24 @@ impl<'a> Run<'a> {
         // Each node must recognise a null reply, however little memory it has.
         let reply_bytes_max = output.reply_bytes_max.max(NULL_BYTES_MAX);
         let mut output = Output { reply_bytes_max, answered: &answered, ..output };
-        let cost = self.write(store, first, &mut output);
+        let cost = match head.kind {
+            ChunkKind::Untried => self.write_untried(store, first, &mut output),
+            ChunkKind::MaySleep | ChunkKind::Tried => Some(self.write(store, first, &mut output)),
+        };
+        let mut use_number = || store.note_executed_chunk(head.id, self.origin.sender.login);
+        let Some(cost) = cost else {
+            rule!(PostponedChunkKeepsItsNumber, (), instead_of = use_number());
+            return Applied::Postponed(first);
+        };
         let reply_bytes = output.reply.len_bytes();
-        if head.may_sleep && reply_bytes <= NULL_BYTES_MAX && output.reply.is_null() {
-            rule!(EmptyAttemptKeepsItsNumber, (), instead_of = store.note_executed_chunk(head.id));
+        if head.kind == ChunkKind::MaySleep
+            && reply_bytes <= NULL_BYTES_MAX
+            && output.reply.is_null()
+        {
+            rule!(EmptyAttemptKeepsItsNumber, (), instead_of = use_number());
             return Applied::EmptyAttempt(first);
         }
-        store.note_executed_chunk(head.id);
+        use_number();
         self.next = Next::Further(RestOfChunk {
             further,
             executed_count: 0,
@@ -267,7 +302,7 @@ impl<'a> Run<'a> {
         let Output { reply, reply_bytes_max, log, .. } = output;
         let mut output = Output { reply: &mut *reply, reply_bytes_max, answered: &[], log };
         let applied = if spec.is_write() {
-            let cost = self.write(store, command, &mut output);
+            let cost = self.write_untried(store, command, &mut output)?;
             rest.write_steps += cost.steps;
             Applied::Write(command, cost)
         } else if spec.is_read() {

@@ -35,8 +35,8 @@ pub use rights::Categories;
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::subscribers::match_channel;
 pub use state::{
-    Applying, CHUNK_LIMITS, ChunkLimits, DatabaseFigures, Digest, EventFlags, Joined, Limits,
-    LoadError, Loader, LoginId, Part, PastDeadline, Reading, STORE_VERSION_NEWEST,
+    Applying, BRIEF_STEPS, CHUNK_LIMITS, ChunkLimits, DatabaseFigures, Digest, EventFlags, Joined,
+    Limits, LoadError, Loader, LoginId, Part, PastDeadline, Reading, STORE_VERSION_NEWEST,
     STORE_VERSION_OLDEST, ScriptCounts, Sender, Settled, SnapshotHead, Store, StoreFigures,
     TooManySessions, Unfinished, User, UserChange, Users, UsersRefusal, UsersRequest,
 };

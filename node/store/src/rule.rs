@@ -17,6 +17,11 @@ rules::names! {
     ExpiredKeyNeverReturns,
     ReadWaitsForTimeMark,
     EndlessRequestsShareSteps,
+    UntriedWriteIsPostponed,
+    PostponedRequestsShareSteps,
+    PostponedChunkKeepsItsNumber,
+    LoginKeepsItsShareOfSessions,
+    LoginGetsItsShareOfSessions,
     LimitStopsWholeRequest,
     RightsAreCheckedAtExecution,
 }

@@ -33,7 +33,7 @@ mod write;
 pub(crate) use events::Class;
 pub use events::EventFlags;
 pub(crate) use execution::{Consumption, Execution, Outcome, Request, Stop, error};
-pub use limits::Limits;
+pub use limits::{BRIEF_STEPS, Limits};
 pub use long_writes::{Joined, Part};
 pub(crate) use read::View;
 pub use sessions::{CHUNK_LIMITS, ChunkLimits, Settled, TooManySessions};
@@ -60,7 +60,7 @@ use crate::resp::Command;
 /// result changes, such as `KEYS_PER_MS`. Apply must use [`Store::version`], and never this
 /// constant, because an entry keeps the behaviour of the version that was in use when it was
 /// chosen.
-pub const STORE_VERSION_NEWEST: u32 = 1;
+pub const STORE_VERSION_NEWEST: u32 = 2;
 /// The oldest store version that this program applies. A release applies its newest version and
 /// the one before. It still reads the backups of all versions.
 pub const STORE_VERSION_OLDEST: u32 = 1;
@@ -168,6 +168,8 @@ pub struct Store {
     command_count: u64,
     /// The number of requests of this entry that have used up their steps.
     pub(crate) exhausted_count: u32,
+    /// The number of requests of this entry that were postponed.
+    pub(crate) postponed_count: u32,
     /// See [`Store::take_expired_count`]. It is not a part of the state.
     expired_count: u64,
     /// The same for fields of hashes.
@@ -372,7 +374,9 @@ impl Store {
         }
         if self.keyspace.key_versions.slot != applying.slot {
             self.keyspace.key_versions.slot = applying.slot;
-            (self.command_count, self.exhausted_count) = (0, 0);
+            self.command_count = 0;
+            self.exhausted_count = 0;
+            self.postponed_count = 0;
             self.events.entry_steps = 0;
         }
         self.events.command_bytes = 0;

@@ -7,7 +7,6 @@ use node::data::Data;
 use node::data::clients::ClientId;
 use paxos::Now;
 use store::Users;
-use store::activity::Activity;
 use store::commands::{
     self, ClusterView, CommandContext, ConnectionState, ServerFigures, ServerView, Spec,
 };
@@ -60,12 +59,14 @@ pub(super) fn resume_deferred(data: &mut Data, now: Now) -> bool {
 
 fn answer(data: &mut Data, now: Now, id: ClientId, spec: &'static Spec, command: Command<'_>) {
     let mut connection = data.clients.table.get(id).expect("it is open").connection.clone();
-    let (server, mut activity) = (Server(data), Activity::default());
+    let mut activity = std::mem::take(&mut data.clients.statistics.activity);
+    let server = Server(data);
     let reply = commands::answer(
         spec,
         &mut CommandContext::new(&mut connection, &server, &mut activity),
         command,
     );
+    data.clients.statistics.activity = activity;
     data.clients.table.get_mut(id).expect("it is open").replace_connection(connection);
     data.answered(now, id, spec, reply);
 }

@@ -1,6 +1,6 @@
 //! The numbered chunks of gateways: each is executed at most once, and any node can tell its outcome.
 
-mod link;
+pub(super) mod link;
 
 use rand::prelude::*;
 use store::resp::gateway::{Chunk, Request};

@@ -106,10 +106,16 @@ impl Cluster {
     /// Returns three nodes that all know their leader, and the indexes of the leader and a
     /// follower.
     pub(crate) fn with_follower() -> (Cluster, usize, usize) {
-        let mut cluster = Cluster::new(3);
+        let (cluster, leader) = Cluster::with_behaviour(Behaviour::default());
+        (cluster, leader, (leader + 1) % 3)
+    }
+
+    /// Returns three nodes that all know their leader, and the index of the leader.
+    pub(crate) fn with_behaviour(behaviour: Behaviour) -> (Cluster, usize) {
+        let mut cluster = Cluster::start(&[0; 3], vec![behaviour; 3]);
         let leader = cluster.leader();
         cluster.wait(200);
-        (cluster, leader, (leader + 1) % 3)
+        (cluster, leader)
     }
 
     /// Creates a cluster. `wall_off_ms` has the error of each node's wall clock, in milliseconds.

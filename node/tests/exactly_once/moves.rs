@@ -1,6 +1,6 @@
 //! A client of a real gateway moves from node to node, and notices nothing.
 
-mod rig;
+pub(super) mod rig;
 
 use rig::{Rig, Way};
 
@@ -316,4 +316,54 @@ fn trial_of_a_long_script_sends_its_neighbours_to_their_own_links() {
     let count = rig.settled_count;
     assert_eq!(rig.ask_both(script, "INCR m"), [":1", ":1"]);
     assert_eq!(rig.settled_count, count + 2);
+}
+
+#[test]
+pub(crate) fn transaction_is_executed_although_its_session_was_removed() {
+    let mut rig = Rig::new();
+    for node in &mut rig.cluster.nodes {
+        node.data.store.clear_sessions();
+    }
+    assert_eq!(rig.ask("MULTI; INCR n; EXEC"), "+OK +QUEUED *1 :1");
+}
+
+#[test]
+pub(crate) fn write_is_not_executed_if_its_client_gives_up_while_all_stores_are_busy() {
+    let mut rig = Rig::new();
+    rig.pass_without_nodes(6);
+    rig.send("INCR n");
+    rig.pass_without_nodes(10);
+    rig.hang_up();
+    rig.replies();
+    assert_eq!(rig.tell("GET n"), "$-1");
+}
+
+/// The sizes are a sixteenth of jobs of 2 MB at nodes of 256 MiB.
+#[test]
+pub(crate) fn no_large_job_is_lost_if_workers_pop_a_full_store_at_once() {
+    const JOB_COUNT: usize = 60;
+    let job = "j".repeat(125_000);
+    for leader_dies in [true, false] {
+        let mut rig = Rig::with(config::Behaviour {
+            store_bytes_max: 9 << 20,
+            clients_bytes_max: 2 << 20,
+            ..Default::default()
+        });
+        for count in 1..=JOB_COUNT {
+            assert_eq!(rig.tell(&format!("RPUSH later {job}")), format!(":{count}"));
+            rig.add_worker("BLPOP jobs 0");
+        }
+        rig.replies();
+        rig.tell("RENAME later jobs");
+        rig.cluster.wait(30);
+        assert!(rig.cluster.nodes[rig.leader].data.store.is_empty(), "a job was not popped");
+        if leader_dies {
+            rig.stalled = Some(rig.leader);
+            rig.cluster.cut_off(rig.leader);
+        }
+        rig.replies();
+        rig.replies();
+        let served = rig.workers.values().filter(|reply| reply.len() / job.len() == 1);
+        assert_eq!(served.count(), JOB_COUNT, "leader_dies: {leader_dies}");
+    }
 }

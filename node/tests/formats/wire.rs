@@ -13,7 +13,7 @@ use node::wire::{
 };
 use paxos::{NodeId, Slot};
 use store::Limits;
-use store::apply::{ChunkHead, SessionAction};
+use store::apply::{ChunkHead, ChunkKind, SessionAction};
 use store::commands::Answered;
 use store::resp::Reply;
 use store::resp::gateway::{ChunkId, SessionId};
@@ -153,7 +153,7 @@ fn log_entries_keep_their_format() {
     {
         internal.push_encoded(mode, &[action.command().as_command().encoded()], false);
     }
-    let chunk = ChunkHead { id, may_sleep: true, is_muted: false };
+    let chunk = ChunkHead { id, kind: ChunkKind::MaySleep, is_muted: false };
     let chunk =
         chunk.command(&[Answered { position: 1, reply: Reply::OK }], mode.protocol, b"further");
     internal.push_encoded(mode, &[chunk.as_command().encoded()], false);

@@ -11,7 +11,11 @@ use super::plan::Plan;
 
 pub fn configuration(nodes: u32) -> Configuration {
     let members = (1..=nodes).map(NodeId).map(|id| (id, member(id))).collect();
-    Configuration { members, store_version: 1, ..Configuration::default() }
+    Configuration {
+        members,
+        store_version: store::STORE_VERSION_NEWEST,
+        ..Configuration::default()
+    }
 }
 
 pub fn member(id: NodeId) -> Member {

@@ -276,7 +276,11 @@ impl Simulation {
     fn new(run: Run) -> Simulation {
         let mut chance = Chance::new(run.seed);
         let plan = Plan::of(run.seed, run.broken, &run.less, &mut chance);
-        let configuration = configuration(plan.nodes);
+        let mut configuration = configuration(plan.nodes);
+        // These runs begin like a cluster whose update is not finished.
+        if run.seed % 11 < 3 {
+            configuration.store_version = store::STORE_VERSION_OLDEST;
+        }
         let mut machines = BTreeMap::new();
         for id in &(1..=plan.nodes + plan.spares).map(NodeId).collect::<Vec<_>>() {
             machines.insert(*id, formatted(&mut chance, &plan, *id, run.seed));

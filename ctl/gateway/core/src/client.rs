@@ -326,6 +326,13 @@ impl Client {
             Some(Awaited::Plain) => {}
             Some(_) => return,
         }
+        // A busy node would execute a write even after its client has given up, and has repeated it.
+        if !self.requests.is_empty()
+            && rule!(SilentNodeGetsNoWrite, shared.nodes.is_silent(link.node))
+        {
+            self.begin_search(shared);
+            return;
+        }
         if link.awaited.is_empty() {
             self.offer(shared);
         }
@@ -518,7 +525,12 @@ impl Client {
             shared.sockets.report(Event::Settled { was_executed });
         } else if !was_executed {
             // The store has removed this session, and so probably the older ones too.
-            return shared.sessions.forget_all();
+            shared.sessions.forget_all();
+            // The `EXEC` has ended the transaction at the node. A new link gets its commands again.
+            if rule!(VoidTransactionIsQueuedAgain, self.state.is_in_transaction()) {
+                self.lose_link(shared);
+            }
+            return;
         }
         if rule!(SettledSessionIsNotUsedAgain, chunk.is_shared) {
             return;

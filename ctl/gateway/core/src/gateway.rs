@@ -137,6 +137,9 @@ impl Gateway {
                     .is_err()
                 {
                     client.lose_link(shared);
+                } else if client.skips_next_reply() {
+                    // Otherwise each client of the chunk would collect the same long reply.
+                    shared.sockets.drop_partial_reply(socket);
                 }
             }),
             Some(Role::SharedLink) => {

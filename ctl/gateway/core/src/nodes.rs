@@ -288,6 +288,10 @@ impl Nodes {
         self.by_key.get(&key).is_some_and(|node| node.condition.serves())
     }
 
+    pub(crate) fn is_silent(&self, key: NodeKey) -> bool {
+        self.by_key.get(&key).is_some_and(|node| node.condition == Condition::Silent)
+    }
+
     /// Whether a client must leave this node. The client waits four times as long for each node
     /// that it has left before. Its own slow command may be the reason why nodes do not answer.
     pub(crate) fn is_lost(&self, key: NodeKey, suspicion_count: u32, is_urgent: bool) -> bool {

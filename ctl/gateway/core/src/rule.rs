@@ -10,6 +10,8 @@ rules::names! {
     MoveInvalidatesCache,
     BlockedCommandKeepsItsIds,
     ResumptionSkipsSeenFrames,
+    VoidTransactionIsQueuedAgain,
+    SilentNodeGetsNoWrite,
     OnlyPlainClientShares,
     SharedLinkHasModeOfItsClients,
     ClosedSharedLinkIsSettled,

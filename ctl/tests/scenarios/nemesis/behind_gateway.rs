@@ -68,6 +68,7 @@ pub(crate) fn show_counts(gateway: &LocalGateway, routes: &Routes) {
     row("failures in worse faults", direct.excused_count, behind.excused_count);
     let ([executed, void], moves) = (gateway.settled_counts(), gateway.move_count());
     show(&format!("{moves} moves; settled writes: {executed} executed, {void} void"));
+    show(&format!("{} commands on shared links", gateway.shared_count()));
     show(&format!("behind the gateway: {}", routes.verdict()));
 }
 
@@ -77,5 +78,6 @@ pub(crate) fn had_an_effect(gateway: &LocalGateway, routes: &Routes) {
     for trouble in [Trouble::UnknownOutcome, Trouble::Error] {
         assert!(direct.count(trouble) > 0, "unknown: direct clients had no {}", trouble.title());
     }
+    assert!(gateway.shared_count() > 0, "unknown: no clients have shared a link");
     assert!(!gateway.settled_counts().contains(&0), "unknown: too few writes were in doubt");
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rules::rule;
 use store::commands::TrackingMode;
 use store::resp::gateway::{Chunk, FURTHER_BYTES_MAX, Frame, header, kind};
 use store::resp::{Command, ReplyWriter};
@@ -88,9 +89,12 @@ impl Clients {
         }
         if !reply.is_complete() || reply.len_bytes() > self.table.room_for_reply_bytes(id.client_id)
         {
-            return self
-                .table
-                .cut_off(id.client_id, "there is no memory for the reply to its next write");
+            // The gateway then settles the chunk. Kept replies need no further memory.
+            return rule!(
+                LinkWithoutMemoryIsSettled,
+                self.table.end_link(id.client_id),
+                instead_of = self.table.dismiss_now(id.client_id)
+            );
         }
         let header = header(kind::EXECUTED, reply.len_bytes());
         self.table.add_output(id.client_id, |client| {

@@ -44,6 +44,8 @@ pub struct MemoryLimit {
     shared_bytes: Arc<AtomicUsize>,
     /// The part of `bytes` that stands for `shared_bytes`.
     counted_shared_bytes: usize,
+    /// The part of `shared_bytes` that does not count, because it uses the free memory of the data.
+    borrowed_bytes: usize,
     /// Whether the limit is reached. Becomes false when an eighth of the limit is free again.
     pub(super) is_reached: bool,
     /// Whether the node may make one long reply although the memory limit is reached. Set if there
@@ -320,6 +322,12 @@ impl MemoryLimit {
         self.count(0, 0);
     }
 
+    /// Sets how many [`SharedBytes`] use the free memory of the data.
+    pub(in crate::data) fn set_borrowed_bytes(&mut self, bytes: usize) {
+        self.borrowed_bytes = bytes;
+        self.recount_shared();
+    }
+
     pub fn take_relieved(&mut self) -> bool {
         std::mem::take(&mut self.relieved)
     }
@@ -361,7 +369,7 @@ impl MemoryLimit {
             ..=MODEST_BYTES_MIN => self.small_bytes += after,
             _ => self.holder_count += 1,
         }
-        let shared_bytes = self.shared_bytes.load(Relaxed);
+        let shared_bytes = self.shared_bytes.load(Relaxed).saturating_sub(self.borrowed_bytes);
         self.bytes = self.bytes - before - self.counted_shared_bytes + after + shared_bytes;
         self.counted_shared_bytes = shared_bytes;
         self.relieved |= modest_before.is_some_and(|bytes| bytes < self.modest_bytes_max());

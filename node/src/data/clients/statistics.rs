@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use store::Limit;
 use store::activity::Activity;
+use store::commands::ConnectionState;
 
 use crate::status::metrics::{Code, Metrics, Op, RequestCounts};
+use crate::status::trace::LogLimiter;
 
 #[derive(Default)]
 pub struct Statistics {
@@ -14,6 +16,7 @@ pub struct Statistics {
     pub request_counts: Option<RequestCounts>,
     /// What this node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
     pub activity: Activity,
+    warnings: LogLimiter,
 }
 
 impl Statistics {
@@ -21,6 +24,19 @@ impl Statistics {
         if let Some(metrics) = &self.metrics {
             metrics.refusals(limit).inc();
         }
+    }
+
+    pub fn note_refused_session(&self, link: &ConnectionState, user: &str) {
+        let Some(metrics) = &self.metrics else { return };
+        metrics.refused_sessions().inc();
+        self.warnings.trace(user.to_owned(), |more| {
+            tracing::warn!(
+                user,
+                gateway = %link.address,
+                "refused a new session, because all sessions are in use; let fewer clients of this user \
+                 write or wait at the same time{more}"
+            );
+        });
     }
 
     /// Counts a reply if it is an error. Returns its label for the metrics.

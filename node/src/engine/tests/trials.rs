@@ -100,3 +100,26 @@ fn trial_ends_with_its_connection() {
     node.engine.data.finish_trial(trial.run());
     assert!(node.engine.data.begin_trial().is_none());
 }
+
+#[test]
+fn brief_round_does_not_wait_for_the_long_round_of_an_endless_script() {
+    let (mut node, client) = TestNode::with_loops(b"200000");
+    let greedy = node.connect();
+    node.ask(greedy, &[b"EVAL", b"while true do end", b"0"]);
+    for _ in 0..2 {
+        let brief = node.engine.data.begin_trial().unwrap();
+        node.engine.data.finish_trial(brief.run());
+    }
+    let _long = node.engine.data.begin_trial().unwrap();
+    assert_eq!(node.reply_to(client, &[b"EVAL", SCRIPT, b"0"]), ":1\r\n");
+}
+
+#[test]
+fn script_that_its_own_pipeline_makes_endless_does_not_run_in_a_batch() {
+    let (mut node, client) = TestNode::with_loops(b"1");
+    node.ask(client, &[b"SET", b"loops", b"1e18"]);
+    node.ask(client, &[b"EVAL_RO", b"for i = 1, redis.call('GET', 'loops') + 0 do end", b"0"]);
+    assert_eq!(node.engine.data.clients.holding_count(), 1);
+    node.turn();
+    assert!(node.read_text(client).contains("it ran too long"));
+}

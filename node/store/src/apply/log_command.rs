@@ -54,11 +54,20 @@ pub enum SessionAction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct ChunkHead {
     pub id: ChunkId,
-    /// Whether the chunk is an attempt of a blocking command. After a null reply, the next attempt has
-    /// the same number.
-    pub may_sleep: bool,
+    pub kind: ChunkKind,
     /// Whether the replies are empty, because of `CLIENT REPLY`.
     pub is_muted: bool,
+}
+
+/// How the store treats the first command of a chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum ChunkKind {
+    /// Since store version 2, the command is postponed if it needs many steps.
+    Untried,
+    /// An attempt of a blocking command. After a null reply, the next attempt has the same number.
+    MaySleep,
+    /// The command has ended on a copy of the store, so it gets all steps. It needs store version 2.
+    Tried,
 }
 
 impl<'a> LogCommand<'a> {

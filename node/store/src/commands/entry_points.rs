@@ -6,8 +6,8 @@ use crate::activity::CallLog;
 use crate::budget::{Budget, Limit};
 use crate::resp::{Args, Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::state::{
-    Applying, Consumption, Execution, LoginId, Outcome, PastDeadline, Reading, Request, Sender,
-    Stop, Store, Unfinished, View,
+    Applying, BRIEF_STEPS, Consumption, Execution, LoginId, Outcome, PastDeadline, Reading,
+    Request, Sender, Stop, Store, Unfinished, View,
 };
 
 /// What the budget of a request has counted.
@@ -35,16 +35,31 @@ impl Store {
     pub fn apply_command(
         &mut self,
         applying: Applying,
-        (Sender { login, db }, command): (Sender, Command<'_>),
+        request: (Sender, Command<'_>),
         answered: &[Answered],
         log: &CallLog,
         reply: &mut ReplyWriter,
     ) -> Cost {
+        self.apply_or_postpone(applying, request, usize::MAX, answered, log, reply)
+            .expect("a request with all steps is not postponed")
+    }
+
+    /// Like [`Store::apply_command`], but undoes the request and returns `None` after `postponed_at_steps`.
+    pub(crate) fn apply_or_postpone(
+        &mut self,
+        applying: Applying,
+        (Sender { login, db }, command): (Sender, Command<'_>),
+        postponed_at_steps: usize,
+        answered: &[Answered],
+        log: &CallLog,
+        reply: &mut ReplyWriter,
+    ) -> Option<Cost> {
         let seed = self.begin_command(applying);
         let figures = self.figures_if_expired();
-        let request = Request::new(self.budget_for_write(), login, log);
+        let steps_max = self.steps_for_write().min(postponed_at_steps);
+        let request = Request::new(self.budget_for_write(steps_max), login, log);
         let execution = Execution::new(db, self.time_ms(), seed, &request);
-        let (steps_max, bytes_before) = (request.budget.steps_left(), self.bytes_without_scripts());
+        let bytes_before = self.bytes_without_scripts();
         let start = reply.len_bytes();
         let outcome = self.atomically(|store| {
             store.execute(&execution, command, answered, reply)?;
@@ -52,6 +67,11 @@ impl Store {
         });
         match outcome {
             Ok(()) => {}
+            Err(Stop::Limit(Limit::Steps)) if steps_max < self.steps_for_write() => {
+                self.postponed_count += 1;
+                reply.truncate(start);
+                return None;
+            }
             Err(Stop::Limit(limit)) => {
                 self.exhausted_count += u32::from(limit == Limit::Steps);
                 let is_busy = limit == Limit::Steps && steps_max < self.steps_max();
@@ -62,7 +82,7 @@ impl Store {
         }
         self.replace_expired(figures);
         let steps = steps_max - request.budget.steps_left();
-        Cost { steps, peak_bytes: request.budget.peak_bytes() }
+        Some(Cost { steps, peak_bytes: request.budget.peak_bytes() })
     }
 
     /// Executes a command or a transaction. Returns an error only if a limit has stopped it.
@@ -86,6 +106,17 @@ impl Store {
         check_reply(self, reply.len_bytes() - start)
     }
 
+    fn execute_on_copy(
+        &self,
+        request: &Request<'_>,
+        db: u8,
+        command: Command<'_>,
+        reply: &mut ReplyWriter,
+    ) -> Outcome {
+        let execution = Execution::new(db, self.time_ms(), 0, request);
+        self.clone().atomically(|copy| copy.execute(&execution, command, &[], reply))
+    }
+
     fn refuse(&self, command: Command<'_>, limit: Limit, log: &CallLog, reply: &mut ReplyWriter) {
         log.note_refusal(limit);
         // Libraries recognise `BUSY` by the first word.
@@ -100,12 +131,9 @@ impl Store {
     /// consuming any, or if it would take long. A node asks this while disks are full, because even a
     /// request that apply refuses takes space in the journal.
     pub fn is_producer(&self, (Sender { login, db }, command): (Sender, Command<'_>)) -> bool {
-        const TRIAL_STEPS: usize = 1 << 22;
         let log = CallLog::default();
-        let request = Request::new(self.budget_for_read(TRIAL_STEPS), login, &log);
-        let execution = Execution::new(db, self.time_ms(), 0, &request);
-        let reply = &mut ReplyWriter::default();
-        let outcome = self.clone().atomically(|copy| copy.execute(&execution, command, &[], reply));
+        let request = Request::new(self.budget_for_read(BRIEF_STEPS), login, &log);
+        let outcome = self.execute_on_copy(&request, db, command, &mut ReplyWriter::default());
         request.consumption.get() == Consumption::None
             && (request.has_added.get() || outcome.is_err())
     }
@@ -117,13 +145,11 @@ impl Store {
         steps_max: usize,
     ) -> Tried {
         let (log, steps_max) = (CallLog::default(), steps_max.min(self.steps_max()));
-        let budget = Budget::new(steps_max, self.free_bytes().saturating_add(self.working_bytes()));
-        let request = Request::new(budget, login, &log);
-        let execution = Execution::new(db, self.time_ms(), 0, &request);
+        let request = Request::new(self.budget_for_write(steps_max), login, &log);
         let is_transaction = command.name() == Transaction::NAME;
         // The writer keeps only enough for the reply to an aborted transaction.
         let reply = &mut ReplyWriter::new(Protocol::Resp2, b"*-1\r\n".len());
-        match self.clone().atomically(|copy| copy.execute(&execution, command, &[], reply)) {
+        match self.execute_on_copy(&request, db, command, reply) {
             Ok(()) if log.has_failed_call() || (is_transaction && reply.is_null()) => Tried::Failed,
             Ok(()) => Tried::Succeeded,
             Err(Stop::Limit(Limit::Steps)) if steps_max < self.steps_max() => Tried::Unfinished,

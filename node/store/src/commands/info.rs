@@ -10,7 +10,7 @@ use super::connection::REDIS_VERSION;
 use crate::activity::{Activity, CommandTotals, Totals};
 use crate::resp::Reply;
 use crate::spec::{ClusterView, CommandContext, ServerFigures, Spec, answer, has_option};
-use crate::state::DatabaseFigures;
+use crate::state::{DatabaseFigures, Store};
 
 pub(super) const COMMANDS: &[Spec] = &[answer("info", -1, "loading stale @dangerous", info)
     .tips("nondeterministic_output request_policy:all_shards response_policy:special")];
@@ -24,39 +24,65 @@ struct Facts<'a> {
 }
 
 type Section = fn(&Facts<'_>) -> String;
+type ScriptSection = fn(&Store) -> String;
 
 const SECTIONS: [(&str, Section); 11] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
-    ("Persistence", persistence),
+    ("Persistence", |_| persistence()),
     ("Stats", stats),
     ("Replication", replication),
     ("CPU", cpu),
     ("Commandstats", command_stats),
     ("Errorstats", error_stats),
     ("Cluster", cluster),
-    ("Keyspace", keyspace),
+    ("Keyspace", |facts| keyspace(&facts.figures.databases)),
+];
+
+/// The fields that are equal on all nodes. A script can store them, so a change needs a new store version.
+const SCRIPT_SECTIONS: [(&str, ScriptSection); 6] = [
+    ("Server", |_| lines(&[("redis_version", &REDIS_VERSION), ("redis_mode", &"standalone")])),
+    ("Memory", |store| {
+        lines(&[
+            ("used_memory", &store.memory_bytes()),
+            ("maxmemory", &store.data_bytes_max()),
+            ("maxmemory_policy", &"noeviction"),
+        ])
+    }),
+    ("Persistence", |_| persistence()),
+    ("Replication", |_| lines(&[("role", &"master"), ("connected_slaves", &0)])),
+    ("Cluster", |_| lines(&[("cluster_enabled", &0)])),
+    ("Keyspace", |store| keyspace(&store.database_figures())),
 ];
 
 /// `INFO [section …]`
 fn info(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let is_asked = |name| has_option(&argv[1..], name);
     let facts = Facts {
         figures: context.server.figures(),
         cluster: context.server.cluster(),
         activity: context.activity,
         unix_us: context.server.wall_clock().as_micros(),
     };
+    Ok(show(&SECTIONS, &facts, &argv[1..]))
+}
+
+/// `redis.call('INFO', …)`
+pub(super) fn info_for_script(store: &Store, asked: &[&[u8]]) -> Reply {
+    show(&SCRIPT_SECTIONS, store, asked)
+}
+
+fn show<T>(sections: &[(&str, impl Fn(&T) -> String)], facts: &T, asked: &[&[u8]]) -> Reply {
+    let is_asked = |name| has_option(asked, name);
     let wants_all = is_asked("all") || is_asked("everything");
-    let wants_default = argv.len() == 1 || is_asked("default");
-    let mut sections = Vec::new();
-    for (title, section) in SECTIONS {
-        if wants_all || is_asked(title) || (wants_default && title != "Commandstats") {
-            sections.push(format!("# {title}\r\n{}", section(&facts)));
+    let wants_default = asked.is_empty() || is_asked("default");
+    let mut texts = Vec::new();
+    for (title, section) in sections {
+        if wants_all || is_asked(title) || (wants_default && *title != "Commandstats") {
+            texts.push(format!("# {title}\r\n{}", section(facts)));
         }
     }
-    Ok(Reply::Verbatim(sections.join("\r\n")))
+    Reply::Verbatim(texts.join("\r\n"))
 }
 
 fn lines(fields: &[(&str, &dyn Display)]) -> String {
@@ -120,7 +146,7 @@ fn memory(Facts { figures, .. }: &Facts<'_>) -> String {
     ])
 }
 
-fn persistence(_: &Facts<'_>) -> String {
+fn persistence() -> String {
     lines(&[
         // A node accepts clients only after it has read its disk. While it receives a snapshot,
         // requests wait. With `loading:1`, ioredis would send no commands.
@@ -199,8 +225,8 @@ fn cluster(facts: &Facts<'_>) -> String {
     lines(&[("cluster_enabled", &u8::from(facts.figures.settings.redirect))])
 }
 
-fn keyspace(facts: &Facts<'_>) -> String {
-    let used = facts.figures.databases.iter().enumerate().filter(|(_, it)| it.keys > 0);
+fn keyspace(databases: &[DatabaseFigures]) -> String {
+    let used = databases.iter().enumerate().filter(|(_, it)| it.keys > 0);
     let line = |(db, figures): (usize, &DatabaseFigures)| {
         let DatabaseFigures { keys, expiring, mean_ttl_ms, expiring_hashes: hashes } = figures;
         format!(

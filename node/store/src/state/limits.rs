@@ -18,6 +18,10 @@ const STRING_BYTES_MAX: usize = 512 << 20;
 /// Maximum length of the reply to a read, because a reply is built in memory (PITFALLS 42). All replies
 /// of a transaction count together: a short transaction can read a long value many times.
 const REPLY_BYTES_MAX: usize = 64 << 20;
+/// Each write gets at least this many steps, whatever the earlier requests of its entry have done.
+const ORDINARY_STEPS: usize = 1 << 16;
+/// A request with this many steps delays the other clients by about a tenth of a second.
+pub const BRIEF_STEPS: usize = 1 << 22;
 
 /// The limits for the requests of one entry. For `data_bytes_max` and `value_bytes_max`, 0 means no
 /// limit. For the other fields, 0 means the default.
@@ -86,21 +90,40 @@ impl Store {
         }
     }
 
+    /// Returns the part of the data limit that the data does not use. It is 0 without a limit.
+    pub fn unused_bytes(&self) -> usize {
+        (self.limits.data_bytes_max as usize).saturating_sub(self.memory_bytes())
+    }
+
+    pub(crate) fn data_bytes_max(&self) -> u64 {
+        self.limits.data_bytes_max
+    }
+
     /// Returns the budget for a read. It has only the working memory, because writes may fill the
     /// free memory while a long read runs.
     pub(crate) fn budget_for_read(&self, steps_max: usize) -> Budget {
         Budget::new(steps_max.min(self.steps_max()), self.working_bytes())
     }
 
-    /// Returns the budget for a write. Each request that runs out of steps cuts the steps for the
+    pub(crate) fn budget_for_write(&self, steps_max: usize) -> Budget {
+        Budget::new(steps_max, self.free_bytes().saturating_add(self.working_bytes()))
+    }
+
+    /// Returns the steps for a write. Each request that runs out of steps cuts the steps for the
     /// later requests of its entry to an eighth. So many endless scripts take little longer than
     /// one. A request that stays within its steps takes none from the others.
-    pub(crate) fn budget_for_write(&self) -> Budget {
-        const ORDINARY_STEPS: usize = 1 << 16;
+    pub(crate) fn steps_for_write(&self) -> usize {
         let exhausted_count = rule!(EndlessRequestsShareSteps, self.exhausted_count);
         let share = self.steps_max() / 8_usize.saturating_pow(exhausted_count);
-        let steps_max = share.max(ORDINARY_STEPS).min(self.steps_max());
-        Budget::new(steps_max, self.free_bytes().saturating_add(self.working_bytes()))
+        share.max(ORDINARY_STEPS).min(self.steps_max())
+    }
+
+    /// Returns after how many steps an untried write of this length is postponed. Postponed requests cut
+    /// the steps as in [`Store::steps_for_write`]. Each byte adds a step, so that a long `MSET` passes.
+    pub(crate) fn steps_for_untried_write(&self, request_bytes: usize) -> usize {
+        let postponed_count = rule!(PostponedRequestsShareSteps, self.postponed_count);
+        let share = BRIEF_STEPS.min(self.steps_max() / 8) / 8_usize.saturating_pow(postponed_count);
+        share.max(ORDINARY_STEPS) + request_bytes
     }
 
     /// Calls `change`, and undoes all its changes if it returns an error. Calls can be nested.

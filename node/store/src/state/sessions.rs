@@ -4,19 +4,25 @@
 //! A session never expires, because its client may wait for a key for days. The sessions are spread over
 //! *shards* of a fixed size. In a full shard, a new session replaces the one that was not used for the
 //! longest time. A copy of the store shares the shards, so a change copies at most one of them.
+//!
+//! Since store version 2, a session belongs to the login that has used it last, and each login has a *share*
+//! of each shard. A login may use more, until another login needs the room.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use rules::{required, rule};
-use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
+use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
-use super::Store;
+use super::{LoginId, Store};
 use crate::keyspace::Secret;
 use crate::resp::gateway::{ChunkId, SessionId};
 
 const SHARD_COUNT: usize = 256;
 const SHARD_SESSIONS_MAX: usize = 256;
+/// A login's share of a shard. In all shards together, these are 8 192 sessions.
+const SHARE_SESSIONS: usize = 32;
 /// A new session may replace a session that was not used for this long.
 const IDLE_MS_MIN: u64 = 60_000;
 
@@ -64,6 +70,9 @@ struct Session {
     was_executed: bool,
     /// The log time of the last use.
     used_ms: u64,
+    /// [`LoginId::OPEN`] in store version 1. A snapshot has it in the key of the piece.
+    #[borsh(skip)]
+    login: LoginId,
 }
 
 /// Sorted by id.
@@ -78,13 +87,44 @@ pub(super) struct Sessions {
 
 impl Store {
     /// Creates a session, unless it exists.
-    pub fn open_session(&mut self, id: SessionId) -> Result<(), TooManySessions> {
+    pub fn open_session(&mut self, id: SessionId, login: LoginId) -> Result<(), TooManySessions> {
         if rule!(OpenKeepsExistingSession, self.session(id).is_some()) {
             return Ok(());
         }
-        self.sessions.make_room(shard_of(self.keyspace.secret, id), self.time_ms)?;
-        self.use_number(ChunkId { session: id, number: 0 }, false);
+        let index = shard_of(self.keyspace.secret, id);
+        let shard = &self.sessions.shards[index];
+        if shard.len() >= SHARD_SESSIONS_MAX {
+            let place = self.replaceable(shard, self.owner(login)).ok_or(TooManySessions)?;
+            self.sessions.remove(index, place);
+        }
+        self.use_number(ChunkId { session: id, number: 0 }, false, login);
         Ok(())
+    }
+
+    /// Returns the place of the session in a full shard that a new session of `login` replaces.
+    fn replaceable(&self, shard: &Shard, login: LoginId) -> Option<usize> {
+        let mut counts = BTreeMap::from([(login, 0)]);
+        for session in shard {
+            *counts.entry(session.login).or_default() += 1;
+        }
+        let is_beyond_share = |place: &usize| {
+            let owner = shard[*place].login;
+            let is_removed = owner != LoginId::OPEN && self.users.of(owner).is_none();
+            is_removed || required!(LoginKeepsItsShareOfSessions, counts[&owner] > SHARE_SESSIONS)
+        };
+        let used_ms = |place: &usize| shard[*place].used_ms;
+        let beyond_share = (0..shard.len()).filter(is_beyond_share).min_by_key(used_ms);
+        if beyond_share.is_some()
+            && rule!(LoginGetsItsShareOfSessions, counts[&login] < SHARE_SESSIONS)
+        {
+            return beyond_share;
+        }
+        let oldest = beyond_share.or_else(|| (0..shard.len()).min_by_key(used_ms));
+        oldest.filter(|place| self.time_ms.saturating_sub(used_ms(place)) >= IDLE_MS_MIN)
+    }
+
+    fn owner(&self, login: LoginId) -> LoginId {
+        if self.version() >= 2 { login } else { LoginId::OPEN }
     }
 
     /// Whether the commands of this chunk may be executed now.
@@ -96,17 +136,17 @@ impl Store {
     }
 
     /// Call this when commands of an [accepted](Store::accepts_chunk) chunk were executed.
-    pub fn note_executed_chunk(&mut self, id: ChunkId) {
+    pub fn note_executed_chunk(&mut self, id: ChunkId, login: LoginId) {
         assert!(
             self.accepts_chunk(id),
             "{id:?} was executed, but its session is missing or has already used this number"
         );
-        self.use_number(id, true);
+        self.use_number(id, true, login);
     }
 
     /// Makes the number of a chunk void, unless the chunk was executed. A repeated call has the same result.
     pub fn settle_chunk(&mut self, id: ChunkId) -> Settled {
-        let Some(session) = self.session(id.session).filter(|it| it.last_number <= id.number)
+        let Some(&session) = self.session(id.session).filter(|it| it.last_number <= id.number)
         else {
             return rule!(
                 UnknownSessionHasUnknownOutcome,
@@ -115,7 +155,7 @@ impl Store {
             );
         };
         let was_executed = session.was_executed && session.last_number == id.number;
-        rule!(SettleMakesNumberVoid, self.use_number(id, was_executed));
+        rule!(SettleMakesNumberVoid, self.use_number(id, was_executed, session.login));
         if was_executed { Settled::Executed } else { Settled::Void }
     }
 
@@ -128,7 +168,7 @@ impl Store {
         shard.get(shard.binary_search_by_key(&id, |session| session.id).ok()?)
     }
 
-    fn use_number(&mut self, id: ChunkId, was_executed: bool) {
+    fn use_number(&mut self, id: ChunkId, was_executed: bool, login: LoginId) {
         if let Some(former) = self.session(id.session) {
             let is_repeated =
                 id.number == former.last_number && was_executed == former.was_executed;
@@ -143,8 +183,13 @@ impl Store {
                 former.last_number
             );
         }
-        let session =
-            Session { id: id.session, last_number: id.number, was_executed, used_ms: self.time_ms };
+        let session = Session {
+            id: id.session,
+            last_number: id.number,
+            was_executed,
+            used_ms: self.time_ms,
+            login: self.owner(login),
+        };
         self.sessions.put(self.keyspace.secret, session);
     }
 }
@@ -158,7 +203,7 @@ impl Session {
     fn hash(&self) -> u128 {
         let mut bytes = [0; 16 + 8 + 1 + 8];
         self.serialize(&mut &mut bytes[..]).expect("a session has this length");
-        xxh3_128(&bytes)
+        xxh3_128_with_seed(&bytes, self.login.0.into())
     }
 }
 
@@ -183,18 +228,8 @@ impl Sessions {
         }
     }
 
-    fn make_room(&mut self, index: usize, time_ms: u64) -> Result<(), TooManySessions> {
-        let shard = &self.shards[index];
-        if shard.len() < SHARD_SESSIONS_MAX {
-            return Ok(());
-        }
-        let oldest = (0..shard.len()).min_by_key(|place| shard[*place].used_ms);
-        let oldest = oldest.expect("the shard is full");
-        if time_ms.saturating_sub(shard[oldest].used_ms) < IDLE_MS_MIN {
-            return Err(TooManySessions);
-        }
-        self.hash ^= self.shard_mut(index).remove(oldest).hash();
-        Ok(())
+    fn remove(&mut self, index: usize, place: usize) {
+        self.hash ^= self.shard_mut(index).remove(place).hash();
     }
 
     /// Returns 0 without sessions.
@@ -202,16 +237,24 @@ impl Sessions {
         rule!(SnapshotContainsSessions, self.hash)
     }
 
-    /// Returns the values for a snapshot.
-    pub(super) fn save(&self) -> impl Iterator<Item = Vec<u8>> {
+    /// Returns the keys and values for a snapshot. A key is a login, or empty for [`LoginId::OPEN`].
+    pub(super) fn save(&self) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> {
         let used = self.shards.iter().filter(|it| rule!(SnapshotContainsSessions, !it.is_empty()));
-        used.map(|shard| borsh::to_vec(&**shard).expect("a shard is short"))
+        let runs = used.flat_map(|shard| shard.chunk_by(|one, next| one.login == next.login));
+        runs.map(|sessions| {
+            let key = match sessions[0].login {
+                LoginId::OPEN => Vec::new(),
+                login => login.0.to_le_bytes().to_vec(),
+            };
+            (key, borsh::to_vec(sessions).expect("a shard is short"))
+        })
     }
 
-    /// Adds a value of [`Sessions::save`]. Returns `None` if it is invalid.
-    pub(super) fn load(&mut self, secret: Secret, value: &[u8]) -> Option<()> {
+    /// Adds an item of [`Sessions::save`]. Returns `None` if it is invalid.
+    pub(super) fn load(&mut self, secret: Secret, key: &[u8], value: &[u8]) -> Option<()> {
+        let login = if key.is_empty() { LoginId::OPEN } else { borsh::from_slice(key).ok()? };
         for session in Shard::try_from_slice(value).ok()? {
-            self.put(secret, session);
+            self.put(secret, Session { login, ..session });
         }
         Some(())
     }
@@ -234,8 +277,8 @@ mod tests {
     fn settled_outcome_never_changes() {
         let mut store = Store::new();
         assert_eq!(store.settle_chunk(chunk(7, 1)), Settled::Unknown);
-        store.open_session(SessionId(7)).unwrap();
-        store.note_executed_chunk(chunk(7, 2));
+        store.open_session(SessionId(7), LoginId::OPEN).unwrap();
+        store.note_executed_chunk(chunk(7, 2), LoginId::OPEN);
         let copy = store.clone();
         for (number, outcome) in [(2, Settled::Executed), (5, Settled::Void)] {
             for _ in 0..2 {
@@ -253,31 +296,32 @@ mod tests {
     #[should_panic(expected = "has already used this number")]
     fn execution_of_a_void_chunk_stops_the_node() {
         let mut store = Store::new();
-        store.open_session(SessionId(7)).unwrap();
+        store.open_session(SessionId(7), LoginId::OPEN).unwrap();
         store.settle_chunk(chunk(7, 1));
-        store.note_executed_chunk(chunk(7, 1));
+        store.note_executed_chunk(chunk(7, 1), LoginId::OPEN);
     }
 
     #[test]
     fn new_session_replaces_only_one_that_was_idle_for_a_minute() {
         let mut store = Store::new();
         pass_time(&mut store, 1);
-        let refused = (0..).find(|id| store.open_session(SessionId(*id)).is_err()).unwrap();
+        let refused =
+            (0..).find(|id| store.open_session(SessionId(*id), LoginId::OPEN).is_err()).unwrap();
         assert!((50_000..=65_536).contains(&refused), "{refused}");
         pass_time(&mut store, IDLE_MS_MIN);
-        assert_eq!(store.open_session(SessionId(refused)), Err(TooManySessions));
+        assert_eq!(store.open_session(SessionId(refused), LoginId::OPEN), Err(TooManySessions));
         for id in 0..refused / 2 {
-            store.note_executed_chunk(chunk(id, 1));
+            store.note_executed_chunk(chunk(id, 1), LoginId::OPEN);
         }
 
         pass_time(&mut store, 1_000_000 * IDLE_MS_MIN);
-        store.open_session(SessionId(refused)).unwrap();
+        store.open_session(SessionId(refused), LoginId::OPEN).unwrap();
         let gone = Vec::from_iter((0..=refused).filter(|id| !store.accepts_chunk(chunk(*id, 2))));
         assert!(matches!(gone[..], [id] if (refused / 2..refused).contains(&id)), "{gone:?}");
 
         let mut loaded = Sessions::default();
-        for value in store.sessions.save() {
-            loaded.load(store.keyspace.secret, &value).unwrap();
+        for (key, value) in store.sessions.save() {
+            loaded.load(store.keyspace.secret, &key, &value).unwrap();
         }
         assert_eq!(loaded.hash, store.sessions.hash);
     }

@@ -74,8 +74,8 @@ impl Store {
             put_piece(&mut chunk, kind, parts);
             Ok(())
         };
-        for value in self.sessions.save() {
-            add(SESSIONS, natural(b"", &value, ExpiresAt::NEVER))?;
+        for (key, value) in self.sessions.save() {
+            add(SESSIONS, natural(&key, &value, ExpiresAt::NEVER))?;
         }
         let numbers = borsh::to_vec(&self.keyspace.key_versions.save());
         add(KEY_VERSIONS, natural(b"", &numbers.expect("the table is short"), ExpiresAt::NEVER))?;
@@ -179,7 +179,7 @@ impl Loader {
             (KEY_VERSIONS, b"", _, ExpiresAt::NEVER) => {
                 keyspace.key_versions.load(borsh::from_slice(value).ok()?)?;
             }
-            (SESSIONS, b"", _, ExpiresAt::NEVER) => sessions.load(keyspace.secret, value)?,
+            (SESSIONS, _, _, ExpiresAt::NEVER) => sessions.load(keyspace.secret, key, value)?,
             (LONG_WRITE, _, _, ExpiresAt::NEVER) => {
                 long_writes.load(key, value, self.only_checks)?
             }

@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use store::activity::CallLog;
 use store::apply::{
-    Applied, ChunkHead, EntryFacts, LogCommand, Origin, Output, Run, SessionAction,
+    Applied, ChunkHead, ChunkKind, EntryFacts, LogCommand, Origin, Output, Run, SessionAction,
 };
 use store::commands::{self, Cost, SubscriberUpdate, SubscriptionChange};
 use store::resp::gateway::{ChunkId, SessionId};
@@ -131,7 +131,10 @@ impl Node {
     }
 
     fn state(&self) -> String {
-        format!(" mem={} hash={:08x}", self.store.memory_bytes(), self.store.state_hash() as u32)
+        // The state hash includes the store version, but a new version must not change each line.
+        let mut store = self.store.clone();
+        store.set_version(1);
+        format!(" mem={} hash={:08x}", store.memory_bytes(), store.state_hash() as u32)
     }
 
     fn apply_entry(&mut self, line: &str) -> String {
@@ -217,7 +220,12 @@ impl Node {
             }
             (b"@chunk", [id, at, kind, commands @ ..]) => {
                 let id = ChunkId { session: SessionId(number(id)), number: number(at) };
-                let head = ChunkHead { id, may_sleep: kind == b"attempt", is_muted: false };
+                let kind = match &kind[..] {
+                    b"attempt" => ChunkKind::MaySleep,
+                    b"tried" => ChunkKind::Tried,
+                    _ => ChunkKind::Untried,
+                };
+                let head = ChunkHead { id, kind, is_muted: false };
                 results.replies.push(self.apply_chunk(head, commands));
             }
             (b"@read", [steps_max, read @ ..]) => {
@@ -281,6 +289,7 @@ impl Node {
         let origin = self.origin(1);
         match &steps(&mut self.store, origin, chunk.as_command())[..] {
             [(Applied::VoidChunk(_), _)] => "void".to_owned(),
+            [(Applied::Postponed(_), _)] => "postponed".to_owned(),
             [(Applied::EmptyAttempt(_), _)] => "sleeps".to_owned(),
             [earlier @ .., (_, reply), (Applied::ChunkEnded, _)] => {
                 format!("{} executed, the last {}", earlier.len() + 1, shown(reply))
@@ -363,7 +372,8 @@ impl Node {
                 format!("{count} open")
             }
             ("execute", [id, at]) => {
-                let head = ChunkHead { id: chunk(id, at), may_sleep: false, is_muted: false };
+                let head =
+                    ChunkHead { id: chunk(id, at), kind: ChunkKind::Untried, is_muted: false };
                 let mut command = head.command(&[], Protocol::Resp3, b"");
                 command.push(b"DEL");
                 command.push(b"a key that no line has");

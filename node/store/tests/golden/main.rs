@@ -1,7 +1,7 @@
 //! The *golden log*: requests with the results that every build of every release must compute. Nodes replay
 //! their logs, and scripts can store any reply. So even a changed error text can change data (PITFALLS 40).
 //!
-//! Each store version has a folder. `README.md` explains the lines, and how to change a command.
+//! Each store version has a folder with its new and changed files. `README.md` explains the lines.
 
 mod entry;
 mod words;
@@ -40,6 +40,7 @@ fn every_build_computes_the_recorded_results_of_all_commands() {
             let today =
                 if name == TABLE { run.table(&recorded) } else { run.log(&name, &recorded) };
             if run.records && run.differences.is_empty() && today != recorded {
+                fs::create_dir_all(folder(version)).unwrap();
                 fs::write(folder(version).join(name), today).unwrap();
             }
         }
@@ -77,14 +78,11 @@ fn folder(version: u32) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "tests", "golden", &version.to_string()].iter().collect()
 }
 
+/// Returns the files of a version, with those that it inherits from earlier versions.
 fn read(version: u32) -> Files {
-    assert!(
-        folder(version).join(TABLE).exists(),
-        "store version {version} has no golden log. Copy the folder of the version before it to \
-         node/store/tests/golden/{version}, and run {RECORD}"
-    );
     let mut files = Files::new();
-    for file in fs::read_dir(folder(version)).unwrap().map(Result::unwrap) {
+    let folders = (1..=version).map(folder).filter(|folder| folder.exists());
+    for file in folders.flat_map(|folder| fs::read_dir(folder).unwrap()).map(Result::unwrap) {
         let name = file.file_name().into_string().unwrap();
         if name.ends_with(".txt") {
             files.insert(name, fs::read_to_string(file.path()).unwrap());

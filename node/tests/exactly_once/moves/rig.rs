@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use config::Behaviour;
 use gateway_core::{Event, Gateway, Output, Settings, Socket, TICK_US};
 use node::data::clients::ClientId;
 use store::resp::gateway::{Request, put_command};
@@ -13,30 +14,32 @@ use crate::exactly_once::cluster::{Cluster, as_text, configuration, id_of};
 const STEPS_MAX: usize = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(crate) enum Way {
     ToNode,
     FromNode,
 }
 
 /// The link breaks when this many more bytes have gone this way.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Break {
-    pub(super) way: Way,
-    pub(super) after_bytes: usize,
+pub(crate) struct Break {
+    pub(crate) way: Way,
+    pub(crate) after_bytes: usize,
 }
 
-pub(super) struct Rig {
-    pub(super) cluster: Cluster,
-    pub(super) leader: usize,
+pub(crate) struct Rig {
+    pub(crate) cluster: Cluster,
+    pub(crate) leader: usize,
     /// The coming breaks. The last one comes first.
-    pub(super) breaks: Vec<Break>,
+    pub(crate) breaks: Vec<Break>,
     /// The bytes between the gateway and the node at this place wait.
-    pub(super) stalled: Option<usize>,
+    pub(crate) stalled: Option<usize>,
     /// What the client has got.
-    pub(super) received: Vec<u8>,
-    pub(super) is_closed: bool,
-    pub(super) settled_count: usize,
+    pub(crate) received: Vec<u8>,
+    pub(crate) is_closed: bool,
+    pub(crate) settled_count: usize,
     received_by_neighbour: Vec<u8>,
+    /// What each client of [`Rig::add_worker`] has got.
+    pub(crate) workers: BTreeMap<Socket, Vec<u8>>,
     gateway: Gateway,
     client: Socket,
     neighbour: Socket,
@@ -55,8 +58,12 @@ struct Wire {
 }
 
 impl Rig {
-    pub(super) fn new() -> Rig {
-        let (cluster, leader, _) = Cluster::with_follower();
+    pub(crate) fn new() -> Rig {
+        Rig::with(Behaviour::default())
+    }
+
+    pub(crate) fn with(behaviour: Behaviour) -> Rig {
+        let (cluster, leader) = Cluster::with_behaviour(behaviour);
         let seeds = configuration(3).members.into_values().map(|it| it.client_address).collect();
         let settings =
             Settings { seeds, hold_us: 15_000_000, memory_bytes_max: 1 << 30, secret: 7 };
@@ -70,6 +77,7 @@ impl Rig {
             is_closed: false,
             settled_count: 0,
             received_by_neighbour: Vec::new(),
+            workers: BTreeMap::new(),
             client: gateway.accept(),
             neighbour: gateway.accept(),
             gateway,
@@ -83,25 +91,32 @@ impl Rig {
     }
 
     /// Sends commands as one pipeline. A semicolon and a space separate them.
-    pub(super) fn send(&mut self, lines: &str) {
+    pub(crate) fn send(&mut self, lines: &str) {
         self.send_as(self.client, lines);
     }
 
+    /// Connects one more client, which sends these commands.
+    pub(crate) fn add_worker(&mut self, lines: &str) {
+        let worker = self.gateway.accept();
+        self.workers.insert(worker, Vec::new());
+        self.send_as(worker, lines);
+    }
+
     /// The neighbour and then the client send commands at the same moment. Returns the replies of each.
-    pub(super) fn ask_both(&mut self, of_neighbour: &str, own: &str) -> [String; 2] {
+    pub(crate) fn ask_both(&mut self, of_neighbour: &str, own: &str) -> [String; 2] {
         self.send_as(self.neighbour, of_neighbour);
         let own = self.ask(own);
         [as_text(std::mem::take(&mut self.received_by_neighbour)), own]
     }
 
     /// Returns the number of commands that were sent on shared links.
-    pub(super) fn shared_count(&self) -> u64 {
+    pub(crate) fn shared_count(&self) -> u64 {
         self.gateway.figures().shared_count
     }
 
     /// Like [`Rig::ask_both`], but the own link of the client breaks when the commands are sent. The neighbour
     /// sends its command twice.
-    pub(super) fn ask_both_without_own_link(
+    pub(crate) fn ask_both_without_own_link(
         &mut self,
         of_neighbour: &str,
         own: &str,
@@ -142,13 +157,13 @@ impl Rig {
         self.gateway.received(self.now_us(), client, &bytes);
     }
 
-    pub(super) fn ask(&mut self, lines: &str) -> String {
+    pub(crate) fn ask(&mut self, lines: &str) -> String {
         self.send(lines);
         self.replies()
     }
 
     /// Waits for a second, which is enough for a move. Returns what the client has got.
-    pub(super) fn replies(&mut self) -> String {
+    pub(crate) fn replies(&mut self) -> String {
         let end_us = self.now_us() + 10 * TICK_US;
         while self.now_us() < end_us {
             self.step();
@@ -157,7 +172,7 @@ impl Rig {
     }
 
     /// Runs until the client has this many bytes and nothing else happens, but not for ever.
-    pub(super) fn await_bytes(&mut self, count: usize) {
+    pub(crate) fn await_bytes(&mut self, count: usize) {
         for _ in 0..STEPS_MAX {
             let is_busy = self.step() || self.gateway.figures().moving_count > 0;
             if !is_busy && self.received.len() >= count {
@@ -167,23 +182,23 @@ impl Rig {
     }
 
     /// Sends commands of another client directly to the leader. The gateway does not run meanwhile.
-    pub(super) fn tell(&mut self, lines: &str) -> String {
+    pub(crate) fn tell(&mut self, lines: &str) -> String {
         let other = self.cluster.client(self.leader);
         let replies = self.cluster.ask(self.leader, other, lines);
         self.cluster.nodes[self.leader].data.close(other);
         replies
     }
 
-    pub(super) fn break_after(&mut self, way: Way, after_bytes: usize) {
+    pub(crate) fn break_after(&mut self, way: Way, after_bytes: usize) {
         self.breaks.push(Break { way, after_bytes });
     }
 
-    pub(super) fn hang_up(&mut self) {
+    pub(crate) fn hang_up(&mut self) {
         self.gateway.ended(self.now_us(), self.client);
     }
 
     /// Afterwards, no node has a reply or a message from before. The gateway does not run meanwhile.
-    pub(super) fn restart_all_from_snapshots(&mut self) {
+    pub(crate) fn restart_all_from_snapshots(&mut self) {
         self.cluster.wait(200);
         for place in 0..3 {
             let snapshot = self.cluster.snapshot(place);
@@ -195,12 +210,21 @@ impl Rig {
         }
     }
 
+    /// Lets the gateway run for some ticks in which no node reads or answers.
+    pub(crate) fn pass_without_nodes(&mut self, ticks: u64) {
+        for _ in 0..ticks {
+            self.cluster.wait(TICK_US / 1_000);
+            self.gateway.tick(self.now_us());
+            self.carry_out();
+        }
+    }
+
     fn now_us(&self) -> u64 {
         self.cluster.now(0).mono_us
     }
 
     /// Makes one round trip. Returns whether a node has sent something.
-    pub(super) fn step(&mut self) -> bool {
+    pub(crate) fn step(&mut self) -> bool {
         if self.now_us() >= self.next_tick_us {
             self.gateway.tick(self.now_us());
             self.next_tick_us = self.now_us() + TICK_US;
@@ -262,6 +286,9 @@ impl Rig {
         if socket == self.neighbour {
             return self.received_by_neighbour.extend(bytes);
         }
+        if let Some(received) = self.workers.get_mut(&socket) {
+            return received.extend(bytes);
+        }
         if self.cut_at_break(socket, Way::ToNode, &mut bytes) {
             self.gateway.failed(self.now_us(), socket, "reset");
         }
@@ -281,6 +308,7 @@ impl Rig {
         }
         let client = data.clients.table.get_mut(id).expect("it is open");
         let (is_closing, mut bytes) = (client.is_closing(), client.take_replies());
+        data.clients.table.recount(id);
         let breaks = self.cut_at_break(socket, Way::FromNode, &mut bytes);
         self.gateway.received(self.now_us(), socket, &bytes);
         if breaks || is_closing {

@@ -97,6 +97,12 @@ impl Client {
         }
     }
 
+    /// Whether the client settles a shared chunk, and the next reply belongs to another client.
+    pub(crate) fn skips_next_reply(&self) -> bool {
+        let chunk = self.chunk.as_ref().filter(|chunk| chunk.is_shared);
+        chunk.is_some_and(|chunk| chunk.received_count + 1 != chunk.command_count)
+    }
+
     pub(crate) fn stop_sharing(&mut self, shared: &Shared) {
         self.shares_from_us = shared.now_us + ALONE_US;
     }

@@ -197,3 +197,21 @@ fn idle_shared_link_is_closed() {
     assert!(crowd.stage.is_closed(crowd.shared));
     assert_eq!(crowd.own.map(|link| crowd.stage.is_closed(link)), [false; 3]);
 }
+
+#[test]
+fn only_its_own_client_collects_a_long_reply_of_a_broken_chunk() {
+    let mut crowd = Crowd::writing();
+    crowd.stage.end(crowd.shared);
+    assert_eq!(crowd.sent_on_own(), ["settle 3.2"; 3]);
+    let (job, mut frames) = (vec![b'x'; MEMORY_BYTES_MAX / 2], Vec::new());
+    for frame in [Executed(b"a"), Executed(&job), End] {
+        frame.put(&mut frames);
+    }
+    for piece in frames.chunks(64 << 10) {
+        for link in crowd.own {
+            crowd.stage.receive(link, piece);
+        }
+    }
+    assert_eq!(crowd.stage.reasons(), []);
+    assert_eq!(crowd.replies().map(|reply| reply.len()), [1, job.len(), 0]);
+}

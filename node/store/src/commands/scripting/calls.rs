@@ -1,7 +1,7 @@
 //! Executes the commands of `redis.call` with the budget of the script's request.
 
 use crate::budget::Limit;
-use crate::commands::{self, acl, execute};
+use crate::commands::{self, acl, execute, info};
 use crate::keyspace::Compaction;
 use crate::resp::{Command, CommandBuf, Protocol, Reply, ReplyWriter};
 use crate::spec::{ConnectionEffect, Spec, database, wrong_number_of_arguments};
@@ -14,6 +14,8 @@ const CALL_STEPS: usize = 16;
 const WORD_STEPS: usize = 6;
 /// The price of a write without keys, such as `FLUSHALL`. It changes whole databases.
 const DATABASE_STEPS: usize = 10_000;
+/// The price of `INFO`, which samples the deadlines of all databases.
+const INFO_STEPS: usize = 4_000;
 /// One step pays for this many bytes of a command or its reply.
 const BYTES_PER_STEP: usize = 32;
 
@@ -193,6 +195,11 @@ impl<'a> Calls<'a> {
                 let ms = self.outer.now_ms.saturating_add_signed(self.target.store().behind_ms());
                 let parts = [(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()];
                 Reply::Array(Reply::bulks(parts)).write(reply);
+            }
+            ("info", count) if self.target.store().version() >= 2 => {
+                self.outer.spend(INFO_STEPS)?;
+                self.outer.budget().hold_items::<&[u8]>(count)?;
+                info::info_for_script(self.target.store(), &Vec::from_iter(args)).write(reply);
             }
             _ => return Err(error("ERR This Redis command is not allowed from script")),
         }

@@ -1,0 +1,104 @@
+//! A request that turns long or endless does not stop the stores, and is executed at most once.
+
+use config::Behaviour;
+
+use super::cluster::Cluster;
+use super::moves::rig::{Rig, Way};
+use super::waiting::tell;
+
+/// Counts its calls, and then loops as often as its argument says.
+const SCRIPT: &str = "EVAL local\tn=redis.call('INCR','n')for\ti=1,ARGV[1]+0\tdo\tend\treturn\tn 0";
+/// More loops than an untried write may have.
+const LONG: u32 = 500_000;
+
+fn behaviour() -> Behaviour {
+    Behaviour { steps_max: 1_000_000, ..Behaviour::default() }
+}
+
+/// Returns a rig whose leader knows the script.
+fn rig() -> Rig {
+    let mut rig = Rig::with(behaviour());
+    assert_eq!(rig.ask(&format!("{SCRIPT} 1; DEL n")), ":1 :1");
+    rig
+}
+
+/// Returns how often a request has used all its steps in the log. A follower counts only these failures.
+fn stop_count(cluster: &mut Cluster, leader: usize) -> u64 {
+    cluster.wait(200);
+    let info = tell(cluster, (leader + 1) % 3, "INFO commandstats");
+    let counts = info.split([' ', ',']).filter_map(|field| field.strip_prefix("failed_calls="));
+    counts.map(|count| count.parse::<u64>().unwrap()).sum()
+}
+
+#[test]
+pub(crate) fn endless_write_behind_a_gateway_never_gets_all_steps_in_the_log() {
+    let mut rig = rig();
+    let members = String::from_iter((0..2_000).map(|number| format!(" m{number}")));
+    rig.ask(&format!("SADD s{members}"));
+    for lines in [
+        format!("{SCRIPT} 1e18"),
+        format!("DEL k; {SCRIPT} 2e18"),
+        format!("MULTI; {SCRIPT} 3e18; EXEC"),
+        format!("ZUNIONSTORE z 2000{}", " s".repeat(2_000)),
+    ] {
+        let replies = rig.ask(&format!("{lines}; GET n"));
+        assert!(replies.contains("it ran too long") && replies.ends_with("$-1"), "{replies}");
+    }
+    assert_eq!(stop_count(&mut rig.cluster, rig.leader), 0);
+    rig.cluster.assert_equal();
+}
+
+#[test]
+pub(crate) fn endless_script_of_a_direct_client_stops_the_stores_only_if_known_and_only_once() {
+    let (mut cluster, leader) = Cluster::with_behaviour(behaviour());
+    for expected in [0, 1, 1] {
+        assert!(tell(&mut cluster, leader, &format!("{SCRIPT} 1e18")).contains("it ran too long"));
+        assert_eq!(stop_count(&mut cluster, leader), expected);
+        tell(&mut cluster, leader, &format!("{SCRIPT} 1"));
+    }
+}
+
+#[test]
+pub(crate) fn postponed_write_is_executed_once_and_in_order() {
+    let mut rig = rig();
+    assert_eq!(
+        rig.ask(&format!("{SCRIPT} {LONG}; INCR n; {SCRIPT} {LONG}.0; GET n")),
+        ":1 :2 :3 $3"
+    );
+    rig.ask("WATCH n");
+    let replies = rig.ask(&format!("MULTI; PING; {SCRIPT} {LONG}; EXEC"));
+    assert_eq!(replies, "+OK +QUEUED +QUEUED *2 +PONG :4");
+    rig.cluster.assert_equal();
+}
+
+#[test]
+fn postponed_write_is_executed_once_whenever_its_node_fails() {
+    for step_count in 0..6 {
+        let mut rig = rig();
+        rig.break_after(Way::FromNode, 0);
+        rig.send(&format!("{SCRIPT} {LONG}; INCR n"));
+        for _ in 0..step_count {
+            rig.step();
+        }
+        rig.stalled = Some(rig.leader);
+        assert_eq!(rig.replies(), ":1 :2");
+        rig.stalled = None;
+        assert_eq!(rig.ask("GET n"), "$2");
+    }
+}
+
+#[test]
+pub(crate) fn write_behind_a_postponed_one_gets_fewer_steps_in_their_entry() {
+    let is_postponed = |loops_before: &str, loops: u32| {
+        let mut rig = rig();
+        rig.ask_both("DEL k; DEL k", "DEL k; DEL k");
+        let slot = rig.cluster.nodes[rig.leader].first_unapplied();
+        let [_, own] =
+            rig.ask_both(&format!("{SCRIPT} {loops_before}"), &format!("{SCRIPT} {loops}"));
+        assert!(own.starts_with(':'), "{own}");
+        rig.cluster.nodes[rig.leader].first_unapplied() > slot.next()
+    };
+    let mut lengths = (0..LONG).step_by(50_000).rev();
+    let longest = lengths.find(|loops| !is_postponed("1", *loops)).unwrap();
+    assert!(is_postponed("1", LONG) && is_postponed("1e18", longest), "{longest} loops");
+}

@@ -1,0 +1,46 @@
+//! One user cannot take the sessions of others.
+
+use store::LoginId;
+use store::resp::gateway::{Request, SessionId};
+
+use super::chunks::link::settle;
+use super::cluster::Cluster;
+use super::links::Link;
+use super::users::with_user;
+
+/// Lets the user `app` fill the table of each store. It would take long to send all this through the log.
+fn take_all_sessions(cluster: &mut Cluster) {
+    cluster.wait(200);
+    let mut store = cluster.nodes[0].data.store.clone();
+    for id in 100..85_000 {
+        let _ = store.open_session(SessionId(id), LoginId(1));
+    }
+    for node in &mut cluster.nodes {
+        node.data.store = store.clone();
+    }
+}
+
+#[test]
+pub(crate) fn user_with_all_sessions_is_refused_and_others_still_write() {
+    let (mut cluster, leader, follower) = with_user("-@all");
+    take_all_sessions(&mut cluster);
+    let loaded = cluster.snapshot(follower);
+    cluster.restart_from(follower, loaded);
+
+    let greedy = Link::log_in(&mut cluster, leader);
+    greedy.request(&mut cluster, &Request::Open(SessionId(1)));
+    assert!(greedy.answer(&mut cluster).contains("65536 sessions"));
+    let other = Link::with_session(&mut cluster, leader);
+    assert_eq!(other.ask_chunk(&mut cluster, 1, "INCR n"), "[:1] end");
+    cluster.assert_equal();
+}
+
+#[test]
+pub(crate) fn waiting_worker_keeps_its_session_while_another_user_takes_all() {
+    let (mut cluster, leader, _) = with_user("-@all");
+    Link::with_session(&mut cluster, leader).ask_chunk(&mut cluster, 1, "BLPOP jobs 0");
+    cluster.wait(61_000);
+    super::waiting::tell(&mut cluster, leader, "DEL k");
+    take_all_sessions(&mut cluster);
+    assert_eq!(settle(&mut cluster, leader, 1), "end");
+}
