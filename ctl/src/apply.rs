@@ -244,18 +244,24 @@ impl Applied {
 }
 
 fn text(context: &Context, plan: &Plan) -> String {
-    let mut text = String::new();
     let plan = Plan { notes: context.ui.merged(&plan.notes), ..plan.clone() };
-    for line in plan.lines() {
+    let text = styled(context, &plan.lines());
+    let gap = if text.is_empty() { "" } else { "\n" };
+    text + gap + &plan.summary()
+}
+
+/// Gives each line of a plan the colour of its sign.
+pub fn styled(context: &Context, lines: &[String]) -> String {
+    let mut text = String::new();
+    for line in lines {
         let style = match line.trim_start().chars().next() {
             Some('+') => Style::Good,
             Some('-') => Style::Bad,
             Some('~' | '!') => Style::Warn,
             _ => Style::Plain,
         };
-        text += &context.ui.on_stdout(&line, style);
+        text += &context.ui.on_stdout(line, style);
         text.push('\n');
     }
-    let gap = if text.is_empty() { "" } else { "\n" };
-    text + gap + &plan.summary()
+    text
 }

@@ -166,7 +166,7 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
         Error::usage(format!("the inventory {} has {errors}", path.display()))
     })?;
     inventory.local_files().try_for_each(check_utf8)?;
-    context.ui.set_hosts(&inventory.hosts);
+    context.ui.set_hosts(&inventory);
     Ok(inventory)
 }
 
@@ -240,11 +240,39 @@ pub fn ssh_address(text: &str) -> Result<SshAddress<'_>> {
     })
 }
 
+fn selection(context: &Context) -> Selection {
+    Selection { names: context.global.node.clone(), labels: context.global.label.clone() }
+}
+
+/// Returns the selected nodes.
 pub fn select<'a>(context: &Context, inventory: &'a Inventory) -> Result<Vec<&'a Host>> {
-    let Global { node, label, .. } = &context.global;
     inventory
-        .select(&Selection { names: node.clone(), labels: label.clone() })
+        .select(&selection(context))
         .map_err(|error| Error::usage(error.message).hint(error.hint))
+}
+
+/// Returns the selected nodes and companions.
+pub fn select_all<'a>(context: &Context, inventory: &'a Inventory) -> Result<Vec<&'a Host>> {
+    inventory
+        .select_all(&selection(context))
+        .map_err(|error| Error::usage(error.message).hint(error.hint))
+}
+
+/// Returns the selected nodes, and apart from them the selected companions. One list can be empty.
+pub fn select_by_kind<'a>(
+    context: &Context,
+    inventory: &'a Inventory,
+) -> Result<(Vec<&'a Host>, Vec<&'a Host>)> {
+    Ok(select_all(context, inventory)?.into_iter().partition(|host| host.companion.is_none()))
+}
+
+/// Returns the hosts of any kind that `-n` and `-l` select. Without these options, returns the nodes.
+pub fn select_or_nodes<'a>(context: &Context, inventory: &'a Inventory) -> Result<Vec<&'a Host>> {
+    if context.selection_flags().is_empty() {
+        select(context, inventory)
+    } else {
+        select_all(context, inventory)
+    }
 }
 
 /// Returns the error `why` if the user has selected hosts with `-n` or `-l`.
@@ -260,7 +288,7 @@ pub fn parallel(context: &Context, inventory: &Inventory) -> usize {
     context.global.parallel.map_or(inventory.max_parallel, usize::from)
 }
 
-async fn connect(context: &Context, inventory: &Inventory, hosts: &[&Host]) -> Fleet {
+pub async fn connect(context: &Context, inventory: &Inventory, hosts: &[&Host]) -> Fleet {
     deploy::fleet::connect(hosts, parallel(context, inventory), |host| {
         Destination::of(inventory, host)
     })
@@ -353,6 +381,11 @@ pub fn progress(context: &Context) -> Progress {
             ui.bar(&host, doing, done_bytes, total_bytes, Unit::Bytes);
         }
     });
+    until_interrupted(context, progress)
+}
+
+/// Lets Ctrl-C and `--timeout` stop a run before its next step.
+pub fn until_interrupted(context: &Context, progress: Progress) -> Progress {
     let (interrupt, stopper) = (context.interrupt.clone(), progress.clone());
     tokio::spawn(async move {
         interrupt.requested().await;

@@ -77,6 +77,13 @@ fn tls(inventory: &Inventory) -> Result<Option<Tls>> {
 
 /// Returns the hint that tells how programs connect to the cluster.
 pub fn gateway_hint(inventory: &Inventory) -> String {
+    if let Some(gateway) = inventory.gateways().next() {
+        let address = monitoring::monitor::local((gateway.listen, gateway.client_port).into());
+        return format!(
+            "connect your programs to the gateway of their machine, such as {address} on {}",
+            gateway.address
+        );
+    }
     let mut command = "paxosctl gateway".to_owned();
     for host in &inventory.hosts {
         command += &format!(" {}", quote(&host.client_endpoint()));

@@ -6,6 +6,7 @@
 mod apply;
 mod backup_file;
 mod commands;
+mod companions;
 mod created;
 mod help;
 mod marks;

@@ -100,8 +100,8 @@ impl Ui {
     }
 
     /// From now on, equal messages about several of these hosts appear once.
-    pub fn set_hosts(&self, hosts: &[Host]) {
-        self.hosts.get_or_init(|| hosts.to_vec());
+    pub fn set_hosts(&self, inventory: &hosts::Inventory) {
+        self.hosts.get_or_init(|| inventory.all_hosts().cloned().collect());
     }
 
     fn hosts(&self) -> &[Host] {

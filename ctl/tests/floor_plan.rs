@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-const CRATES: [(&str, &str, &[&str]); 24] = [
+const CRATES: [(&str, &str, &[&str]); 25] = [
     (
         "ctl",
         "ctl",
@@ -44,11 +44,12 @@ const CRATES: [(&str, &str, &[&str]); 24] = [
     ("ctl/dev/lab", "lab", &["hosts", "config"]),
     ("ctl/dev/wait", "wait", &[]),
     ("deploy", "deploy", &["hosts", "config", "certificate", "monitoring", "paxos-host"]),
+    ("deploy/companion", "companion", &["gateway", "config", "certificate", "monitoring"]),
     ("deploy/host", "paxos-host", &["config"]),
     (
         "node",
         "node",
-        &["paxos", "journal", "store", "rules", "config", "certificate", "monitoring"],
+        &["paxos", "journal", "store", "rules", "config", "certificate", "monitoring", "companion"],
     ),
     ("node/store", "store", &["lua", "resp", "rules", "config"]),
     ("node/resp", "resp", &[]),

@@ -5,6 +5,7 @@ mod backup;
 mod bench;
 mod changed_commands;
 mod cloud_hosts;
+mod companions;
 mod compose;
 mod copies;
 mod diagnosis;

@@ -12,8 +12,8 @@ use crate::preflight;
 use crate::progress::Progress;
 use crate::run::Run;
 use crate::steps::{
-    await_removal, await_snapshots, backups, catch_up, change, data, install, members_toml, reboot,
-    restart, skip, start_stop,
+    await_removal, await_snapshots, backups, catch_up, change, companion, data, install,
+    members_toml, reboot, restart, skip, start_stop,
 };
 
 /// Runs `work` while this command holds the operator lock. Writes an entry to the audit log of every
@@ -81,6 +81,7 @@ impl Run<'_> {
         Scheduled { step, hosts }: &'a Scheduled<'_>,
     ) -> Pin<Box<dyn Future<Output = Result<()>> + 'a>> {
         match step {
+            Step::Claim => Box::pin(self.on_each(hosts, companion::claim)),
             Step::Upload { .. } => Box::pin(self.on_each(hosts, install::upload)),
             Step::SetAside => Box::pin(data::set_aside(self, hosts)),
             Step::Record => Box::pin(install::record(self, hosts)),

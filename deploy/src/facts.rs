@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use config::StoreVersions;
+use monitoring::companion;
 use monitoring::crash::CrashReport;
 use monitoring::format::{harmless, harmless_text, parse_harmless};
 use monitoring::health::Finding;
@@ -98,6 +99,9 @@ pub struct Facts {
     pub former_inventory: String,
     #[serde(skip)]
     pub status: Option<NodeStatus>,
+    /// The status of a gateway or a monitor, which never has the `status` of a node.
+    #[serde(skip)]
+    pub companion: Option<companion::Status>,
     #[serde(skip)]
     pub crashes: Option<CrashReport>,
 }
@@ -226,8 +230,11 @@ impl Facts {
 pub async fn read(member: &Member) -> Result<Facts> {
     let doing = "read the state of the host";
     let allows_systemd = member.host.supervisor != hosts::Supervisor::Process;
-    let survey = member.ask(doing, ReadSurvey { allows_systemd }).await?;
-    validate(survey).map_err(|cause| member.session.error(Kind::Remote, doing).because(cause))
+    let mut survey = member.ask(doing, ReadSurvey { allows_systemd }).await?;
+    let page = survey.status.take_if(|_| member.host.companion.is_some());
+    let facts = validate(survey)
+        .map_err(|cause| member.session.error(Kind::Remote, doing).because(cause))?;
+    Ok(Facts { companion: page.as_deref().and_then(companion::Status::parse), ..facts })
 }
 
 /// Returns the facts, and one error for each host that could not be reached or read.

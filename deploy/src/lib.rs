@@ -14,6 +14,7 @@ pub mod carried;
 pub mod certificate_findings;
 pub mod certificates;
 pub mod cluster_state;
+pub mod companions;
 pub mod crashes;
 pub mod diagnosis;
 pub mod differences;

@@ -10,6 +10,7 @@
 pub mod addresses;
 mod backups;
 pub mod cluster_settings;
+pub mod companion;
 mod drift;
 mod installed;
 pub mod lost_cluster;
@@ -73,6 +74,9 @@ pub struct Plan {
     /// True if some hosts of the inventory could not be reached or read.
     #[serde(skip)]
     pub has_unread_hosts: bool,
+    /// True if the inventory has gateways or a monitor. They have their own plans.
+    #[serde(skip)]
+    pub has_companions: bool,
     pub notes: Vec<String>,
     /// The store version that stays off after this plan, until `up --finish`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -186,11 +190,7 @@ pub fn stop(
     let host_plan = |host: &&Host| {
         let found = facts.get(&host.id)?;
         let mut steps = Vec::new();
-        // Stop the node even if it has no process. Its host starts it again after a crash, and also
-        // at boot, unless the node is marked as stopped.
-        let service = &found.service;
-        let starts_at_boot = service.boot != Boot::None && !service.is_stopped;
-        if found.process.is_some() || service.is_watched || starts_at_boot {
+        if needs_stop(found) {
             steps.push(Step::Stop);
         }
         let traces = found.data != Data::Blank
@@ -211,6 +211,13 @@ pub fn stop(
         quorum,
         ..Plan::new(inventory, facts, Goal::Stopped)
     })
+}
+
+/// A node needs a stop even if it has no process. Its host starts it again after a crash, and also at
+/// boot, unless the node is marked as stopped.
+fn needs_stop(Facts { process, service, .. }: &Facts) -> bool {
+    let starts_at_boot = service.boot != Boot::None && !service.is_stopped;
+    process.is_some() || service.is_watched || starts_at_boot
 }
 
 pub fn outdated() -> Error {
@@ -241,6 +248,7 @@ impl Plan {
             change: None,
             goal,
             has_unread_hosts: inventory.hosts.iter().any(|host| !facts.contains_key(&host.id)),
+            has_companions: !inventory.companions.is_empty(),
             notes: drift::warnings(inventory, facts),
             unfinished_store_version: None,
             undone: Vec::new(),

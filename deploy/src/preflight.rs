@@ -2,6 +2,7 @@
 //! measures its disk. `reach` checks the network. No files stay on a host.
 
 mod backups;
+mod companion;
 mod judge;
 mod reach;
 
@@ -14,6 +15,7 @@ use crate::error::Result;
 use crate::facts::{self, AllFacts, Facts};
 use crate::fleet::{Fleet, Member};
 
+pub use companion::check_companion;
 pub use reach::are_blocked;
 pub(crate) use reach::{blocked_peer_ports, connect_from_here};
 
@@ -55,8 +57,9 @@ async fn examine(member: Member) -> Result<Examined> {
         clock = clock.min(read_clock(&member).await?);
     }
     let (clock_doubt_ms, clock_offset_ms) = clock;
-    let ports = member.host.ports().map(|(_, port)| port).to_vec();
-    let request = RunProbe { listen: member.host.listen, ports, syncs: SYNCS };
+    let ports = member.host.ports().into_iter().map(|(_, port)| port).collect();
+    let syncs = if member.host.companion.is_none() { SYNCS } else { 0 };
+    let request = RunProbe { listen: member.host.listen, ports, syncs };
     let probe = member.ask("check whether the host can run a node", request).await?;
     Ok(Examined { facts: facts::read(&member).await?, probe, clock_offset_ms, clock_doubt_ms })
 }

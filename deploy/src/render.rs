@@ -1,5 +1,6 @@
 //! Generates the files for a node and its machine. The same inventory gives the same bytes.
 
+pub mod companion;
 pub mod compose;
 mod template;
 
@@ -23,7 +24,10 @@ pub fn setup(inventory: &hosts::Inventory, host: &hosts::Host) -> Setup {
     };
     Setup {
         unit: format!("paxos-{cluster}-{name}{suffix}.service"),
-        description: format!("Paxos node {name} (id {}) of cluster {cluster}", host.id),
+        description: match host.companion {
+            None => format!("Paxos node {name} (id {}) of cluster {cluster}", host.id),
+            Some(_) => format!("Paxos {} {name} of cluster {cluster}", host.kind()),
+        },
         data_dir,
         allows_systemd: host.supervisor != hosts::Supervisor::Process,
         nofile: host.limits.nofile,

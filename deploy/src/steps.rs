@@ -6,6 +6,7 @@ pub(crate) mod await_snapshots;
 pub(crate) mod backups;
 pub(crate) mod catch_up;
 pub(crate) mod change;
+pub(crate) mod companion;
 mod connect_members;
 pub(crate) mod data;
 pub(crate) mod install;

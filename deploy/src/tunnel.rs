@@ -1,21 +1,16 @@
 //! The ssh command with which an operator reaches the status page of a node. A node shows its pages
 //! to its own machine, so the tunnel works without `scrape_from`.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 
 use hosts::{Host, Ssh, SshAddress};
 
 use crate::ssh::quote;
 
-/// Returns a shell command that forwards `local` to the HTTP port of the node, until it is ended.
-pub fn command(host: &Host, local: SocketAddr) -> String {
-    let page = match host.listen {
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
-        address => address,
-    };
-    let forward = format!("{local}:{}", SocketAddr::new(page, host.http_port));
+/// Returns a shell command that forwards `local` to the listener `remote` of the host, until it is ended.
+pub fn command(host: &Host, local: SocketAddr, remote: SocketAddr) -> String {
+    let forward = format!("{local}:{}", monitoring::monitor::local(remote));
     let Ssh { user, port, jump, .. } = &host.ssh;
     let target = SshAddress { user: user.as_deref(), address: &host.address, port: *port };
     format!("ssh -N -L {} {}", quote(&forward), arguments(&host.ssh, jump, target))

@@ -51,10 +51,11 @@ pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
     names_and_ids(&hosts, findings);
     ports(&hosts, findings);
     folders(&hosts, findings);
-    loopback(draft, &hosts, findings);
+    let nodes = &hosts[..draft.inventory.hosts.len()];
+    loopback(draft, nodes, findings);
     scrape_interval(draft, findings);
     if !draft.incomplete {
-        voters(&hosts, findings);
+        voters(nodes, findings);
         spread(draft, findings);
     }
     identity_files(&hosts, findings);
@@ -63,7 +64,7 @@ pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
 
 fn placed<'a>(draft: &'a Draft<'a>) -> Vec<PlacedHost<'a>> {
     let defaults = draft.root.get("defaults");
-    let hosts = draft.inventory.hosts.iter().zip(&draft.tables);
+    let hosts = draft.inventory.all_hosts().zip(&draft.tables);
     hosts.map(|(host, table)| PlacedHost { host, table, defaults }).collect()
 }
 
@@ -80,7 +81,9 @@ fn names_and_ids(hosts: &[PlacedHost<'_>], findings: &Findings) {
                 .conflict(first.place("name"), "already used here");
             findings.add(problem);
         }
-        if let Some(first) = ids.insert(host.id, this) {
+        if host.companion.is_none()
+            && let Some(first) = ids.insert(host.id, this)
+        {
             let message = format!("two hosts have the id {}", host.id);
             let problem = Problem::error(this.place("id"), message)
                 .label(format!("{} has it too", host.name))
@@ -131,12 +134,16 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
         numbers.join(", "),
         host.advertise
     );
-    let free = before.client_port.max(before.peer_port).max(before.http_port);
+    let free = before.ports().into_iter().map(|(_, port)| port).max().unwrap_or_default();
+    let keys = match host.companion {
+        None => "client_port, peer_port and http_port".to_owned(),
+        Some(_) => Vec::from_iter(clashing.iter().map(|(key, ..)| *key)).join(" and "),
+    };
     let problem = Problem::error(places[0], message)
         .label(host.name.clone())
         .conflict(places[1], before.name.clone())
         .hint(format!(
-            "use other ports for {} (client_port, peer_port and http_port above {free}), or another address",
+            "use other ports for {} ({keys} above {free}), or another address",
             host.name
         ));
     findings.add(problem);

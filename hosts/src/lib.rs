@@ -26,8 +26,8 @@ use config::spanned::{self, Spanned};
 pub use config::{ClientSecurity, PeerSecurity, Problems, Role, Security, Severity};
 use config::{NOWHERE, Problem};
 pub use model::{
-    Binary, Cluster, ConfigChoice, Guard, Host, HostKeys, Inventory, Limits, Monitoring, Ssh,
-    Supervisor, endpoint, is_loopback,
+    Binary, Cluster, Companion, ConfigChoice, Guard, Host, HostKeys, Inventory, Limits, Monitor,
+    Monitoring, Ssh, Supervisor, endpoint, is_loopback,
 };
 pub use select::{Selection, SelectionError};
 pub use ssh_address::SshAddress;

@@ -16,7 +16,12 @@ use crate::tls::{Certificates, Tls};
 #[derive(Clone, Debug)]
 pub struct Inventory {
     pub cluster: Cluster,
+    /// The hosts of the nodes.
     pub hosts: Vec<Host>,
+    /// The hosts of the gateways, and then that of the monitor.
+    pub companions: Vec<Host>,
+    /// A `[[gateway]]` that sets no key. It has no name and no address.
+    pub default_gateway: Host,
     pub guard: Guard,
     pub security: Security,
     /// `None` if the client ports have no TLS.
@@ -83,6 +88,27 @@ pub struct Host {
     pub supervisor: Supervisor,
     pub ssh: Ssh,
     pub limits: Limits,
+    /// `None` for a node. A companion has the id 0, and uses only the ports that [`Host::ports`] names.
+    pub companion: Option<Companion>,
+}
+
+/// A process that `up` installs beside the cluster. It is no member, and the nodes never wait for it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Companion {
+    Gateway { hold: Duration, memory_bytes: u64 },
+    Monitor(Monitor),
+}
+
+/// The settings of the host that runs Prometheus, Grafana and Alertmanager.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Monitor {
+    pub prometheus_port: u16,
+    pub grafana_port: u16,
+    pub alertmanager_port: u16,
+    /// A file on this host with the receivers of the alerts.
+    pub alertmanager_config: Option<PathBuf>,
+    /// The URLs of further Alertmanagers.
+    pub alertmanagers: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,6 +191,19 @@ impl Inventory {
         self.hosts.iter().find(|host| host.name == name)
     }
 
+    /// Returns the hosts of the nodes, and then those of the companions.
+    pub fn all_hosts(&self) -> impl Iterator<Item = &Host> {
+        self.hosts.iter().chain(&self.companions)
+    }
+
+    pub fn gateways(&self) -> impl Iterator<Item = &Host> {
+        self.companions.iter().filter(|host| host.monitor().is_none())
+    }
+
+    pub fn monitor_host(&self) -> Option<&Host> {
+        self.companions.iter().find(|host| host.monitor().is_some())
+    }
+
     pub fn host_by_id(&self, id: u32) -> Option<&Host> {
         self.hosts.iter().find(|host| host.id == id)
     }
@@ -175,7 +214,7 @@ impl Inventory {
         if let ConfigChoice::File(path) = &self.cluster.config {
             files.push(path);
         }
-        for Host { ssh, .. } in &self.hosts {
+        for Host { ssh, .. } in self.all_hosts() {
             files.extend(ssh.identity_file.iter().chain([&ssh.known_hosts]));
         }
         match self.tls.as_ref().map(|tls| &tls.certificates) {
@@ -207,10 +246,17 @@ impl Inventory {
                  by id only",
             );
         }
-        if self.hosts.iter().any(|host| host.ssh.host_keys == HostKeys::AcceptNew) {
+        if self.all_hosts().any(|host| host.ssh.host_keys == HostKeys::AcceptNew) {
             exceptions.push(
                 "host_keys = \"accept-new\": the first connection to a host accepts any host key",
             );
+        }
+        if self.gateways().any(|host| !host.listen.is_loopback()) {
+            exceptions
+                .push("`listen` of a gateway: passwords and data reach it without encryption");
+        }
+        if self.monitor_host().is_some_and(|host| !host.listen.is_loopback()) {
+            exceptions.push("`listen` of the monitor: Prometheus and Grafana ask for no password");
         }
         exceptions
     }
@@ -221,12 +267,43 @@ impl Inventory {
 }
 
 impl Host {
-    pub fn ports(&self) -> [(&'static str, u16); 3] {
-        [
-            ("client_port", self.client_port),
-            ("peer_port", self.peer_port),
-            ("http_port", self.http_port),
-        ]
+    /// Returns what the host runs. `-l kind=…` selects hosts by this word.
+    pub fn kind(&self) -> &'static str {
+        match self.companion {
+            None => "node",
+            Some(Companion::Gateway { .. }) => "gateway",
+            Some(Companion::Monitor(_)) => "monitor",
+        }
+    }
+
+    pub fn monitor(&self) -> Option<&Monitor> {
+        match &self.companion {
+            Some(Companion::Monitor(monitor)) => Some(monitor),
+            _ => None,
+        }
+    }
+
+    pub fn ports(&self) -> Vec<(&'static str, u16)> {
+        let (client, http) = (("client_port", self.client_port), ("http_port", self.http_port));
+        match &self.companion {
+            None => vec![client, ("peer_port", self.peer_port), http],
+            Some(Companion::Gateway { .. }) => vec![client, http],
+            Some(Companion::Monitor(monitor)) => vec![
+                ("prometheus_port", monitor.prometheus_port),
+                ("grafana_port", monitor.grafana_port),
+                ("alertmanager_port", monitor.alertmanager_port),
+                http,
+            ],
+        }
+    }
+
+    /// Returns the address on which the HTTP port listens. Prometheus reads a gateway through the network.
+    pub fn http_listen(&self) -> IpAddr {
+        match self.companion {
+            None => self.listen,
+            Some(Companion::Gateway { .. }) => listen_for(&self.advertise),
+            Some(Companion::Monitor(_)) => Ipv4Addr::LOCALHOST.into(),
+        }
     }
 
     pub fn client_endpoint(&self) -> String {

@@ -12,8 +12,8 @@ use config::validate::{duration, size, word};
 use config::{Problem, Problems, Role};
 
 use crate::model::{
-    Binary, Cluster, ConfigChoice, Guard, Host, Inventory, Limits, Monitoring, Ssh, Supervisor,
-    listen_for, local_path,
+    Binary, Cluster, Companion, ConfigChoice, Guard, Host, Inventory, Limits, Monitor, Monitoring,
+    Ssh, Supervisor, listen_for, local_path,
 };
 use crate::{backup, tls, validate};
 
@@ -21,7 +21,7 @@ use crate::{backup, tls, validate};
 pub(crate) struct Draft<'a> {
     pub(crate) inventory: Inventory,
     pub(crate) root: &'a Spanned,
-    /// The table of each host, in the order of `inventory.hosts`.
+    /// The table of each host, in the order of [`Inventory::all_hosts`].
     pub(crate) tables: Vec<&'a Spanned>,
     /// True if `inventory` lacks a host, because its table is invalid. Checks that count hosts are
     /// then skipped.
@@ -32,6 +32,8 @@ const PORT: RangeInclusive<i128> = 1..=65_535;
 
 /// A forged inventory with more hosts would take much memory, and its checks would take long.
 const HOSTS_MAX: usize = 100;
+/// A node answers the heartbeats of this many gateways without delay.
+const GATEWAYS_MAX: usize = 250;
 
 pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
     root.require(&["schema", "cluster", "host"]);
@@ -39,6 +41,8 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
     let mut inventory = Inventory {
         cluster: Cluster::default(),
         hosts: Vec::new(),
+        companions: Vec::new(),
+        default_gateway: default_host(folder),
         guard: Guard { spread: None, max_lag_slots: 1_000 },
         security: Default::default(),
         tls: None,
@@ -68,14 +72,21 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         let read_tls = |table: &Section<'_>| tls::read(table, |text| local_path(text, folder));
         inventory.tls = table.table("tls", read_tls).flatten();
     });
+    let mut monitor = None;
     root.table("monitoring", |table| {
         let interval = table.parsed("scrape_interval", duration);
         set(&mut inventory.monitoring.scrape_interval, interval);
+        let defaults = default_companion(&defaults, &inventory.cluster.name, "monitor");
+        let read =
+            |table: &Section<'a>| Some((read_monitor(table, &defaults, folder)?, table.content));
+        monitor = table.table("host", read).flatten();
     });
     let read_backup = |table: &Section<'_>| backup::read(table, |text| local_path(text, folder));
     inventory.backup = root.table("backup", read_backup).flatten();
-    if let Some(extra) = root.get("host").and_then(|hosts| hosts.items().get(HOSTS_MAX)) {
-        let message = format!("an inventory can have at most {HOSTS_MAX} hosts");
+    let lists = [("host", HOSTS_MAX), ("gateway", GATEWAYS_MAX)];
+    for (list, key, count_max) in lists.map(|(key, count_max)| (root.get(key), key, count_max)) {
+        let Some(extra) = list.and_then(|list| list.items().get(count_max)) else { continue };
+        let message = format!("an inventory can have at most {count_max} {key}s");
         let problem = Problem::error(&extra.span, message);
         root.findings.add(problem.hint("write one inventory for each cluster"));
         return Draft { inventory, root: root.content, tables: Vec::new(), incomplete: true };
@@ -84,8 +95,26 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         read_host(table, &defaults, folder).map(|host| (host, table.content))
     });
     let incomplete = hosts.iter().any(Option::is_none);
-    let (hosts, tables) = hosts.into_iter().flatten().unzip();
+    let (hosts, mut tables): (_, Vec<_>) = hosts.into_iter().flatten().unzip();
     inventory.hosts = hosts;
+
+    inventory.default_gateway = Host {
+        client_port: 6_379,
+        http_port: 7_383,
+        companion: Some(Companion::Gateway {
+            hold: Duration::from_secs(15),
+            memory_bytes: 1 << 30,
+        }),
+        ..default_companion(&defaults, &inventory.cluster.name, "gateway")
+    };
+    let gateways = root.tables("gateway", |table| {
+        Some((read_gateway(table, &inventory.default_gateway, folder)?, table.content))
+    });
+    inventory.security.scrape_from.extend(monitor.iter().map(|(host, _)| host.advertise.clone()));
+    for (host, table) in gateways.into_iter().flatten().chain(monitor) {
+        inventory.companions.push(host);
+        tables.push(table);
+    }
     Draft { inventory, root: root.content, tables, incomplete }
 }
 
@@ -128,6 +157,22 @@ fn default_host(folder: &Path) -> Host {
         supervisor: Supervisor::Auto,
         ssh: Ssh::new(folder.join("known_hosts")),
         limits: Limits::default(),
+        companion: None,
+    }
+}
+
+/// A companion takes `ssh` and `supervisor` from `[defaults]`. Its folders lie beside those of a node.
+fn default_companion(defaults: &Host, cluster: &str, kind: &str) -> Host {
+    let beside = |path: &Path| {
+        let name = path.file_name().unwrap_or_default().display();
+        path.with_file_name(format!("{name}-{cluster}-{kind}"))
+    };
+    Host {
+        listen: Ipv4Addr::LOCALHOST.into(),
+        deploy_dir: beside(&defaults.deploy_dir),
+        data_dir: beside(&defaults.data_dir),
+        limits: Limits::default(),
+        ..defaults.clone()
     }
 }
 
@@ -135,6 +180,11 @@ fn default_host(folder: &Path) -> Host {
 fn read_settings(table: &Section<'_>, host: &mut Host) {
     set(&mut host.client_port, table.integer("client_port", PORT));
     set(&mut host.peer_port, table.integer("peer_port", PORT));
+    read_service(table, host);
+}
+
+/// Reads the settings that nodes and companions have in common.
+fn read_service(table: &Section<'_>, host: &mut Host) {
     set(&mut host.http_port, table.integer("http_port", PORT));
     set(&mut host.deploy_dir, table.parsed("deploy_dir", validate::host_dir));
     set(&mut host.data_dir, table.parsed("data_dir", validate::host_dir));
@@ -176,6 +226,66 @@ fn read_host(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host
     let advertise = advertise.unwrap_or_else(|| address.clone());
     let listen = listen.unwrap_or_else(|| listen_for(&advertise));
     Some(Host { name, id, address, advertise, listen, ..host })
+}
+
+/// Reads the keys that gateways and the monitor have in common. The name stays empty if it is missing.
+fn read_companion(table: &Section<'_>, mut host: Host, folder: &Path) -> Option<Host> {
+    table.require(&["address"]);
+    let address = table.parsed("address", validate::address);
+    let advertise = table.parsed("advertise", validate::address);
+    let ip = |text: &str| text.parse().map_err(|_| "write an IP address of this host".to_owned());
+    set(&mut host.name, table.parsed("name", validate::host_name));
+    set(&mut host.listen, table.parsed("listen", ip));
+    host.labels = read_labels(table);
+    read_service(table, &mut host);
+    table.table("ssh", |ssh| read_ssh(ssh, &mut host.ssh, folder));
+    host.address = address?;
+    host.advertise = advertise.unwrap_or_else(|| host.address.clone());
+    Some(host)
+}
+
+fn read_gateway(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host> {
+    let mut host = defaults.clone();
+    set(&mut host.client_port, table.integer("client_port", PORT));
+    if let Some(Companion::Gateway { hold, memory_bytes }) = &mut host.companion {
+        let memory = |text: &str| match size(text)? {
+            bytes if bytes < 4 << 20 => Err("write at least 4M".to_owned()),
+            bytes => Ok(bytes),
+        };
+        set(hold, table.parsed("hold", duration));
+        set(memory_bytes, table.parsed("memory", memory));
+    }
+    let mut host = read_companion(table, host, folder)?;
+    if host.name.is_empty() {
+        // A number would change when another gateway leaves the list.
+        let is_special = |c: char| !c.is_ascii_alphanumeric() && c != '.';
+        host.name = format!("gw-{:.60}", host.address.to_lowercase().replace(is_special, "-"));
+    }
+    Some(host)
+}
+
+/// The default ports leave those of a packaged Prometheus, Grafana and Alertmanager free.
+fn read_monitor(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host> {
+    let file = |text: &str| match text.starts_with('/') {
+        true => Ok(text.into()),
+        false => Err("write the absolute path of a file on this host".to_owned()),
+    };
+    let monitor = Monitor {
+        prometheus_port: table.integer("prometheus_port", PORT).unwrap_or(7_385),
+        grafana_port: table.integer("grafana_port", PORT).unwrap_or(7_386),
+        alertmanager_port: table.integer("alertmanager_port", PORT).unwrap_or(7_387),
+        alertmanager_config: table.parsed("alertmanager_config", file),
+        alertmanagers: table.list("alertmanagers", |url| Ok(url.to_owned())).unwrap_or_default(),
+    };
+    let (name, companion) = ("monitor".to_owned(), Some(Companion::Monitor(monitor)));
+    let host = Host { name, http_port: 7_384, companion, ..defaults.clone() };
+    let host = read_companion(table, host, folder)?;
+    if host.advertise.parse::<IpAddr>().is_err() {
+        let message = "the nodes need the IP address of the monitor, to let it read their metrics";
+        let hint = "write the IP address from which this host reaches the nodes as `advertise`";
+        table.findings.add(Problem::error(&table.content.span, message).hint(hint));
+    }
+    Some(host)
 }
 
 fn read_labels(table: &Section<'_>) -> BTreeMap<String, String> {

@@ -24,15 +24,32 @@ pub struct SelectionError {
 impl Selection {
     fn admits(&self, host: &Host) -> bool {
         let named = self.names.is_empty() || self.names.contains(&host.name);
-        named && self.labels.iter().all(|(key, value)| host.labels.get(key) == Some(value))
+        let has = |(key, value): &(String, String)| {
+            host.labels.get(key) == Some(value) || (key == "kind" && value == host.kind())
+        };
+        named && self.labels.iter().all(has)
     }
 }
 
 impl Inventory {
+    /// Like [`Inventory::select_all`], but returns only the hosts of nodes.
+    pub fn select(&self, selection: &Selection) -> Result<Vec<&Host>, SelectionError> {
+        let mut hosts = self.select_all(selection)?;
+        let first = hosts[0];
+        hosts.retain(|host| host.companion.is_none());
+        if hosts.is_empty() {
+            return Err(SelectionError {
+                message: format!("{} is a {}, but this needs a node", first.name, first.kind()),
+                hint: "`paxosctl status` lists the nodes".to_owned(),
+            });
+        }
+        Ok(hosts)
+    }
+
     /// Returns the selected hosts, or all hosts if `selection` is empty. It is an error if no host
     /// matches. Otherwise a command with a misspelt name would do nothing and report success.
-    pub fn select(&self, selection: &Selection) -> Result<Vec<&Host>, SelectionError> {
-        let known: Vec<&str> = self.hosts.iter().map(|host| host.name.as_str()).collect();
+    pub fn select_all(&self, selection: &Selection) -> Result<Vec<&Host>, SelectionError> {
+        let known: Vec<&str> = self.all_hosts().map(|host| host.name.as_str()).collect();
         for name in &selection.names {
             if !known.contains(&name.as_str()) {
                 return Err(SelectionError {
@@ -44,7 +61,7 @@ impl Inventory {
                 });
             }
         }
-        let hosts: Vec<&Host> = self.hosts.iter().filter(|host| selection.admits(host)).collect();
+        let hosts: Vec<&Host> = self.all_hosts().filter(|host| selection.admits(host)).collect();
         if hosts.is_empty() {
             return Err(self.nothing_selected(selection));
         }
@@ -60,7 +77,7 @@ impl Inventory {
             format!(" among {}", selection.names.join(", "))
         };
         let known: BTreeSet<String> =
-            self.hosts.iter().flat_map(|host| host.labels.iter().map(pair)).collect();
+            self.all_hosts().flat_map(|host| host.labels.iter().map(pair)).collect();
         SelectionError {
             message: format!("no host has {}{among} in {}", wanted.join(" and "), self.origin),
             hint: if known.is_empty() {

@@ -20,6 +20,8 @@ alerting:
 scrape_configs:
   - job_name: paxos
     metrics_path: /metrics
+    # A node that does not allow this machine (scrape_from) then answers without metrics, and does not look dead.
+    params: {refusal: [comment]}
     # A node has about 600 series. A target with more than 10 000 is no node, so ignore its data.
     sample_limit: 10000
     # An attacker may control a node. It must not choose other addresses, or fill the memory.
@@ -48,6 +50,8 @@ scrape_configs:
       - action: keep
         source_labels: [__name__]
         regex: '(paxos_gateway|process)_\w+'
+      - action: labeldrop
+        regex: severity|alertname|node
     file_sd_configs:
-      - files: [gateways.yml]
+      - files: [gateways.yml, gateways/*.json]
         refresh_interval: 10s

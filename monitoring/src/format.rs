@@ -96,6 +96,15 @@ pub fn parse_harmless<T: DeserializeOwned>(json: &str) -> serde_json::Result<T> 
     T::deserialize(read_harmless_json(serde_json::from_str::<Value>(json)?)?)
 }
 
+/// Returns the first few of `count` names, such as `a, b, c and 7 more`.
+pub fn some_names(names: impl IntoIterator<Item = impl ToString>, count: usize) -> String {
+    let shown = Vec::from_iter(names.into_iter().take(3).map(|name| name.to_string()));
+    match count.saturating_sub(shown.len()) {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
 /// Returns a number with its noun, such as `1 node` or `3 nodes`.
 pub fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })

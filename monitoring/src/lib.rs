@@ -13,6 +13,7 @@
 pub mod alertmanager;
 pub mod backup;
 pub mod backup_job;
+pub mod companion;
 pub mod crash;
 pub mod date;
 pub mod exposition;

@@ -1,16 +1,17 @@
-//! The files and the command lines of Prometheus and Grafana on the operator's machine. `ctl`
-//! starts the processes.
+//! The files and the command lines of Prometheus, Grafana and Alertmanager. `paxosctl monitor`
+//! starts them on the operator's machine, and the crate `companion` on a host.
 //!
 //! ```text
 //! <dir>/prometheus/prometheus.yml, alertmanagers.json, gateways.yml, rules/*.yml, targets/<cluster>.json, data/
 //! <dir>/grafana/grafana.ini, provisioning/…, dashboards/*.json, data/
 //! ```
 
-use std::net::SocketAddr;
-use std::path::Path;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::alertmanager::{self, Alertmanager};
@@ -20,15 +21,15 @@ pub const OVERVIEW: &str = include_str!("../grafana/dashboards/cluster.json");
 /// The dashboard with all metrics.
 pub const DETAILS: &str = include_str!("../grafana/dashboards/details.json");
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     pub prometheus: SocketAddr,
     pub grafana: SocketAddr,
     pub scrape_interval: Duration,
 }
 
-/// One node whose metrics Prometheus reads, with the labels that Prometheus adds to them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// One node or gateway whose metrics Prometheus reads, with the labels that Prometheus adds to them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrapeTarget {
     pub node: String,
     pub host: String,
@@ -47,16 +48,45 @@ pub struct File {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandLine {
+    pub name: &'static str,
     /// Possible names or paths of the program. The first existing program is used.
     pub programs: &'static [&'static str],
     pub args: Vec<String>,
     pub listen: SocketAddr,
-    /// This URL returns 200 when the process is ready.
-    pub ready_url: String,
+    /// This page has the code 200 when the process is ready.
+    pub ready_path: &'static str,
     /// The page to open in the operator's browser.
     pub url: String,
     /// Tells the operator where to get the program.
     pub get_it: &'static str,
+}
+
+impl CommandLine {
+    /// Returns the first of `programs` that exists.
+    pub fn find_program(&self) -> Option<PathBuf> {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        // cron gives its jobs a PATH without this folder.
+        let folders = || std::env::split_paths(&path).chain(["/usr/local/bin".into()]);
+        // If `program` is an absolute path, `join` ignores the folder and returns this path.
+        let mut files = self.programs.iter().flat_map(|it| folders().map(move |dir| dir.join(it)));
+        // The program runs in another folder, and PATH may have relative entries.
+        std::path::absolute(files.find(|file| file.is_file())?).ok()
+    }
+
+    pub async fn is_ready(&self) -> bool {
+        let address = local(self.listen).to_string();
+        let page = crate::http::get(&address, self.ready_path, Duration::from_secs(2)).await;
+        page.is_ok_and(|page| page.code == 200)
+    }
+}
+
+/// Returns the address at which a machine reaches its own listener.
+pub fn local(listen: SocketAddr) -> SocketAddr {
+    match listen.ip() {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => (Ipv4Addr::LOCALHOST, listen.port()).into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => (Ipv6Addr::LOCALHOST, listen.port()).into(),
+        _ => listen,
+    }
 }
 
 const SCRAPE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
@@ -104,7 +134,7 @@ pub fn render(
     let replacements = [
         ("_interval: 5s", format!("_interval: {}ms", interval.as_millis())),
         ("scrape_timeout: 3s", format!("scrape_timeout: {}ms", timeout.as_millis())),
-        ("http://127.0.0.1:9090", format!("http://{}", settings.prometheus)),
+        ("http://127.0.0.1:9090", format!("http://{}", local(settings.prometheus))),
         ("/srv/grafana", grafana),
         ("monitoring/RUNBOOK.md", RUNBOOK_LINK.to_owned()),
         (
@@ -128,15 +158,30 @@ pub fn render(
 /// Returns the file with the nodes of a cluster, for Prometheus' `file_sd_configs`. If this file is
 /// removed, Prometheus stops reading the metrics of the cluster.
 pub fn targets_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
+    File {
+        path: format!("prometheus/targets/{cluster}.json"),
+        text: groups(cluster, "node", targets),
+    }
+}
+
+/// Like [`targets_file`], for the gateways of the inventory.
+pub fn gateways_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
+    File {
+        path: format!("prometheus/gateways/{cluster}.json"),
+        text: groups(cluster, "gateway", targets),
+    }
+}
+
+fn groups(cluster: &str, label_of_name: &str, targets: &[ScrapeTarget]) -> String {
     let group = |ScrapeTarget { node, host, zone, address }: &ScrapeTarget| {
-        let mut labels = json!({ "cluster": cluster, "node": node, "host": host });
+        let mut labels = json!({ "cluster": cluster, label_of_name: node, "host": host });
         if !zone.is_empty() {
             labels["zone"] = json!(zone);
         }
         json!({ "targets": [address], "labels": labels })
     };
     let groups: Value = targets.iter().map(group).collect();
-    File { path: format!("prometheus/targets/{cluster}.json"), text: format!("{groups:#}\n") }
+    format!("{groups:#}\n")
 }
 
 /// Returns the file that says where Prometheus sends alerts. It is no part of [`render`], so that
@@ -153,7 +198,7 @@ pub fn alertmanagers(dir: &Path) -> Vec<String> {
 /// Writes each file under a temporary name and renames it, so that no process reads an incomplete
 /// file. The temporary name does not end in `.json`, because Prometheus watches `*.json`.
 pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
-    for folder in ["prometheus/data", "grafana/data", "prometheus/targets"] {
+    for folder in ["prometheus/data", "grafana/data", "prometheus/targets", "prometheus/gateways"] {
         fs::create_dir_all(dir.join(folder))?;
     }
     let gateways = File {
@@ -177,6 +222,7 @@ pub fn prometheus_command(dir: &Path, settings: &Settings) -> CommandLine {
     let dir = dir.join("prometheus");
     let url = format!("http://{}", settings.prometheus);
     CommandLine {
+        name: "prometheus",
         programs: &["prometheus"],
         args: vec![
             format!("--config.file={}", dir.join("prometheus.yml").display()),
@@ -187,15 +233,42 @@ pub fn prometheus_command(dir: &Path, settings: &Settings) -> CommandLine {
             "--web.cors.origin=^$".to_owned(),
         ],
         listen: settings.prometheus,
-        ready_url: format!("{url}/-/ready"),
+        ready_path: "/-/ready",
         url,
         get_it: "Debian: apt install prometheus",
+    }
+}
+
+/// Returns settings with which Alertmanager shows the alerts, but sends them nowhere.
+pub fn alertmanager_settings_file() -> File {
+    let text = "route: {receiver: nobody}\nreceivers: [{name: nobody}]\n".to_owned();
+    File { path: "alertmanager/alertmanager.yml".to_owned(), text }
+}
+
+/// Without `config`, Alertmanager reads [`alertmanager_settings_file`].
+pub fn alertmanager_command(dir: &Path, listen: SocketAddr, config: Option<&Path>) -> CommandLine {
+    let own_config = dir.join(alertmanager_settings_file().path);
+    CommandLine {
+        name: "alertmanager",
+        programs: &["prometheus-alertmanager", "alertmanager"],
+        args: vec![
+            format!("--config.file={}", config.unwrap_or(&own_config).display()),
+            format!("--storage.path={}", dir.join("alertmanager/data").display()),
+            format!("--web.listen-address={listen}"),
+            // By default, it also listens for other Alertmanagers, on all addresses.
+            "--cluster.listen-address=".to_owned(),
+        ],
+        listen,
+        ready_path: "/-/ready",
+        url: format!("http://{listen}"),
+        get_it: "Debian: apt install prometheus-alertmanager",
     }
 }
 
 pub fn grafana_command(dir: &Path, settings: &Settings) -> CommandLine {
     let url = format!("http://{}", settings.grafana);
     CommandLine {
+        name: "grafana",
         programs: &[
             "grafana-server",
             "/usr/sbin/grafana-server",
@@ -206,7 +279,7 @@ pub fn grafana_command(dir: &Path, settings: &Settings) -> CommandLine {
             format!("--config={}", dir.join("grafana/grafana.ini").display()),
         ],
         listen: settings.grafana,
-        ready_url: format!("{url}/api/health"),
+        ready_path: "/api/health",
         url: format!("{url}/d/paxos-cluster"),
         get_it: "Debian has no package: see grafana.com/grafana/download",
     }

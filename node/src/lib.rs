@@ -38,7 +38,7 @@ pub mod wire;
 #[cfg(feature = "mutants")]
 mod rule;
 
-pub use os::program::BUILD;
+pub use os::program::{BUILD, RELEASE};
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
+use companion::Companion;
 use config::{Members, NodeConfig};
 use journal::Error::{Corrupt, Missing};
 use monitoring::crash::Position;
@@ -26,7 +27,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Run one node of a replicated key-value store that speaks the Redis protocol.
 ///
-/// Without a command, the program runs the node until it gets SIGTERM.
+/// Without a command, the program runs the node until it gets SIGTERM. With the settings that
+/// `paxosctl up` writes for a gateway or a monitor, it runs this instead.
 #[derive(Parser)]
 #[command(name = "paxos-node", version = node::VERSION)]
 struct Cli {
@@ -155,13 +157,37 @@ fn exit_code(error: &anyhow::Error) -> u8 {
     1
 }
 
+fn run_companion(companion: &Companion, verb: Option<Verb>, only_checks: bool) -> Result<()> {
+    match verb {
+        None if only_checks => say("the settings are valid"),
+        None => {
+            node::os::memory::start_purging()?;
+            companion.run(&format!("{}+{}", env!("CARGO_PKG_VERSION"), *node::RELEASE))?;
+        }
+        Some(Verb::Format) => companion.format()?,
+        Some(Verb::Identity) => say(companion.identity()?),
+        Some(Verb::Get { page }) if page == "/status" => say(&companion.status()?),
+        Some(Verb::Admin { verb, .. }) if verb == "reload" => companion.await_reload()?,
+        Some(_) => anyhow::bail!(
+            "this command needs a node, but the settings are those of a gateway or a monitor"
+        ),
+    }
+    Ok(())
+}
+
 fn run(cli: Cli) -> Result<ExitCode> {
     if let Some(Verb::Backup(BackupVerb::Check { file })) = &cli.verb {
         say(&serde_json::to_string(&backup::check(file)?)?);
         return Ok(ExitCode::SUCCESS);
     }
     let path = cli.config.context("no settings file was given: add --config PATH")?;
-    let config = NodeConfig::load(&path).context("cannot load the settings of this node")?;
+    let config = NodeConfig::load(&path).context("cannot load the settings of this node");
+    if config.is_err()
+        && let Some(companion) = Companion::load(&path)
+    {
+        return run_companion(&companion, cli.verb, cli.check).map(|()| ExitCode::SUCCESS);
+    }
+    let config = config?;
     match cli.verb {
         None if cli.check => say(&format!("{} is valid", path.display())),
         None => {

@@ -2,6 +2,7 @@
 //! this crate, so that a node accepts each certificate that `paxosctl` has accepted.
 
 mod errors;
+mod trust;
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, RootCertStore};
 
 pub use errors::{explain, explain_io, is_marked_as_ca};
+pub use trust::{client_config, roots};
 
 /// No message quotes the text, because the text may contain a private key.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -99,6 +101,11 @@ impl Key {
 pub fn pem(label: &str, der: &[u8]) -> String {
     let lines: String = der.chunks(48).map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
     format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
+}
+
+/// Returns a PEM text without its keys and comments.
+pub fn only_certificates(text: &[u8]) -> String {
+    CertificateDer::pem_slice_iter(text).flatten().map(|der| pem("CERTIFICATE", &der)).collect()
 }
 
 /// Returns when a certificate expires. rustls names this time only in the error for an expired

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use gateway_core::{Gateway, Output, SHARED_LINKS_MAX, Settings, Socket, TICK_US};
@@ -23,7 +24,7 @@ use crate::listener::{Listener, Stream};
 use crate::mistakes::{Mistake, OwnAddress};
 use crate::names::Names;
 use crate::new_links::NewLinks;
-use crate::options::Options;
+use crate::options::{Options, Update};
 use crate::os;
 use crate::report::Report;
 
@@ -134,7 +135,11 @@ impl EventLoop {
     }
 
     /// Runs until `must_stop` is set, or until the first answers of the seeds show a mistake.
-    pub(crate) fn run(mut self, must_stop: &AtomicBool) -> Result<(), Vec<Mistake>> {
+    pub(crate) fn run(
+        mut self,
+        must_stop: &AtomicBool,
+        updates: &Receiver<Update>,
+    ) -> Result<(), Vec<Mistake>> {
         tracing::info!(
             clients_max = self.client_count_max,
             "listening for clients at {}",
@@ -144,6 +149,10 @@ impl EventLoop {
         while !must_stop.load(Relaxed) {
             self.run_one_tick(&mut events);
             self.report.check_seeds(&self.gateway)?;
+            if let Ok(Update { seeds, tls }) = updates.try_recv() {
+                self.gateway.set_seeds(seeds);
+                self.tls = tls;
+            }
         }
 
         self.listeners.clear();

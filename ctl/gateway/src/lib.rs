@@ -16,7 +16,9 @@ mod pages;
 mod report;
 mod running;
 
+pub use metrics::Health;
 pub use mistakes::Mistake;
-pub use options::Options;
+pub use options::{Options, Update};
 pub use os::return_free_memory;
+pub use pages::Pages;
 pub use running::{Running, StartError, start};

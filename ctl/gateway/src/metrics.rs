@@ -1,9 +1,9 @@
 //! What the event loop publishes for other threads: its metrics, and whether it is ready.
 
 use std::sync::Mutex;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use gateway_core::{Gateway, Reason};
+use gateway_core::{Condition, Gateway, Reason};
 use monitoring::exposition::Exposition;
 use monitoring::metrics::gateway as table;
 
@@ -16,10 +16,20 @@ pub(crate) struct Metrics {
 }
 
 #[derive(Clone)]
-pub(crate) struct Health {
-    pub(crate) published_at: Instant,
+pub struct Health {
+    published_at: Instant,
     /// The error says why the gateway cannot serve.
-    pub(crate) readiness: Result<(), &'static str>,
+    pub readiness: Result<(), &'static str>,
+    pub client_count: usize,
+    /// The addresses of the serving nodes, the leader first.
+    pub nodes: Vec<String>,
+}
+
+impl Health {
+    /// Whether the event loop has not ticked for a long time.
+    pub fn has_stalled(&self) -> bool {
+        self.published_at.elapsed() > Duration::from_secs(10)
+    }
 }
 
 impl Metrics {
@@ -33,14 +43,22 @@ impl Metrics {
         for reason in Reason::ALL.map(Reason::label).into_iter().chain([TOO_MANY]) {
             exposition.counter_with(&table::CLOSED_CLIENTS, &[reason]);
         }
-        let health = Health { published_at: Instant::now(), readiness: Err("the gateway starts") };
+        let health = Health {
+            published_at: Instant::now(),
+            readiness: Err("the gateway starts"),
+            client_count: 0,
+            nodes: Vec::new(),
+        };
         Metrics { exposition, latest: Mutex::new(health) }
     }
 
     pub(crate) fn publish(&self, gateway: &Gateway, readiness: Result<(), &'static str>) {
         let figures = gateway.figures();
+        let mut serving = Vec::from_iter(gateway.conditions().filter(|(_, it)| it.serves()));
+        serving.sort_by_key(|(_, condition)| **condition != Condition::Leads);
+        let nodes = Vec::from_iter(serving.into_iter().map(|(address, _)| address.to_owned()));
         for (metric, value) in [
-            (table::SERVING_NODES, gateway.conditions().filter(|(_, it)| it.serves()).count()),
+            (table::SERVING_NODES, nodes.len()),
             (table::CLIENTS, figures.client_count),
             (table::MOVING_CLIENTS, figures.moving_count),
             (table::SHARED_LINKS, figures.shared_link_count),
@@ -55,7 +73,12 @@ impl Metrics {
             let counter = self.exposition.counter(&metric);
             counter.inc_by(count - counter.get());
         }
-        let health = Health { published_at: Instant::now(), readiness };
+        let health = Health {
+            published_at: Instant::now(),
+            readiness,
+            client_count: figures.client_count,
+            nodes,
+        };
         *self.latest.lock().expect("no holder of this lock panics") = health;
     }
 

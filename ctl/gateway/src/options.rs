@@ -43,3 +43,10 @@ impl Options {
         }
     }
 }
+
+/// The options that can change while a gateway runs. They apply to new links.
+#[derive(Debug)]
+pub struct Update {
+    pub seeds: Vec<String>,
+    pub tls: Option<Arc<rustls::ClientConfig>>,
+}

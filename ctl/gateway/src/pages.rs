@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,25 +20,30 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of HTTP connections. At this limit, a new connection closes the oldest one.
 const CONNECTIONS_MAX: usize = 32;
-/// `/healthz` fails if the event loop has not ticked for this long.
-const STALLED_AFTER: Duration = Duration::from_secs(10);
 
 /// The pages are served until this value is dropped.
-pub(crate) struct Pages {
+pub struct Pages {
     _alive: oneshot::Sender<Infallible>,
 }
 
-pub(crate) fn start(listener: std::net::TcpListener, metrics: Arc<Metrics>) -> io::Result<Pages> {
-    tracing::info!("serving /metrics, /readyz and /healthz at {}", listener.local_addr()?);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.spawn(serve(listener, metrics));
-    let (alive, dropped) = oneshot::channel();
-    let thread = std::thread::Builder::new().name("gateway-http".to_owned());
-    thread.spawn(move || runtime.block_on(dropped))?;
-    Ok(Pages { _alive: alive })
+impl Pages {
+    /// `page` returns the page for a path.
+    pub fn serve(
+        address: SocketAddr,
+        page: impl Fn(&str) -> Answer + Send + Sync + 'static,
+    ) -> io::Result<Pages> {
+        let listener = crate::os::listen(address)?;
+        tracing::info!("serving HTTP pages at {}", listener.local_addr()?);
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.spawn(serve(listener, Arc::new(page)));
+        let (alive, dropped) = oneshot::channel();
+        let thread = std::thread::Builder::new().name("gateway-http".to_owned());
+        thread.spawn(move || runtime.block_on(dropped))?;
+        Ok(Pages { _alive: alive })
+    }
 }
 
-async fn serve(listener: std::net::TcpListener, metrics: Arc<Metrics>) {
+async fn serve(listener: std::net::TcpListener, page: Arc<dyn Fn(&str) -> Answer + Send + Sync>) {
     let listener = TcpListener::from_std(listener).expect("the listener does not block");
     let mut tasks: VecDeque<JoinHandle<io::Result<()>>> = VecDeque::new();
     loop {
@@ -52,24 +58,26 @@ async fn serve(listener: std::net::TcpListener, metrics: Arc<Metrics>) {
             oldest.abort();
             let _ = oldest.await;
         }
-        let metrics = Arc::clone(&metrics);
+        let page = Arc::clone(&page);
         tasks.push_back(tokio::spawn(async move {
-            let answer = |request| std::future::ready(answer(&request, &metrics));
+            let answer = |request: Request| {
+                std::future::ready(match request.method.as_str() {
+                    "GET" | "HEAD" => page(&request.path),
+                    _ => Answer::plain(405, "these pages are read-only: use GET or HEAD\n"),
+                })
+            };
             server::serve(&mut stream, HEADER_TIMEOUT, "", answer).await
         }));
     }
 }
 
-fn answer(request: &Request, metrics: &Metrics) -> Answer {
-    if !["GET", "HEAD"].contains(&request.method.as_str()) {
-        return Answer::plain(405, "these pages are read-only: use GET or HEAD\n");
-    }
+pub(crate) fn answer(path: &str, metrics: &Metrics) -> Answer {
     let health = metrics.health();
-    match request.path.as_str() {
+    match path {
         "/metrics" => {
             Answer { status: 200, content_type: prometheus::TEXT_FORMAT, body: metrics.page() }
         }
-        "/healthz" | "/readyz" if health.published_at.elapsed() > STALLED_AFTER => {
+        "/healthz" | "/readyz" if health.has_stalled() => {
             Answer::plain(503, "the event loop of the gateway has stalled\n")
         }
         "/healthz" => Answer::plain(200, "ok\n"),

@@ -5,13 +5,16 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::mpsc::{self, Sender};
 use std::thread::{self, JoinHandle};
+
+use monitoring::http::server::Answer;
 
 use crate::event_loop::EventLoop;
 use crate::listener::Listener;
-use crate::metrics::Metrics;
+use crate::metrics::{Health, Metrics};
 use crate::mistakes::Mistake;
-use crate::options::Options;
+use crate::options::{Options, Update};
 use crate::os;
 use crate::pages::{self, Pages};
 use crate::report::Report;
@@ -33,6 +36,7 @@ pub struct Running {
     address: SocketAddr,
     metrics: Arc<Metrics>,
     must_stop: Arc<AtomicBool>,
+    updates: Sender<Update>,
     thread: Option<JoinHandle<Result<(), Vec<Mistake>>>>,
     _pages: Option<Pages>,
 }
@@ -49,8 +53,9 @@ pub fn start(options: Options) -> Result<Running, StartError> {
     let metrics = Arc::new(Metrics::new(options.memory_bytes_max));
     let mut pages = None;
     if let Some(http) = options.http {
-        let listener = os::listen(http).map_err(|error| StartError::Http(http, error))?;
-        pages = Some(pages::start(listener, Arc::clone(&metrics))?);
+        let metrics = Arc::clone(&metrics);
+        let served = Pages::serve(http, move |path| pages::answer(path, &metrics));
+        pages = Some(served.map_err(|error| StartError::Http(http, error))?);
     }
     if !address.ip().to_canonical().is_loopback() {
         tracing::warn!(
@@ -62,9 +67,11 @@ pub fn start(options: Options) -> Result<Running, StartError> {
         EventLoop::new(options, listeners, address, Report::new(Arc::clone(&metrics)))?;
     let must_stop = Arc::new(AtomicBool::new(false));
     let signal = Arc::clone(&must_stop);
-    let thread =
-        thread::Builder::new().name("gateway".to_owned()).spawn(move || event_loop.run(&signal))?;
-    Ok(Running { address, metrics, must_stop, thread: Some(thread), _pages: pages })
+    let (updates, updated) = mpsc::channel();
+    let thread = thread::Builder::new()
+        .name("gateway".to_owned())
+        .spawn(move || event_loop.run(&signal, &updated))?;
+    Ok(Running { address, metrics, must_stop, updates, thread: Some(thread), _pages: pages })
 }
 
 impl Running {
@@ -81,6 +88,21 @@ impl Running {
     /// Returns the page `/metrics`.
     pub fn metrics(&self) -> String {
         self.metrics.page()
+    }
+
+    pub fn health(&self) -> Health {
+        self.metrics.health()
+    }
+
+    /// Returns the pages by their paths, for a caller that serves them beside its own.
+    pub fn pages(&self) -> impl Fn(&str) -> Answer + use<> {
+        let metrics = Arc::clone(&self.metrics);
+        move |path| pages::answer(path, &metrics)
+    }
+
+    pub fn update(&self, update: Update) {
+        // This fails only if the gateway has ended.
+        let _ = self.updates.send(update);
     }
 
     /// Whether the gateway has given up its start. [`Running::stop`] then returns the reasons.

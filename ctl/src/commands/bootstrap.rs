@@ -27,7 +27,7 @@ pub struct Args {
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
-    let hosts = common::select(context, &inventory)?;
+    let hosts = common::select_all(context, &inventory)?;
     let keys = args.key.iter().map(|path| read_key(path)).collect::<Result<Vec<_>>>()?;
     for host in &hosts {
         let (account, deploy, data) =

@@ -34,12 +34,18 @@ pub struct Args {
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
+    let (nodes, others) = common::select_by_kind(context, &inventory)?;
+    let parallel = common::parallel(context, &inventory);
     if args.trust {
-        let hosts = common::select(context, &inventory)?
-            .into_iter()
-            .map(|host| Destination::of(&inventory, host));
-        let parallel = common::parallel(context, &inventory);
-        trust::hosts(hosts.collect(), parallel, args.replace, context).await?;
+        for hosts in [&nodes, &others].into_iter().filter(|hosts| !hosts.is_empty()) {
+            let destinations = hosts.iter().map(|host| Destination::of(&inventory, host)).collect();
+            match trust::hosts(destinations, parallel, args.replace, context).await {
+                Err(error) if error.kind == Kind::Ssh && hosts[0].companion.is_some() => {
+                    context.ui.warn(error.to_string())
+                }
+                outcome => outcome?,
+            }
+        }
         if context.global.dry_run {
             context.ui.say("dry run: no key was recorded, and the hosts were not checked");
             return Ok(());
@@ -57,11 +63,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         }
     };
     let architectures: Vec<String> = releases.keys().cloned().collect();
-    let fleet = common::connect_selected(context, &inventory).await?;
+    let fleet = common::connect(context, &inventory, &nodes).await;
     let unreached = fleet.unasked.iter().any(|error| error.kind == Kind::Ssh);
     let allows_volatile = context.global.allow.contains(&RiskKind::VolatileStorage);
-    let (found, facts) =
-        preflight::check(&inventory, &architectures, allows_volatile, &fleet).await;
+    let (found, facts) = if nodes.is_empty() {
+        Default::default()
+    } else {
+        preflight::check(&inventory, &architectures, allows_volatile, &fleet).await
+    };
     findings.extend(found);
     findings.extend(deploy::certificate_findings::findings(&inventory, &facts));
     if facts.len() == inventory.hosts.len() && findings.iter().all(|it| it.result != Outcome::Fail)
@@ -69,17 +78,17 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
         findings.extend(refusal_of_up(context, &desired, &facts));
     }
-    findings.extend(fleet.unasked.iter().map(|error| Finding {
-        node: error.host.as_deref().unwrap_or("?").to_owned(),
-        check: "ssh",
-        result: Outcome::Fail,
-        message: format!(
-            "{}: {}",
-            error.causes.join("; "),
-            Vec::from_iter(error.hints()).join("; ")
-        ),
-    }));
-    show(context, &inventory.hosts, &findings);
+    findings.extend(fleet.unasked.iter().map(|error| not_reached(error, Outcome::Fail)));
+    let mut host_count = fleet.members.len();
+    let check =
+        async |host: &Host| preflight::check_companion(&inventory, &architectures, host).await;
+    for found in deploy::fleet::in_parallel(others, parallel, check).await {
+        host_count += usize::from(found.is_ok());
+        // A machine of a program that is switched off must not stop `check && up`.
+        let result = if nodes.is_empty() { Outcome::Fail } else { Outcome::Warn };
+        findings.extend(found.unwrap_or_else(|error| vec![not_reached(&error, result)]));
+    }
+    show(context, &Vec::from_iter(inventory.all_hosts().cloned()), &findings);
     let count = |result| findings.iter().filter(|finding| finding.result == result).count();
     let (failed, warnings) = (count(Outcome::Fail), counted(count(Outcome::Warn), "warning"));
     if failed > 0 {
@@ -87,12 +96,18 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let doing = format!("{} failed, {warnings}", counted(failed, "check"));
         return Err(Error::new(kind, doing));
     }
-    let (hosts, passed) = (counted(fleet.members.len(), "host"), count(Outcome::Pass));
+    let (hosts, passed) = (counted(host_count, "host"), count(Outcome::Pass));
     let more = if context.global.verbose == 0 && !context.json() { " (-v shows them)" } else { "" };
     context
         .ui
         .say(format!("{hosts} can run the cluster; {warnings}, {passed} checks passed{more}"));
     Ok(())
+}
+
+fn not_reached(error: &Error, result: Outcome) -> Finding {
+    let message =
+        format!("{}: {}", error.causes.join("; "), Vec::from_iter(error.hints()).join("; "));
+    Finding { node: error.host.as_deref().unwrap_or("?").to_owned(), check: "ssh", result, message }
 }
 
 /// Makes the plan of `up`, so that `check` passes nothing that `up` would refuse.

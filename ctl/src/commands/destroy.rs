@@ -1,12 +1,13 @@
 use deploy::facts::AllFacts;
+use deploy::plan::companion::Order;
 use deploy::plan::{self, Plan, Quorum};
 use deploy::run::Run;
-use hosts::{Host, Inventory};
-use serde_json::Value;
+use hosts::{Host, Inventory, SshAddress};
 
 use super::stop::describe;
 use crate::apply::{Change, LockWait, apply};
 use crate::common::{self, Context};
+use crate::companions::Task;
 use crate::created;
 use crate::error::{Error, Kind, Result};
 
@@ -15,12 +16,18 @@ use crate::error::{Error, Kind, Result};
 /// The command asks you to type a phrase first; --yes is not enough. It needs all hosts of the
 /// inventory. It also removes the old data that `restore` and `recover` have set aside. To keep the
 /// data, use `stop --all`. To remove one node, use `member remove`.
+///
+/// Gateways and the monitor are removed too. With -n or --gateway, the command removes only those.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Confirm in advance, so that scripts need not type the phrase. CLUSTER is the name of the
     /// cluster.
     #[arg(long, value_name = "CLUSTER")]
     yes_destroy: Option<String>,
+    /// Only remove the gateway of a machine that has left the inventory: `[USER@]HOST[:PORT]`. If it had its
+    /// own folders, write it into the inventory again, and use -n.
+    #[arg(long, value_name = "HOST")]
+    gateway: Option<String>,
     #[command(flatten)]
     lock: LockWait,
 }
@@ -33,7 +40,16 @@ struct Destroy<'a> {
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
-    let hosts = common::select(context, &inventory)?;
+    let (hosts, others) = common::select_by_kind(context, &inventory)?;
+    let mut task = Task::new(context, &inventory, Order::Remove, "destroy");
+    task.is_confirmed = args.yes_destroy.as_ref() == Some(&inventory.cluster.name);
+    if let Some(typed) = &args.gateway {
+        common::refuse_selection(context, "--gateway names the only host of this command")?;
+        return task.run(&[&former_gateway(&inventory, typed)?]).await.finish(context, "destroy");
+    }
+    if hosts.is_empty() {
+        return task.run(&others).await.finish(context, "destroy");
+    }
     if hosts.len() < inventory.hosts.len() {
         return Err(Error::new(Kind::Guard, "cannot remove the data of only some nodes")
             .because("a voter that lost its data must never vote again under its id")
@@ -46,11 +62,25 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let destroy = Destroy { args: &args, inventory: &inventory, hosts };
     let applied = apply(context, &inventory, &fleet, &args.lock, "destroy", &destroy).await?;
     created::forget(context);
-    if applied.report(context, "destroy", Value::Null) {
+    let rest = task.run(&others).await;
+    if applied.report(context, "destroy", rest.json()) {
         let paxosctl = &context.ui.paxosctl;
         context.ui.say(format!("next: {paxosctl} up   (starts a new, empty cluster)"));
     }
-    Ok(())
+    common::except_on(rest.errors)
+}
+
+fn former_gateway(inventory: &Inventory, typed: &str) -> Result<Host> {
+    let SshAddress { user, address, port } = common::ssh_address(typed)?;
+    let mut host = inventory.default_gateway.clone();
+    host.ssh.user = user.map(str::to_owned).or(host.ssh.user);
+    host.ssh.port = port.or(host.ssh.port);
+    Ok(Host {
+        name: address.to_owned(),
+        address: address.to_owned(),
+        advertise: address.to_owned(),
+        ..host
+    })
 }
 
 impl Change for Destroy<'_> {

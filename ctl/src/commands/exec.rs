@@ -12,6 +12,8 @@ use crate::ui::Style;
 /// Run a shell command on the hosts.
 ///
 /// To select hosts, write -n or -l before the command: paxosctl exec -n n2 -- df -h
+///
+/// Gateways and the monitor get the command only if you select them, for example with -l kind=gateway.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Time limit for the command on each host.
@@ -53,7 +55,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         destination
     };
     let (hosts, parallel) =
-        (common::select(context, &inventory)?, common::parallel(context, &inventory));
+        (common::select_or_nodes(context, &inventory)?, common::parallel(context, &inventory));
     let fleet = deploy::fleet::connect(&hosts, parallel, destination).await;
     let mut errors = fleet.unasked.clone();
     let run = async |member: Member| {
@@ -80,7 +82,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 
 /// Returns the host of a `-n` flag that the user wrote after the command by mistake.
 fn misplaced<'a>(command: &'a [String], inventory: &hosts::Inventory) -> Option<&'a str> {
-    let is_host = |name: &str| inventory.hosts.iter().any(|host| host.name == name);
+    let is_host = |name: &str| inventory.all_hosts().any(|host| host.name == name);
     command.windows(2).find_map(|words| match words {
         [flag, name] if (flag == "-n" || flag == "--node") && is_host(name) => Some(&**name),
         _ => None,

@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::net::{IpAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
 use hosts::SshAddress;
@@ -13,14 +14,20 @@ const TEMPLATE: &str = include_str!("init.toml");
 /// Print an inventory: the file that lists the hosts.
 ///
 /// Example: paxosctl init 10.0.0.11 10.0.0.12 ops@10.0.0.13:8022 > mine.toml
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Args {
     /// Addresses of the hosts for ssh: `[USER@]HOST[:PORT]`.
     #[arg(required_unless_present = "from", value_name = "HOST")]
     hosts: Vec<String>,
+    /// A machine of your programs, which gets a gateway. Can be repeated.
+    #[arg(long, value_name = "HOST")]
+    gateway: Vec<String>,
+    /// The machine that runs Prometheus, and Grafana and Alertmanager if it has them.
+    #[arg(long, value_name = "HOST")]
+    monitor: Option<String>,
     /// Get a lost inventory back, from the copies that `up` has saved on these hosts:
     /// `[USER@]HOST[:PORT][/DEPLOY_DIR]`. Name at least two hosts, so that one cannot forge it.
-    #[arg(long, num_args = 1.., value_name = "HOST", conflicts_with_all = ["hosts", "name"])]
+    #[arg(long, num_args = 1.., value_name = "HOST", conflicts_with_all = ["hosts", "name", "gateway", "monitor"])]
     from: Vec<String>,
     /// Name of the cluster [default: a new one, such as cluster-3f9a1c07].
     #[arg(long, value_name = "NAME")]
@@ -70,6 +77,16 @@ fn render(args: &Args) -> Result<String> {
         let nth = seen.entry(host.address).and_modify(|count| *count += 1).or_insert(0);
         hosts += &describe(id, &host, *nth);
     }
+    for typed in &args.gateway {
+        let host = ssh_address(typed)?;
+        hosts += &format!("\n[[gateway]]\n{}", login(&host));
+        if seen.contains_key(host.address) {
+            hosts += "client_port = 7382               # the node on this machine has port 6379\n";
+        }
+    }
+    if let Some(typed) = &args.monitor {
+        hosts += &describe_monitor(&ssh_address(typed)?);
+    }
     let random = random(4)?;
     let name = args.name.clone().unwrap_or_else(|| format!("cluster-{random}"));
     Ok(TEMPLATE
@@ -82,20 +99,37 @@ fn render(args: &Args) -> Result<String> {
 /// Returns the inventory lines of a host. `nth` is the number of earlier nodes on the same machine.
 /// If there are any, the new node gets other ports and folders.
 fn describe(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
-    let mut text =
-        format!("\n[[host]]\nname = \"n{id}\"\nid = {id}\naddress = {}\n", quoted(host.address));
-    let user = host.user.map(|user| format!("user = {}", quoted(user)));
-    let port = host.port.map(|port| format!("port = {port}"));
-    let ssh: Vec<String> = user.into_iter().chain(port).collect();
-    if !ssh.is_empty() {
-        text += &format!("ssh = {{ {} }}\n", ssh.join(", "));
-    }
+    let mut text = format!("\n[[host]]\nname = \"n{id}\"\nid = {id}\n{}", login(host));
     if nth > 0 {
         let [client, peer, http] = [6_379, 7_380, 7_381].map(|port| port + 10 * nth);
         text += &format!(
             "client_port = {client}\npeer_port = {peer}\nhttp_port = {http}\n\
              deploy_dir = \"/opt/paxos-n{id}\"\ndata_dir = \"/var/lib/paxos-n{id}\"\n"
         );
+    }
+    text
+}
+
+fn describe_monitor(host: &SshAddress<'_>) -> String {
+    let mut text = format!("\n[monitoring.host]\n{}", login(host));
+    if host.address.parse::<IpAddr>().is_err()
+        && let Some(found) = (host.address, 0).to_socket_addrs().into_iter().flatten().min()
+    {
+        text += &format!(
+            "advertise = \"{}\"   # the nodes show their metrics to this address\n",
+            found.ip()
+        );
+    }
+    text + "# alertmanager_config = \"/etc/prometheus/alertmanager.yml\"   # on this host: who gets the alerts\n"
+}
+
+fn login(host: &SshAddress<'_>) -> String {
+    let mut text = format!("address = {}\n", quoted(host.address));
+    let user = host.user.map(|user| format!("user = {}", quoted(user)));
+    let port = host.port.map(|port| format!("port = {port}"));
+    let ssh: Vec<String> = user.into_iter().chain(port).collect();
+    if !ssh.is_empty() {
+        text += &format!("ssh = {{ {} }}\n", ssh.join(", "));
     }
     text
 }
@@ -110,7 +144,7 @@ mod tests {
 
     fn written(hosts: &[&str]) -> String {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
-        render(&Args { hosts, from: Vec::new(), name: None, identity_file: None }).unwrap()
+        render(&Args { hosts, ..Args::default() }).unwrap()
     }
 
     fn read(text: &str) -> hosts::Inventory {

@@ -11,6 +11,8 @@ use crate::run_cluster;
 use crate::ui::Style;
 
 /// Show the log messages of the nodes, merged by time.
+///
+/// For those of a gateway or the monitor, select it with -n, or with -l kind=gateway.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Number of newest lines to show from each node. With --grep, lines without the text are not
@@ -48,7 +50,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let nodes = common::select(context, &inventory)?.into_iter();
         return local::run(&args, nodes.map(|host| cluster.node(host.id)).collect(), context).await;
     }
-    let fleet = common::connect_selected(context, &inventory).await?;
+    let fleet =
+        common::connect(context, &inventory, &common::select_or_nodes(context, &inventory)?).await;
     let mut errors = fleet.unasked.clone();
     if args.follow && !fleet.members.is_empty() {
         context.ui.warn_all(errors);

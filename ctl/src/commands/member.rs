@@ -10,6 +10,7 @@ use std::time::Duration;
 use deploy::facts::AllFacts;
 use deploy::guard::{self, Redundancy};
 use deploy::plan::cluster_settings::{self, ClusterSettings};
+use deploy::plan::companion::Order;
 use deploy::plan::member::{self, DepartingMember};
 use deploy::plan::{DesiredState, Plan};
 use deploy::run::Run;
@@ -19,6 +20,7 @@ use super::monitor;
 use crate::apply::{self, LockWait, apply};
 use crate::cli;
 use crate::common::{self, Context};
+use crate::companions;
 use crate::error::{Error, Kind, Result};
 
 /// Change the members of the running cluster, its leader, or its shared settings.
@@ -173,6 +175,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let is_dry_run = applied.audit_id.is_none() && !applied.plan.is_empty();
     let redundancy = if is_dry_run { None } else { Some(guard::redundancy(&fleet).await) };
     monitor::follow_members(&inventory, &fleet, context).await;
+    companions::follow(context, &inventory, &fleet, Order::Follow, &change.command).await;
     let departed = applied.plan.change.as_ref().and_then(|change| change.leaves.as_ref());
     if let Some(redundancy) = redundancy.as_ref().filter(|_| !context.json()) {
         context.ui.data(change.redundancy_in_words(redundancy));

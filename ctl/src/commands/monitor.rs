@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use deploy::cluster_state;
 use deploy::fleet::Fleet;
+use deploy::render::companion::scrape_target;
 use deploy::route::{Port, Routes};
 use hosts::Inventory;
 use monitoring::alertmanager::Alertmanager;
@@ -68,7 +69,7 @@ fn alertmanagers(text: &str) -> Result<Alertmanagers, String> {
     text.split(',').map(str::parse).collect::<Result<_, String>>().map(Alertmanagers)
 }
 
-#[derive(Clone, Copy, Debug, clap::Subcommand)]
+#[derive(Debug, clap::Subcommand)]
 enum Action {
     /// Write the files of Prometheus and Grafana: list of nodes, alert rules and dashboards.
     ///
@@ -84,13 +85,17 @@ enum Action {
     /// Stop Prometheus and Grafana. Their data stays.
     Down,
     /// Show how to open the status page from this machine, if necessary through an ssh tunnel.
-    Page,
+    Page {
+        /// Open a tunnel to this program on the `[monitoring.host]` instead, until Ctrl-C.
+        #[arg(value_parser = ["grafana", "prometheus", "alertmanager"])]
+        program: Option<String>,
+    },
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let dir =
         std::path::absolute(&args.dir).map_err(common::file_error("find the folder", &args.dir))?;
-    match args.action {
+    match &args.action {
         Action::Render { .. } => {
             let inventory = common::load_inventory(context)?;
             let _lock = lock_folder(&dir).await?;
@@ -101,13 +106,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             let _lock = lock_folder(&dir).await?;
             let (settings, inventory) = render(inventory, &args, &dir, context).await?;
             let prometheus = monitor::prometheus_command(&dir, &settings);
-            let Some(program) = process::find_program(prometheus.programs) else {
+            let Some(program) = prometheus.find_program() else {
                 return Err(Error::usage("Prometheus is not installed").hint(prometheus.get_it));
             };
-            bring_up("prometheus", &dir, &program, &prometheus, context).await?;
+            bring_up(&dir, &program, &prometheus, context).await?;
             let grafana = monitor::grafana_command(&dir, &settings);
-            match process::find_program(grafana.programs) {
-                Some(program) => bring_up("grafana", &dir, &program, &grafana, context).await?,
+            match grafana.find_program() {
+                Some(program) => bring_up(&dir, &program, &grafana, context).await?,
                 None => context.ui.warn(format!(
                     "Grafana is not installed ({}); its dashboards are in {}",
                     grafana.get_it,
@@ -126,7 +131,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             ));
         }
         Action::Down => bring_down(&dir, context).await?,
-        Action::Page => {
+        Action::Page { program: Some(program) } => {
+            page::run_tunnel(context, &common::load_inventory_quietly(context)?, program).await?;
+        }
+        Action::Page { program: None } => {
             let inventory = common::load_inventory_quietly(context)?;
             page::show(context, &inventory, &common::select(context, &inventory)?).await;
         }
@@ -186,6 +194,7 @@ async fn render(
     let targets = targets(&inventory, members, &routes_for(dir, &inventory).await);
     inventory.hosts.retain(|host| members.is_none_or(|members| members.member(host.id).is_some()));
     files.extend(monitor::render(dir, &settings, &inventory.cluster.name, &targets));
+    files.push(gateways_file(dir, &inventory));
     files.extend(args.alertmanager.as_ref().map(|named| monitor::alertmanagers_file(&named.0)));
     monitor::write(dir, &files).map_err(common::folder_error(dir))?;
     // Prometheus notices a changed list of nodes by itself. It reads changed rules and intervals
@@ -230,14 +239,21 @@ fn targets(
     members: Option<&Configuration>,
     routes: &Routes,
 ) -> Vec<ScrapeTarget> {
-    let of_host = |host: &hosts::Host| ScrapeTarget {
-        node: host.name.clone(),
-        host: host.address.clone(),
-        zone: host.labels.get("zone").cloned().unwrap_or_default(),
-        address: routes.to(host),
-    };
+    let of_host = |host: &hosts::Host| scrape_target(host, routes.to(host));
     let is_member = |host: &&hosts::Host| members.is_none_or(|it| it.member(host.id).is_some());
     inventory.hosts.iter().filter(is_member).map(of_host).collect()
+}
+
+fn gateways_file(dir: &Path, inventory: &Inventory) -> monitor::File {
+    let is_private = dir.join(PRIVATE_MARK).exists();
+    let target = |host: &hosts::Host| {
+        let address = if is_private { &host.advertise } else { &host.address };
+        scrape_target(host, hosts::endpoint(address, host.http_port))
+    };
+    monitor::gateways_file(
+        &inventory.cluster.name,
+        &Vec::from_iter(inventory.gateways().map(target)),
+    )
 }
 
 /// Updates the target list of each Prometheus on this machine that monitors this cluster. Every
@@ -258,6 +274,7 @@ pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context
         let targets = targets(inventory, Some(members), &routes_for(folder, inventory).await);
         let file = monitor::targets_file(&inventory.cluster.name, &targets);
         let marked = owner.uuid_file().map_or(Ok(false), |uuid| replace_file(folder, &uuid));
+        let marked = marked.and_then(|_| replace_file(folder, &gateways_file(folder, inventory)));
         match marked.and_then(|_| replace_file(folder, &file)) {
             Ok(false) => {}
             Ok(true) => {
@@ -319,12 +336,12 @@ async fn warn_of_unreadable(inventory: &Inventory, context: &Context) {
 }
 
 async fn bring_up(
-    name: &str,
     dir: &Path,
     program: &Path,
     command: &CommandLine,
     context: &Context,
 ) -> Result<()> {
+    let name = command.name;
     let doing = format!("cannot start {name}");
     if Detached::find(dir, name).is_some() {
         context.ui.say(format!("{name} is running already: {}", command.url));
@@ -343,11 +360,8 @@ async fn bring_up(
         .map_err(|error| Error::new(Kind::Internal, doing.as_str()).because(error))?;
     context.ui.step(name, "starting");
     let deadline = tokio::time::Instant::now() + READY_WITHIN;
-    let address = command.listen.to_string();
-    let path = command.ready_url.strip_prefix(&format!("http://{address}")).unwrap_or("/");
     while matches!(child.try_wait(), Ok(None)) && tokio::time::Instant::now() < deadline {
-        let page = http::get(&address, path, Duration::from_secs(1)).await;
-        if page.is_ok_and(|page| page.code == 200) {
+        if command.is_ready().await {
             context.ui.step(name, &format!("ready: {}", command.url));
             context.ui.finish_progress();
             return Ok(());
@@ -355,7 +369,7 @@ async fn bring_up(
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     let why = match child.try_wait() {
-        Ok(None) => format!("{} has not answered within {READY_WITHIN:?}", command.ready_url),
+        Ok(None) => format!("{} has not answered within {READY_WITHIN:?}", command.url),
         _ => "the program has ended".to_owned(),
     };
     let log = process::log_file(dir, name);

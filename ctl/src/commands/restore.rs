@@ -6,6 +6,7 @@ use deploy::backup::BackupFile;
 use deploy::facts::{AllFacts, survey_all};
 use deploy::fleet::Fleet;
 use deploy::lost_members::{self, FormerCluster, LostMember, refuse_living, refuse_living_source};
+use deploy::plan::companion::Order;
 use deploy::plan::{self, DesiredState, Plan};
 use deploy::run::Run;
 use deploy::ssh::quote_path;
@@ -18,6 +19,7 @@ use crate::backup_file;
 use crate::cli;
 use crate::commands::{monitor, user};
 use crate::common::{self, Context};
+use crate::companions;
 use crate::created;
 use crate::error::{Error, Result};
 
@@ -172,6 +174,10 @@ impl Restore<'_> {
             let _ = std::fs::remove_file(backup_file::unfinished_mark(&self.file.path));
         }
         monitor::follow_members(inventory, fleet, context).await;
+        // The inventory of a drill may still list the gateways of the real cluster.
+        if !matches!(self.source, Source::MayRun) {
+            companions::follow(context, inventory, fleet, Order::Resume, self.command).await;
+        }
         if applied.report(context, self.command, json!({ "file": self.file })) {
             context.say_next("");
             user::suggest_first(context, inventory, fleet).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use deploy::differences::Key;
 use deploy::facts::AllFacts;
 use deploy::fleet::Member;
+use deploy::plan::companion::Order;
 use deploy::plan::{self, Plan, Step};
 use deploy::protocol::{Machine, TestReboot};
 use deploy::run::Run;
@@ -16,6 +17,7 @@ use hosts::{Host, Inventory};
 use crate::apply::{Change, LockWait, apply, restart_question};
 use crate::cli;
 use crate::common::{self, Context};
+use crate::companions::Task;
 use crate::error::{Error, Result};
 use crate::run_cluster;
 
@@ -78,9 +80,24 @@ async fn change(
         "start" => run_cluster::load(context, common::load_inventory)?,
         _ => (common::load_inventory(context)?, None),
     };
-    let selected = common::select(context, &inventory)?;
+    // The machines of companions belong to other programs, and a gateway works with nodes of any release.
+    let is_for_nodes =
+        boots_within.is_some() || verb == "rollback" && context.selection_flags().is_empty();
+    let (selected, others) = match is_for_nodes {
+        true => (common::select(context, &inventory)?, Vec::new()),
+        false => common::select_by_kind(context, &inventory)?,
+    };
     if let Some(cluster) = local {
         return local::run(&cluster, &selected, args.settle, context).await;
+    }
+    let order = match verb {
+        "start" => Order::Start,
+        "restart" => Order::Restart,
+        _ => Order::RollBack,
+    };
+    let task = Task { healthy_within: args.settle, ..Task::new(context, &inventory, order, verb) };
+    if selected.is_empty() {
+        return task.run(&others).await.finish(context, verb);
     }
     let fleet = common::connect_to_change(context, &inventory).await;
     let mut command = verb.to_owned();
@@ -102,10 +119,11 @@ async fn change(
     };
     let applied = apply(context, &inventory, &fleet, &args.lock, &command, &installed).await?;
     let skipped = common::of_selected(&installed.selected, applied.errors.clone());
-    if applied.report(context, verb, common::skipped_json(&skipped)) {
+    let rest = task.run(&others).await.with_skipped(skipped);
+    if applied.report(context, verb, rest.json()) {
         installed.say_what_is_next(&applied.plan, context);
     }
-    common::except_on(skipped)
+    common::except_on(rest.errors)
 }
 
 impl Change for Installed<'_> {

@@ -1,7 +1,9 @@
+mod companions;
 mod crashes;
 mod hosts_table;
 mod members_table;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -20,11 +22,12 @@ use monitoring::health::{
 use monitoring::sample::{Failure, Sample, Target};
 use monitoring::scrape::{self, Deadlines, Fallback};
 use monitoring::status::Ballot;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
+use self::companions::Companions;
 use crate::cli::{self, Format};
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
@@ -40,6 +43,8 @@ use crate::ui::{Cell, Style, View};
 ///
 /// Without -i and PAXOS_INVENTORY, the command first looks for a cluster of `paxosctl run` on this
 /// machine. So do `logs`, `call`, `user` and `start`. To select one of several, name its folder with -i.
+///
+/// Gateways and the monitor are listed below the nodes, except with --wait. They never change the exit code.
 ///
 /// Exit code 0: healthy. 12: degraded, so the cluster serves requests, but lacks redundancy, refuses
 /// writes or is slow. 5: unavailable. 6: the nodes have different data. 11: unknown, because too few
@@ -96,7 +101,7 @@ const OPTIONAL_COLUMNS: [&str; 8] =
 
 pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
-    context.ui.set_hosts(&inventory.hosts);
+    context.ui.set_hosts(&inventory);
     args.no_ssh |= local.is_some();
     let mut reader = StatusReader::new(&inventory, !args.no_ssh).await;
     let is_wide = matches!(context.global.output, Format::Wide | Format::WideJson);
@@ -104,18 +109,31 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
         return Err(Error::usage("--watch cannot show the wide output")
             .hint("run the command again without --watch, or without -o"));
     }
+    let read_others = async |within| Companions::read(&inventory, !args.no_ssh, within).await;
     if args.watch {
-        return Ok(watch(&args, context, &reader).await);
+        let others = RefCell::default();
+        let refresh = async {
+            loop {
+                others.replace(read_others(READ_WITHIN).await);
+                tokio::time::sleep(SSH_RETRY_AFTER).await;
+            }
+        };
+        return tokio::select! {
+            code = watch(&args, context, &reader, &others) => Ok(code),
+            never = refresh => never,
+        };
     }
-    let mut status = match args.wait {
-        Some(wanted) => wait(&args, wanted, context, &reader).await,
-        None => reader.once(context.global.timeout.unwrap_or(READ_WITHIN)).await,
+    let within = context.global.timeout.unwrap_or(READ_WITHIN);
+    let (mut status, mut others) = match args.wait {
+        Some(wanted) => (wait(&args, wanted, context, &reader).await, Companions::default()),
+        None => tokio::join!(reader.once(within), read_others(within)),
     };
     // The user cannot type the password within the time limit of a reading, so read again.
     if args.wait.is_none() && sudo::was_typed().await {
         reader = StatusReader::new(&inventory, true).await;
-        status = reader.once(READ_WITHIN).await;
+        (status, others) = tokio::join!(reader.once(READ_WITHIN), read_others(READ_WITHIN));
     }
+    others.add_hints(&inventory, &mut status);
     let mut details = Details::default();
     if is_wide {
         details = read_details(&args, context, &inventory, &reader).await?;
@@ -123,8 +141,8 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
         status.hints.extend(details.hints.drain(..).map(Hint::from));
     }
     match context.json() {
-        true => context.ui.json(&common::merge(json!(status), details.json)),
-        false => context.ui.data(context.ui.fit(&view(context, &status, &details.text))),
+        true => context.ui.json(&common::merge(others.json(&status), details.json)),
+        false => context.ui.data(context.ui.fit(&view(context, &status, &others, &details.text))),
     }
     let is_there = args.wait.is_some_and(|wanted| wanted.is_met_by(&status));
     Ok(if is_there { ExitCode::SUCCESS } else { status.verdict.exit_code().into() })
@@ -164,16 +182,22 @@ async fn read_details(
     })
 }
 
-async fn watch(args: &Args, context: &Context, reader: &StatusReader) -> ExitCode {
+async fn watch(
+    args: &Args,
+    context: &Context,
+    reader: &StatusReader,
+    others: &RefCell<Companions>,
+) -> ExitCode {
     let is_live = context.ui.stdout_is_live && !context.json();
     let mut said = Vec::new();
     loop {
         let began = Instant::now();
-        let status = reader.once(READ_WITHIN).await;
+        let mut status = reader.once(READ_WITHIN).await;
+        others.borrow().add_hints(&reader.logins.inventory, &mut status);
         if is_live {
-            context.ui.show_live(view(context, &status, ""));
+            context.ui.show_live(view(context, &status, &others.borrow(), ""));
         } else if context.json() {
-            context.ui.json(&status);
+            context.ui.json(&others.borrow().json(&status));
         } else {
             context.ui.data(status.headline());
             // A healthy cluster can have hints too, for example about a changed program.
@@ -231,7 +255,7 @@ fn pause(every: Duration, left: Duration, took: Duration) -> Option<Duration> {
 }
 
 /// `details` has the tables of the wide output, or is empty.
-fn view(context: &Context, status: &ClusterStatus, details: &str) -> View {
+fn view(context: &Context, status: &ClusterStatus, others: &Companions, details: &str) -> View {
     let mut view = View::default();
     let style = match status.verdict {
         Health::Healthy => Style::Good,
@@ -256,6 +280,7 @@ fn view(context: &Context, status: &ClusterStatus, details: &str) -> View {
         view.note([format!("INSECURE = {}", risks.join("; "))]);
     }
     view.verbatim(details);
+    others.show(&mut view, !details.is_empty());
     for hint in context.ui.merged(&status.hints) {
         view.text("hint: ", context.ui.complete(&hint));
     }
@@ -472,6 +497,22 @@ fn through_ssh(logins: Arc<Logins>) -> Fallback {
     })
 }
 
+async fn log_in(inventory: &Inventory, host: &Host) -> Result<Member, Failure> {
+    let mut destination = Destination::of(inventory, host);
+    // Connecting through a jump host takes longer, because it includes the login there. So use the
+    // short limit only without a jump host.
+    let ssh = &mut destination.ssh;
+    if ssh.jump.is_empty() {
+        ssh.connect_timeout = ssh.connect_timeout.min(CONNECT_WITHIN);
+    }
+    // The login outlives the time limit of a reading, because the user may be typing a password.
+    tokio::spawn(async move { Session::connect(&destination).await })
+        .await
+        .map_err(|ended| Failure::Silent(ended.to_string()))?
+        .map(|session| Member { host: Arc::new(host.clone()), session })
+        .map_err(|error| cluster_state::failed_login(&error))
+}
+
 impl Logins {
     async fn member(&self, id: u32) -> Result<Member, Failure> {
         match self.members.lock().await.get(&id) {
@@ -480,19 +521,8 @@ impl Logins {
             _ => {}
         }
         let host = self.inventory.host_by_id(id).expect("each target is a host of the inventory");
-        let mut destination = Destination::of(&self.inventory, host);
-        // Connecting through a jump host takes longer, because it includes the login there. So use the
-        // short limit only without a jump host.
-        let ssh = &mut destination.ssh;
-        if ssh.jump.is_empty() {
-            ssh.connect_timeout = ssh.connect_timeout.min(CONNECT_WITHIN);
-        }
-        // The login outlives the time limit of a reading, because the user may be typing a password.
-        let connected = tokio::spawn(async move { Session::connect(&destination).await })
-            .await
-            .map_err(|ended| Failure::Silent(ended.to_string()))?
-            .map(|session| Member { host: Arc::new(host.clone()), session })
-            .map_err(|error| (Instant::now(), cluster_state::failed_login(&error)));
+        let connected =
+            log_in(&self.inventory, host).await.map_err(|failure| (Instant::now(), failure));
         self.members.lock().await.insert(id, connected.clone());
         connected.map_err(|(_, said)| said)
     }

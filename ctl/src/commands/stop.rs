@@ -2,12 +2,14 @@ use std::collections::BTreeSet;
 
 use deploy::facts::AllFacts;
 use deploy::guard;
+use deploy::plan::companion::Order;
 use deploy::plan::{self, Goal, Plan, Quorum};
 use deploy::run::Run;
 use hosts::{Host, Inventory};
 
 use crate::apply::{Change, LockWait, apply};
 use crate::common::{self, Context};
+use crate::companions::Task;
 use crate::error::{Error, Kind, Result};
 
 /// Stop nodes, and keep their data.
@@ -17,7 +19,7 @@ use crate::error::{Error, Kind, Result};
 /// `start` or `up` starts it. If you have selected the node, `up` asks first.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// Stop the whole cluster.
+    /// Stop the whole cluster, and then its gateways and its monitor.
     #[arg(long)]
     all: bool,
     /// Stop the selected nodes even if the other nodes do not form a quorum. Then the cluster does
@@ -49,7 +51,11 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         ));
     }
     let inventory = common::load_inventory(context)?;
-    let hosts = common::select(context, &inventory)?;
+    let (hosts, others) = common::select_by_kind(context, &inventory)?;
+    let task = Task::new(context, &inventory, Order::Stop, "stop");
+    if hosts.is_empty() {
+        return task.run(&others).await.finish(context, "stop");
+    }
     // Read the state of all hosts, because the quorum check also needs the nodes that keep running.
     let fleet = common::connect_to_change(context, &inventory).await;
     // The user may not know that a selection such as `-l rack=r1` contains all hosts. So a
@@ -59,10 +65,11 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let stop = Stop { args: &args, inventory: &inventory, hosts, quorum };
     let command = format!("stop{}", if args.all { " --all" } else { &selection });
     let applied = apply(context, &inventory, &fleet, &args.lock, &command, &stop).await?;
-    if applied.report(context, "stop", common::skipped_json(&stop.skipped(&applied.errors))) {
+    let rest = task.run(&others).await.with_skipped(stop.skipped(&applied.errors));
+    if applied.report(context, "stop", rest.json()) {
         context.ui.say(format!("undo: {} start{selection}", context.ui.paxosctl));
     }
-    common::except_on(stop.skipped(&applied.errors))
+    common::except_on(rest.errors)
 }
 
 impl Stop<'_> {

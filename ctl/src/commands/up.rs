@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use deploy::facts::{self, AllFacts};
 use deploy::fleet::Fleet;
+use deploy::plan::companion::Order;
 use deploy::plan::{DesiredState, HostPlan, Plan, Step};
 use deploy::run::Run;
 use hosts::Host;
@@ -15,16 +16,20 @@ use hosts::Host;
 use crate::apply::{Change, apply, confirm_restarts};
 use crate::commands::{monitor, start, user};
 use crate::common::{self, Context};
+use crate::companions::{self, Task};
 use crate::created;
 use crate::error::{Error, Kind, Result};
 use crate::passes::{self, UpOptions};
 use saved::Saved;
 
-/// Install, start and update the nodes of the inventory.
+/// Install, start and update the nodes, gateways and monitor.
 ///
 /// The command executes only the steps that are missing, so a second run changes nothing. If
 /// running nodes must be restarted, this happens one node at a time, the leader last, and the
 /// cluster keeps its quorum.
+///
+/// Gateways and the monitor come after the nodes. A gateway with clients restarts only after a question
+/// (--allow disconnect). If some of these hosts fail, the others are done, and the exit code is 9.
 ///
 /// To try a change on one node first, select it with -n. Then run `up` again for the others.
 ///
@@ -89,18 +94,25 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     if args.new_ca {
         return authority::create(context, &inventory).map(|()| ExitCode::SUCCESS);
     }
-    let exit_code = |plan: &Plan| match args.detailed_exitcode && plan.differs() {
+    let exit_code = |differs: bool| match args.detailed_exitcode && differs {
         true => ExitCode::from(HAS_CHANGES),
         false => ExitCode::SUCCESS,
     };
     if args.finish {
-        return Ok(exit_code(&finish::run(context, &inventory, &args.options.lock).await?));
+        return Ok(exit_code(
+            finish::run(context, &inventory, &args.options.lock).await?.differs(),
+        ));
     }
     common::show_insecure(context, &inventory);
+    let (selected, mut others) = common::select_by_kind(context, &inventory)?;
     if args.plan.is_some() || args.out.is_some() {
         common::refuse_selection(context, "a saved plan cannot be limited to selected nodes")?;
+        if !std::mem::take(&mut others).is_empty() {
+            context.ui.warn(
+                "a saved plan has only the nodes; `paxosctl up` then updates gateways and monitor",
+            );
+        }
     }
-    let selected = common::select(context, &inventory)?;
     let releases = deploy::release::find(&inventory.cluster.binary)?;
     let fleet = common::connect_to_change(context, &inventory).await;
     let skip_unreachable = args.options.skip_unreachable || is_dry_run;
@@ -122,6 +134,21 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     };
     let verb = if args.no_restart { "up --no-restart" } else { "up" };
     let command = verb.to_owned() + &context.selection_flags();
+    let update_others = async || {
+        let mut members = companions::only_members(&inventory, &fleet).await;
+        // A dry run has not created the first CA.
+        members.tls.take_if(|tls| {
+            is_dry_run && tls.certificates.authority().is_some_and(|(ca, _)| !ca.exists())
+        });
+        let order = if args.no_restart { Order::Follow } else { Order::Up(&releases) };
+        let task = Task::new(context, &members, order, &command);
+        Task { healthy_within: args.options.settle, ..task }.run(&others).await
+    };
+    if up.selected.is_empty() {
+        let rest = update_others().await;
+        let code = exit_code(rest.differs());
+        return rest.finish(context, "up").map(|()| code);
+    }
     let applied = apply(context, &inventory, &fleet, &args.options.lock, &command, &up).await?;
     if inventory.backup.is_some() {
         created::record(context, &inventory);
@@ -130,8 +157,8 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     if let Some(path) = &args.out {
         saved::write(&applied.plan, path)?;
     }
-    let skipped = up.skipped(&applied.errors);
-    if applied.report(context, "up", common::skipped_json(&skipped)) {
+    let rest = update_others().await.with_skipped(up.skipped(&applied.errors));
+    if applied.report(context, "up", rest.json()) {
         context.say_next(&undo(&applied.plan, &context.selection_flags()));
         let paxosctl = &context.ui.paxosctl;
         if up.selected.len() < inventory.hosts.len() {
@@ -150,8 +177,8 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         }
     }
     user::suggest_first(context, &inventory, &fleet).await;
-    common::except_on(skipped)?;
-    Ok(exit_code(&applied.plan))
+    let code = exit_code(applied.plan.differs() || rest.differs());
+    common::except_on(rest.errors).map(|()| code)
 }
 
 impl Up<'_> {

@@ -52,7 +52,7 @@ impl Gateway {
     }
 
     pub(crate) fn http(&self) -> SocketAddr {
-        self.says("/healthz at ").parse().unwrap()
+        self.says("serving HTTP pages at ").parse().unwrap()
     }
 
     pub(crate) async fn code_of(&self, page: &str) -> u16 {

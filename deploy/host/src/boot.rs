@@ -245,7 +245,7 @@ fn change_crontab(site: &Site, has_line: bool) -> Result<()> {
     node.tool(&["crontab", "-"], &lines.map(|line| line + "\n").collect::<String>()).map(drop)
 }
 
-pub(crate) fn unit(deploy_dir: &Path, setup: &Setup, boot: Boot) -> String {
+pub(crate) fn unit(deploy_dir: &Path, account: &str, setup: &Setup, boot: Boot) -> String {
     let folders = [deploy_dir, Path::new(&setup.data_dir)];
     // ProtectHome hides /home, and PrivateTmp hides /tmp. Switch them off if the node has folders there.
     let unless_below = |roots: &[&str]| {
@@ -256,7 +256,7 @@ pub(crate) fn unit(deploy_dir: &Path, setup: &Setup, boot: Boot) -> String {
     let nofile = setup.nofile.unwrap_or(NOFILE_DEFAULT);
     let text = UNIT
         .replace("{{description}}", &setup.description)
-        .replace("{{user}}", NODE_ACCOUNT)
+        .replace("{{user}}", account)
         .replace("{{deploy_dir}}", &deploy_dir.display().to_string())
         .replace("{{data_dir}}", &setup.data_dir)
         .replace("{{final_exits}}", &FINAL_EXITS.map(|code| code.to_string()).join(" "))
@@ -290,7 +290,7 @@ mod tests {
             memory_max: Some(1 << 30),
             ..Setup::default()
         };
-        let system = unit(Path::new("/opt/paxos"), &setup, Boot::System);
+        let system = unit(Path::new("/opt/paxos"), NODE_ACCOUNT, &setup, Boot::System);
         let wanted = [
             "ExecStart=/opt/paxos/paxos-host watch /opt/paxos",
             "User=paxos",
@@ -303,8 +303,11 @@ mod tests {
             assert!(system.lines().any(|it| it == line), "{line} is not in:\n{system}");
         }
         assert!(!system.contains("{{"), "{system}");
-        assert!(unit(Path::new("/home/a/paxos"), &setup, Boot::System).contains("ProtectHome=no"));
-        let user = unit(Path::new("/opt/paxos"), &setup, Boot::User);
+        assert!(
+            unit(Path::new("/home/a/paxos"), NODE_ACCOUNT, &setup, Boot::System)
+                .contains("ProtectHome=no")
+        );
+        let user = unit(Path::new("/opt/paxos"), NODE_ACCOUNT, &setup, Boot::User);
         assert!(!user.contains("User=") && user.ends_with("WantedBy=default.target\n"), "{user}");
     }
 
@@ -323,7 +326,7 @@ mod tests {
         let path = folder.path().join("paxos-demo-n1.service");
         let setup = Setup { data_dir: "/var/lib/paxos".to_owned(), ..Setup::default() };
         // `systemd-analyze verify` fails if the account or the program does not exist on this machine.
-        let text = unit(Path::new("/opt/paxos"), &setup, Boot::System)
+        let text = unit(Path::new("/opt/paxos"), NODE_ACCOUNT, &setup, Boot::System)
             .replace("User=paxos", "User=root")
             .replace("ExecStart=/opt/paxos/paxos-host", "ExecStart=/bin/true");
         std::fs::write(&path, text).unwrap();

@@ -274,7 +274,12 @@ pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result
     let _ = fs::remove_dir(&data.path);
     install::uninstall(site)?;
     install::forget_node(site)?;
-    for name in [layout::STATE, layout::INVENTORY, layout::PRESET, layout::WIPING] {
+    if site.deploy.has(layout::COMPANION) {
+        site.deploy.remove(layout::RELEASES)?;
+    }
+    for name in
+        [layout::STATE, layout::INVENTORY, layout::PRESET, layout::WIPING, layout::COMPANION]
+    {
         site.deploy.remove(name)?;
     }
     Ok(())

@@ -13,7 +13,7 @@ use crate::account::Account;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, Readers, real_path};
 use crate::protocol::{BackupEnvironment, WriteBackupJob};
-use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Folder, NODE_ACCOUNT, Setup, TextFile};
+use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Folder, Setup, TextFile};
 use crate::site::{Site, trouble};
 use crate::state::State;
 use crate::{boot, diagnosis, digest, installation, layout, node, process, service};
@@ -150,7 +150,7 @@ fn authorize(account: &Account, keys: &[String]) -> Result<()> {
 fn prepare(site: &mut Site) -> Result<()> {
     diagnosis::refuse(site, Folder::Deploy)?;
     if site.node.is_none() {
-        site.node = Some(Account::create(NODE_ACCOUNT, false)?);
+        site.node = Some(Account::create(site.account_name, false)?);
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ pub(crate) fn own_digest() -> Result<String> {
 
 /// Stores this program with its unit for `setup`. Nothing uses them yet.
 pub(crate) fn store_own(site: &Site, setup: Setup) -> Result<Installation> {
-    let unit = boot::unit(&site.deploy.path, &setup, boot::systemd_of(site));
+    let unit = boot::unit(&site.deploy.path, site.account_name, &setup, boot::systemd_of(site));
     let own = Installation { program: own_digest()?, setup, unit };
     let (name, file) = (digest::name(&own.program), own.program_file());
     if !has_program(site, &file, &own) {

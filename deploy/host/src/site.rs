@@ -16,6 +16,7 @@ use config::owners::{Obstacle, is_of_root, obstacle};
 use crate::account::{Account, own_uid};
 use crate::failure::{Result, fail};
 use crate::files::{Dir, is_same_file};
+use crate::layout;
 use crate::protocol::{Cause, Failure, Folder, NODE_ACCOUNT, Trouble};
 
 /// The rights with which requests are answered.
@@ -36,6 +37,8 @@ pub(crate) struct Site {
     pub(crate) owner: Account,
     /// The account of the node. `None` until root has created it.
     pub(crate) node: Option<Account>,
+    /// The name of the account that root creates for this folder.
+    pub(crate) account_name: &'static str,
 }
 
 impl Site {
@@ -54,10 +57,16 @@ impl Site {
             owner = account;
         }
         let node = match owner.uid {
-            0 => Account::find(NODE_ACCOUNT).filter(|account| account.uid != 0),
+            0 => find_plain(NODE_ACCOUNT),
             _ => Some(owner.clone()),
         };
-        Ok(Site { deploy: Dir::at(&deploy_dir), data: Dir::at(&data_dir), owner, node })
+        Ok(Site {
+            deploy: Dir::at(&deploy_dir),
+            data: Dir::at(&data_dir),
+            owner,
+            node,
+            account_name: NODE_ACCOUNT,
+        })
     }
 
     /// Opens the deploy folder again, because it may have been created or removed. Refuses a folder
@@ -79,6 +88,11 @@ impl Site {
                 None => trouble(Folder::Deploy, path, Cause::NotAFolder),
             });
         }
+        let account_name = account_name(&deploy);
+        if self.is_root() && account_name != self.account_name {
+            self.account_name = account_name;
+            self.node = find_plain(account_name);
+        }
         self.deploy = deploy;
         Ok(())
     }
@@ -97,7 +111,10 @@ impl Site {
     pub(crate) fn account(&self) -> Result<&Account> {
         match &self.node {
             Some(account) => Ok(account),
-            None => fail(format!("no node is installed here: there is no account {NODE_ACCOUNT}")),
+            None => fail(format!(
+                "no node is installed here: there is no account {}",
+                self.account_name
+            )),
         }
     }
 
@@ -108,6 +125,20 @@ impl Site {
             work()
         })
     }
+}
+
+/// Each kind of companion has its own account, so that it cannot read the files of a node on its machine.
+fn account_name(deploy: &Dir) -> &'static str {
+    let mark = deploy.read(layout::COMPANION).ok().flatten().unwrap_or_default();
+    match mark.split(' ').next() {
+        Some("gateway") => "paxos-gateway",
+        Some("monitor") => "paxos-monitor",
+        _ => NODE_ACCOUNT,
+    }
+}
+
+fn find_plain(name: &str) -> Option<Account> {
+    Account::find(name).filter(|account| account.uid != 0)
 }
 
 /// Returns whether only root controls the path of the folder, and whether this path still leads to

@@ -70,7 +70,7 @@ pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
             survey.former_store_versions = StoreVersions::of_program(&program.unwrap_or_default());
         }
     }
-    for name in [layout::INVENTORY, layout::PRESET, layout::WIPING] {
+    for name in [layout::INVENTORY, layout::PRESET, layout::WIPING, layout::COMPANION] {
         survey.digests.extend(deploy.digest(name).map(|digest| (name.to_owned(), digest)));
     }
     if let Some(members) = members(site)? {

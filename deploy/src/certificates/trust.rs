@@ -8,8 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use certificate::{Chain, explain, is_marked_as_ca};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::ring::default_provider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 
@@ -21,15 +20,11 @@ pub struct Trust(pub(super) RootCertStore);
 impl Trust {
     /// Trusts the certificates in the file `ca`. Without a file, trusts the CAs of this machine.
     pub fn of(ca: Option<&Path>) -> Result<Trust> {
-        let mut roots = RootCertStore::empty();
-        let Some(path) = ca else {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            return Ok(Trust(roots));
-        };
+        let Some(path) = ca else { return Ok(Trust(certificate::roots(None))) };
         let error =
             Error::usage(format!("cannot read the certificate of the CA in {}", path.display()));
         let text = std::fs::read(path).map_err(|cause| error.clone().because(cause))?;
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&text).flatten());
+        let roots = certificate::roots(Some(&text));
         if roots.is_empty() {
             return Err(error.because("there is no certificate in PEM form"));
         }
@@ -67,10 +62,7 @@ impl Trust {
     }
 
     pub fn client_config(self) -> Arc<ClientConfig> {
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
-            .with_safe_default_protocol_versions()
-            .expect("ring supports the default versions");
-        Arc::new(builder.with_root_certificates(self.0).with_no_client_auth())
+        certificate::client_config(self.0)
     }
 
     /// Returns an error if a client that connects to any of `names` would refuse the chain.

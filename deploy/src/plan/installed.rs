@@ -29,18 +29,20 @@ pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result
 
 /// Returns the plan that restarts the nodes of `hosts`. Nodes that are down are only started.
 pub fn restart(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
-    let mut plan = plan(inventory, hosts, facts, Goal::Restarted, |host, facts| {
-        if facts.process.is_none() || facts.changed_part().is_some() {
-            return is_installed(host, facts).map(|()| vec![Step::Start]);
-        }
-        // An interrupted run may have restarted the node on trial. Confirm the trial first, because
-        // otherwise the host returns to the former release and settings.
-        let trial = facts.service.trial.as_ref().map(|_| Step::Confirm);
-        let restart = Step::Restart { because: Vec::new() };
-        Ok(trial.into_iter().chain([restart]).collect())
-    })?;
+    let mut plan = plan(inventory, hosts, facts, Goal::Restarted, restart_steps)?;
     plan.confirm_trials_of_others(hosts, facts);
     Ok(plan)
+}
+
+pub(super) fn restart_steps(host: &Host, facts: &Facts) -> Result<Vec<Step>> {
+    if facts.process.is_none() || facts.changed_part().is_some() {
+        return is_installed(host, facts).map(|()| vec![Step::Start]);
+    }
+    // An interrupted run may have restarted the node on trial. Confirm the trial first, because
+    // otherwise the host returns to the former release and settings.
+    let trial = facts.service.trial.as_ref().map(|_| Step::Confirm);
+    let restart = Step::Restart { because: Vec::new() };
+    Ok(trial.into_iter().chain([restart]).collect())
 }
 
 /// Returns the plan that gives the nodes of `hosts` the release and settings that they had
@@ -75,15 +77,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
                     "write the former values into the inventory, then run `paxosctl up`",
                 ));
         }
-        let (from, to) = (facts.runs().map(str::to_owned), former.deployment.release.clone());
-        let deploy = Step::Deploy { from, to, activation: Activation::Rollback };
-        Ok(match facts.process {
-            Some(ref node) if node.deployment.watcher != former.deployment.watcher => {
-                vec![deploy, Step::Restart { because: vec!["the former paxos-host".to_owned()] }]
-            }
-            Some(_) => vec![deploy, Step::Restart { because: Vec::new() }],
-            None => vec![deploy, Step::Start, Step::Confirm],
-        })
+        Ok(rollback_steps(facts, former))
     })?;
     if plan.is_empty() {
         return Err(Error::new(Kind::Guard, "cannot return to the former release")
@@ -109,6 +103,18 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     }
     plan.confirm_trials_of_others(hosts, facts);
     Ok(plan)
+}
+
+pub(super) fn rollback_steps(facts: &Facts, former: &Former) -> Vec<Step> {
+    let (from, to) = (facts.runs().map(str::to_owned), former.deployment.release.clone());
+    let deploy = Step::Deploy { from, to, activation: Activation::Rollback };
+    match facts.process {
+        Some(ref node) if node.deployment.watcher != former.deployment.watcher => {
+            vec![deploy, Step::Restart { because: vec!["the former paxos-host".to_owned()] }]
+        }
+        Some(_) => vec![deploy, Step::Restart { because: Vec::new() }],
+        None => vec![deploy, Step::Start, Step::Confirm],
+    }
 }
 
 /// Returns an error if the nodes of `hosts` would have different releases or settings after a
@@ -141,7 +147,7 @@ fn same_version<'a>(
 }
 
 /// Returns whether an interrupted rollback has left the node on trial.
-fn is_under_way(facts: &Facts) -> bool {
+pub(super) fn is_under_way(facts: &Facts) -> bool {
     facts.service.trial.as_ref().is_some_and(|trial| trial.is_rollback)
 }
 
@@ -181,7 +187,7 @@ fn split_settings(settings: &str) -> (String, String) {
 
 /// Returns the release and settings to which a rollback would return. `None` if the node uses
 /// them already, or if the release is no longer on the host.
-fn way_back(facts: &Facts) -> Option<&Former> {
+pub(super) fn way_back(facts: &Facts) -> Option<&Former> {
     let former = facts.former.as_ref()?;
     let is_present = facts.current.as_ref() == Some(&former.deployment);
     (!is_present && facts.releases.contains(&former.deployment.release)).then_some(former)
@@ -200,7 +206,7 @@ pub(super) fn is_installed(host: &Host, facts: &Facts) -> Result<()> {
             .hint("run the interrupted command again; `paxosctl status` names it"));
     }
     if !facts.has_settings() {
-        return Err(error("no node is installed on this host"));
+        return Err(error(&format!("no {} is installed on this host", host.kind())));
     }
     if let Some(part) = facts.changed_part() {
         return Err(error(&format!(

@@ -19,6 +19,7 @@ use crate::{certificates, diagnosis, layout};
 /// The operator allows each kind separately, so a script that expects one risk takes no other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RiskKind {
+    Disconnect,
     EmptyCluster,
     Lockout,
     LessSecurity,
@@ -31,6 +32,7 @@ pub enum RiskKind {
 }
 
 config::words!(RiskKind {
+    Disconnect = "disconnect",
     EmptyCluster = "empty-cluster",
     Lockout = "lockout",
     LessSecurity = "less-security",

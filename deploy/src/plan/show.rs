@@ -31,9 +31,7 @@ impl Plan {
                  {version} on"
             ));
         }
-        for Risk { kind, effect, .. } in &self.risks {
-            lines.push(format!("! this plan {effect} (--allow {kind})"));
-        }
+        lines.extend(self.risks.iter().map(Risk::line));
         lines
     }
 
@@ -54,6 +52,7 @@ impl Plan {
                 Goal::Inventory if self.hosts.iter().any(|host| host.stays_out) => {
                     "The hosts of all members match the inventory"
                 }
+                Goal::Inventory if self.has_companions => "The nodes match the inventory",
                 Goal::Inventory => "The hosts match the inventory",
             };
             return format!("No changes. {why}.");
@@ -109,6 +108,12 @@ impl Plan {
             count("node", &HostPlan::restarts),
             count("leader transfer", &moves_leader),
         )
+    }
+}
+
+impl Risk {
+    pub(super) fn line(&self) -> String {
+        format!("! this plan {} (--allow {})", self.effect, self.kind)
     }
 }
 

@@ -15,6 +15,8 @@ use crate::backup::BackupFile;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case", tag = "step")]
 pub enum Step {
+    /// Mark the folder as that of a gateway or a monitor. The mark selects the account of the process.
+    Claim,
     /// Copy a release (a version of the node's program) to a host that does not have it.
     Upload { release: String, bytes: u64 },
     /// Move the data of the host's former node into a separate folder.
@@ -120,6 +122,7 @@ impl Step {
     pub fn words(&self) -> Words {
         let words = |sign, title, text: &str| Words { sign, text: text.to_owned(), title };
         match self {
+            Step::Claim => words('+', "prepare the hosts", "prepare the folders"),
             Step::Upload { release, bytes } => words(
                 '+',
                 "copy releases",

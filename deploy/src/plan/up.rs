@@ -84,6 +84,7 @@ pub(super) fn host_plan(
     uuid: &str,
     lives: bool,
 ) -> Result<HostPlan> {
+    let is_node = host.companion.is_none();
     let release = desired.releases.get(&facts.arch).ok_or_else(|| {
         let have: Vec<&str> = desired.releases.keys().map(String::as_str).collect();
         Error::usage("there is no paxos-node program for this host")
@@ -95,8 +96,12 @@ pub(super) fn host_plan(
             ))
             .hint(crate::release::FOR_BOTH_PROCESSORS)
     })?;
-    let node_toml = render::node_toml(desired.inventory, host, uuid)?
-        + &certificates::table(desired.inventory, host, facts.tls.as_ref())?;
+    let node_toml = if is_node {
+        render::node_toml(desired.inventory, host, uuid)?
+            + &certificates::table(desired.inventory, host, facts.tls.as_ref())?
+    } else {
+        render::companion::settings_toml(desired.inventory, host)?
+    };
     let (settings, access) = config::split_node_toml(&node_toml);
     let name = release.name();
     let settings = digest::name(&digest::of_bytes(settings.as_bytes())).to_owned();
@@ -111,7 +116,8 @@ pub(super) fn host_plan(
         steps.push(Step::Upload { release: name.to_owned(), bytes: release.bytes });
     }
     // A trial needs the present files, to return to them. If they are lost, plan `Stop` and `Start`.
-    let has_lost_files = facts.process.is_some() && !facts.has_settings();
+    let has_lost_files =
+        facts.process.is_some() && (!facts.has_settings() || !is_node && facts.data == Data::Blank);
     // If the former IPv4 addresses are gone, the nodes find each other only after all of them listen
     // on IPv6. Restarts one by one would never find a leader.
     let is_alone = |status: &NodeStatus| status.leader.is_none() || status.alone.is_some();
@@ -127,7 +133,7 @@ pub(super) fn host_plan(
     if facts.data == Data::Blank {
         steps.push(Step::Format);
     }
-    if !facts.files.contains_key("members.toml") {
+    if is_node && !facts.files.contains_key("members.toml") {
         steps.push(if lives { Step::WriteCurrentMembers } else { Step::WriteInitialMembers });
     }
     let running = facts.process.as_ref().filter(|_| !stops);
@@ -164,7 +170,8 @@ pub(super) fn host_plan(
         || facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes()))
     {
         // A node that does not answer cannot reload, but reads the file at its restart.
-        let reloads = running.is_some() && (facts.status.is_some() || because.is_empty());
+        let answers = facts.status.is_some() || facts.companion.is_some();
+        let reloads = running.is_some() && (answers || because.is_empty());
         steps.push(Step::WriteAccess { reloads });
     }
     // An interrupted run may have restarted the node on trial.
@@ -177,9 +184,9 @@ pub(super) fn host_plan(
     } else if !because.is_empty() {
         steps.push(Step::Restart { because });
     }
-    steps.extend(backups::step(desired.inventory, facts)?);
-    if lacks_copy(desired.inventory, facts)? {
-        steps.push(Step::CopyInventory);
+    if is_node {
+        steps.extend(backups::step(desired.inventory, facts)?);
+        steps.extend(lacks_copy(desired.inventory, facts)?.then_some(Step::CopyInventory));
     }
     Ok(HostPlan {
         steps,
@@ -194,12 +201,13 @@ pub(super) fn host_plan(
 /// Returns whether a node that is down could run with its present release and settings, if the
 /// trial of `node_toml` fails.
 fn can_return(host: &Host, facts: &Facts, node_toml: &str) -> bool {
+    let is_same_member = facts.files.contains_key(layout::MEMBERS)
+        && facts.values.is_same_node(&Values::parse(node_toml));
     facts.identity().is_some()
         && facts.has_settings()
-        && facts.files.contains_key(layout::MEMBERS)
         && !facts.has_changed_program()
         && !facts.has_changed_settings()
-        && facts.values.is_same_node(&Values::parse(node_toml))
+        && (is_same_member || host.companion.is_some())
         && preconditions::has_data_dir_of(host, facts)
 }
 

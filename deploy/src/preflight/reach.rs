@@ -97,7 +97,7 @@ pub(crate) async fn connect_from_here(targets: Vec<Target>) -> Vec<Connection> {
     connected.expect("an attempt to connect does not panic")
 }
 
-fn target(address: String, attempts: usize) -> Target {
+pub(super) fn target(address: String, attempts: usize) -> Target {
     Target { address, attempts, reads_status: false }
 }
 

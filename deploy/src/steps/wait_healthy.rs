@@ -49,6 +49,13 @@ pub(crate) async fn wait(
     steady_for: Duration,
     which: impl Fn(&hosts::Host) -> bool,
 ) -> Result<Vec<NodeStatus>> {
+    if let [member] = &run.fleet.members[..]
+        && member.host.companion.is_some()
+    {
+        return super::companion::wait(run, member, deadline, steady_for)
+            .await
+            .map(|()| Vec::new());
+    }
     let (mut goal, mut healthy_since) = (None, None);
     let (mut said, mut said_at, mut connected) = (String::new(), Instant::now(), Instant::now());
     loop {

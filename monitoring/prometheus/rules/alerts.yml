@@ -397,3 +397,29 @@ groups:
           summary: "{{ $labels.cluster }}: fault `{{ $labels.kind }}` is injected into {{ $labels.node }} on purpose"
           description: "A test or an operator has started this fault. It may slow clients down and cause other alerts. It ends by itself. The runbook has the command that ends it at once."
           runbook_url: "monitoring/RUNBOOK.md#paxoschaosactive"
+
+  - name: paxos-gateways
+    rules:
+      - alert: PaxosGatewayDown
+        expr: up{job="paxos-gateway"} == 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} is down"
+          description: "Programs on this machine cannot reach the cluster. `paxosctl status` shows the state of the gateway."
+          runbook_url: "monitoring/RUNBOOK.md#paxosgatewaydown"
+
+      - alert: PaxosGatewayReachesNoNode
+        # The labels come from `up`, so that a gateway chooses none. Without a leader, another alert fires.
+        expr: |
+          up{job="paxos-gateway"}
+            and on (job, instance)
+          paxos_gateway_serving_nodes == 0
+            unless on (cluster)
+          cluster:paxos_is_leader:max == 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} reaches no node"
+          description: "Its clients wait, and then get CLUSTERDOWN. If `paxosctl status` says that the cluster serves, check the network of this machine."
+          runbook_url: "monitoring/RUNBOOK.md#paxosgatewayreachesnonode"

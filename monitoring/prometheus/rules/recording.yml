@@ -29,7 +29,7 @@ groups:
                 (paxos_configuration_number == on (cluster) group_left () max by (cluster) (paxos_configuration_number))
               )
             or
-              0 * cluster:up:sum
+              cluster:up:sum == 0
           )
           - on (cluster)
           (floor(cluster:paxos_voters:max / 2) + 1)

@@ -15,6 +15,8 @@ pub const SEND_WITHIN: Duration = Duration::from_secs(5);
 pub struct Request {
     pub method: String,
     pub path: String,
+    /// The part of the URL behind `?`.
+    pub query: String,
     /// The hosts for which the request is meant (`Host`), and whose web page sends it (`Origin`).
     pub hosts: Vec<String>,
 }
@@ -117,8 +119,9 @@ pub fn parse(head: &[u8]) -> Option<Request> {
             _ => {}
         }
     }
+    let query = target.split_once('?').map_or("", |(_, query)| query).to_owned();
     // Each host takes time to check, and a valid request has one `Host` and at most one `Origin`.
-    (hosts.len() <= 2).then_some(Request { method, path, hosts })
+    (hosts.len() <= 2).then_some(Request { method, path, query, hosts })
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ pub static BUILD: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// The beginning of the digest of this program. The first use reads the whole program.
-pub(crate) static RELEASE: LazyLock<String> = LazyLock::new(|| {
+pub static RELEASE: LazyLock<String> = LazyLock::new(|| {
     release_name(Path::new("/proc/self/exe")).unwrap_or_else(|| crate::GIT_SHA.to_owned())
 });
 

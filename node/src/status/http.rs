@@ -175,6 +175,10 @@ impl Pages {
         if ["/metrics", "/status", "/cluster", "/history"].contains(&path)
             && let Some(refusal) = self.refusal(from, &request)
         {
+            // Prometheus would take a node that answers with an error for dead. It ignores a comment.
+            if path == "/metrics" && request.query == "refusal=comment" {
+                return Answer::plain(200, format!("# {refusal}"));
+            }
             return Answer::plain(403, refusal);
         }
         match path {

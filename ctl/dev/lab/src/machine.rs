@@ -32,11 +32,13 @@ struct Account {
 }
 
 /// The accounts besides root. Test hosts cannot create accounts, because their `/etc` is read-only.
-const ACCOUNTS: [Account; 4] = [
+const ACCOUNTS: [Account; 6] = [
     // A login without root rights.
     Account { name: "ops", id: 4242, is_login: true, password_hash: "*" },
-    // The account that `paxosctl` would create.
+    // The accounts that `paxosctl` would create.
     Account { name: "paxos", id: 4243, is_login: false, password_hash: "*" },
+    Account { name: "paxos-gateway", id: 4251, is_login: false, password_hash: "*" },
+    Account { name: "paxos-monitor", id: 4252, is_login: false, password_hash: "*" },
     // The login of a cloud server: its sudo needs no password.
     Account { name: "ubuntu", id: 4244, is_login: true, password_hash: "*" },
     // A login whose sudo needs a password.

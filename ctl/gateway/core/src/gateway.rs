@@ -90,6 +90,11 @@ impl Gateway {
         }
     }
 
+    /// Replaces [`Settings::seeds`]. No client moves because of this.
+    pub fn set_seeds(&mut self, seeds: Vec<String>) {
+        self.shared.nodes.set_seeds(seeds);
+    }
+
     /// Sends the commands that have waited for others, so that they can share a link.
     pub fn flush(&mut self) {
         self.shared_links.flush(&mut self.clients, &mut self.shared);

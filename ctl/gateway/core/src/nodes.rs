@@ -42,6 +42,8 @@ struct Node {
     /// Whether the user has named this address. The gateway keeps such an address, even if no
     /// member has it.
     is_seed: bool,
+    /// Whether an operator has named this address while the gateway ran.
+    is_new_seed: bool,
     /// The id of the member that last answered at this address.
     id: Option<u32>,
     condition: Condition,
@@ -87,10 +89,22 @@ impl Nodes {
         nodes
     }
 
+    pub(crate) fn set_seeds(&mut self, seeds: Vec<String>) {
+        for node in self.by_key.values_mut() {
+            node.is_seed = seeds.contains(&node.address);
+        }
+        for address in seeds {
+            if self.by_key.values().all(|node| node.address != address) {
+                self.add(address, true);
+            }
+        }
+    }
+
     fn add(&mut self, address: String, is_seed: bool) {
         let node = Node {
             address,
             is_seed,
+            is_new_seed: is_seed && self.tick > 0,
             id: None,
             condition: Condition::Unknown,
             socket: None,
@@ -227,9 +241,9 @@ impl Nodes {
         let mut answering = self.by_key.values().filter(|node| {
             node.condition.answers() || matches!(node.condition, Condition::OtherCluster { .. })
         });
-        // At least one of these addresses must have had our cluster before. Otherwise the user may
-        // just have named a wrong address.
-        let is_replaced = answering.clone().any(|node| node.id.is_some())
+        // At least one of these addresses must have had our cluster before, or must be new. Otherwise
+        // the user may just have named a wrong address at the start.
+        let is_replaced = answering.clone().any(|node| node.id.is_some() || node.is_new_seed)
             && answering.all(|node| node.condition == successor);
         if is_replaced {
             self.cluster = None;

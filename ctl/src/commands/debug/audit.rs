@@ -19,7 +19,8 @@ const BROKEN_OFF: &str = "broken off";
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory_quietly(context)?;
-    let fleet = common::connect_selected(context, &inventory).await?;
+    let fleet =
+        common::connect(context, &inventory, &common::select_or_nodes(context, &inventory)?).await;
     let mut errors = fleet.unasked.clone();
     let (found, failed) = fleet
         .gather(|member| async move {

@@ -23,7 +23,8 @@ pub enum Action {
 
 pub async fn run(action: Action, context: &Context) -> Result<()> {
     let inventory = common::load_inventory_quietly(context)?;
-    let fleet = common::connect_selected(context, &inventory).await?;
+    let fleet =
+        common::connect(context, &inventory, &common::select_or_nodes(context, &inventory)?).await;
     let mut errors = fleet.unasked.clone();
     let look = |member: Member| async move { lock::look(&member).await };
     let (found, failed) = fleet.gather(look).await;

@@ -81,12 +81,21 @@ fn add_logins(inventory: &mut Table, named: &[Destination]) {
         let options = ["user", "port", "identity_file"].into_iter().zip(values);
         Value::Table(options.filter_map(|(name, value)| Some((name.into(), value?))).collect())
     };
-    let hosts = inventory.get_mut("host").and_then(Value::as_array_mut).into_iter().flatten();
-    for host in hosts.filter_map(Value::as_table_mut) {
+    for host in tables_with_ssh(inventory).filter(|table| table.contains_key("address")) {
         let address = host.get("address").and_then(Value::as_str);
         let typed = named.iter().find(|it| Some(&*it.address) == address).unwrap_or(&named[0]);
         host.insert("ssh".into(), options(&typed.ssh));
     }
+}
+
+/// Returns `[defaults]`, and the tables of all kinds of hosts.
+fn tables_with_ssh(inventory: &mut Table) -> impl Iterator<Item = &mut Table> {
+    let tables = inventory.iter_mut().flat_map(|(name, value)| match (name.as_str(), value) {
+        (_, Value::Array(hosts)) => hosts.iter_mut().collect(),
+        ("monitoring", value) => Vec::from_iter(value.get_mut("host")),
+        (_, value) => vec![value],
+    });
+    tables.filter_map(Value::as_table_mut)
 }
 
 /// Reads a `place`, which is `[USER@]HOST[:PORT][/DEPLOY_DIR]`.
@@ -143,14 +152,8 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
     };
     keep_only(inventory.get_mut("cluster"), &["name", "config"]);
     keep_only(inventory.get_mut("security"), &["peers", "clients", "scrape_from"]);
-    for (name, value) in &mut inventory {
-        let tables = match (name.as_str(), value) {
-            ("host", Value::Array(hosts)) => hosts.iter_mut().collect(),
-            (_, value) => vec![value],
-        };
-        for table in tables {
-            keep_only(table.as_table_mut().and_then(|it| it.remove("ssh")).as_mut(), &[]);
-        }
+    for table in tables_with_ssh(&mut inventory) {
+        keep_only(table.remove("ssh").as_mut(), &[]);
     }
     // This table names a command for all hosts, and a file of this machine that they get.
     left_out.extend(inventory.remove("backup").map(|_| "backup".to_owned()));

@@ -3,12 +3,15 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
+use deploy::companions::{self, Report};
 use deploy::fleet::in_parallel;
+use deploy::render::companion::monitor_settings;
 use deploy::route::{Port, Routes};
 use hosts::{Host, Inventory};
 use monitoring::http;
 
-use crate::common::Context;
+use crate::common::{self, Context};
+use crate::error::{Error, Kind, Result};
 
 /// The first local port to try for the tunnel. `paxosctl run` uses the ports from 7379.
 const TUNNEL_PORT: u16 = 17_381;
@@ -38,7 +41,10 @@ pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
     }
     let local = free_local_address();
     context.ui.say(format!("status page: http://{local}/ while this tunnel runs:"));
-    context.ui.say(format!("  {}", deploy::tunnel::command(host, local)));
+    context.ui.say(format!(
+        "  {}",
+        deploy::tunnel::command(host, local, (host.listen, host.http_port).into())
+    ));
     if let Access::Refused(own) = access {
         let mut list = inventory.security.scrape_from.clone();
         list.push(own.to_string());
@@ -47,6 +53,36 @@ pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
              and run `paxosctl up`. No node restarts:\n  scrape_from = {list:?}"
         ));
     }
+}
+
+/// Forwards a local port to a program of the monitor, until Ctrl-C.
+pub async fn run_tunnel(context: &Context, inventory: &Inventory, program: &str) -> Result<()> {
+    let doing = format!("cannot open {program}");
+    let Some((host, monitor)) = inventory.monitor_host().and_then(|it| Some((it, it.monitor()?)))
+    else {
+        return Err(Error::usage(doing)
+            .because("the inventory has no [monitoring.host]")
+            .hint("`paxosctl monitor up` runs Prometheus and Grafana on this machine"));
+    };
+    let report =
+        companions::read_through_ssh(&companions::connect(inventory, host).await?.members[0])
+            .await?;
+    if !matches!(report, Report::Running(status) if status.programs.iter().any(|it| it == program))
+    {
+        let error =
+            Error::new(Kind::Remote, doing).on(&*host.name).because("it does not run on this host");
+        return Err(error.hint("`paxosctl status` shows the reason"));
+    }
+    let commands = monitor_settings(inventory, host, monitor).commands(&host.data_dir);
+    let command = commands.iter().find(|it| it.name == program).expect("clap has checked the name");
+    let local = free_local_address();
+    let url = command.url.replace(&command.listen.to_string(), &local.to_string());
+    context.ui.say(format!("{program}: {url} while this tunnel runs; Ctrl-C ends it"));
+    let tunnel = format!("exec {}", deploy::tunnel::command(host, local, command.listen));
+    let mut ssh = tokio::process::Command::new("sh");
+    let status = ssh.args(["-c", &tunnel]).kill_on_drop(true).status().await;
+    let status = status.map_err(common::internal("run ssh"))?;
+    Err(Error::new(Kind::Ssh, "the tunnel has ended").on(&*host.name).because(status))
 }
 
 async fn access(address: &str) -> Access {

@@ -84,17 +84,6 @@ fn mark_name(name: &str) -> String {
     format!("{name}.running")
 }
 
-/// Returns the first program that exists. An entry is a path, or a name to search in PATH.
-pub(super) fn find_program(programs: &[&str]) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    // If `program` is an absolute path, `join` ignores the folder and returns this path.
-    let mut files = programs
-        .iter()
-        .flat_map(|program| std::env::split_paths(&path).map(move |folder| folder.join(program)));
-    // The program runs in another folder, and PATH may have relative entries.
-    std::path::absolute(files.find(|file| file.is_file())?).ok()
-}
-
 pub(super) fn log_file(dir: &Path, name: &str) -> PathBuf {
     dir.join(format!("{name}.log"))
 }
@@ -107,7 +96,7 @@ mod tests {
     async fn process_is_found_and_stopped_by_its_mark() {
         let dir = tempfile::tempdir().unwrap();
         assert!(Detached::find(dir.path(), "watcher").is_none());
-        let program = find_program(&["sleep"]).expect("coreutils");
+        let program = PathBuf::from("sleep");
         let mut child = Detached::start(dir.path(), "watcher", &program, &["600".into()]).unwrap();
         let found = Detached::find(dir.path(), "watcher").unwrap();
         assert!(Detached::find(dir.path(), "other").is_none());

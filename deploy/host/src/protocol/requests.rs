@@ -26,6 +26,7 @@ pub enum TextFile {
     Preset,
     History,
     Wiping,
+    Companion,
 }
 
 impl TextFile {
@@ -36,6 +37,7 @@ impl TextFile {
             TextFile::Preset => layout::PRESET,
             TextFile::History => layout::HISTORY,
             TextFile::Wiping => layout::WIPING,
+            TextFile::Companion => layout::COMPANION,
         }
     }
 }

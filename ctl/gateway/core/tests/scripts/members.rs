@@ -87,3 +87,19 @@ fn command_that_silences_each_node_for_a_second_moves_only_once() {
         assert_eq!(stage.is_closed(link), must_move);
     }
 }
+
+#[test]
+fn new_seeds_lead_to_a_cluster_that_was_restored_on_other_machines() {
+    let mut stage = Stage::new(&["n1"]);
+    stage.set_members(&[4, 5, 6]);
+    for status in stage.nodes.values_mut() {
+        status.cluster_uuid = "restored".into();
+    }
+    stage.pass(2 * HOLD_TICKS);
+    assert!(!stage.gateway.is_ready());
+    stage.gateway.set_seeds(vec!["n4".into()]);
+    stage.pass(10);
+    let addresses = Vec::from_iter(stage.gateway.conditions().map(|(address, _)| address));
+    assert_eq!(addresses, ["n4", "n5", "n6"]);
+    assert!(stage.gateway.is_ready());
+}

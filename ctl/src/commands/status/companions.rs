@@ -1,0 +1,220 @@
+//! The gateways and the monitor in `paxosctl status`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use deploy::companions::{Report, read_directly, read_through_ssh};
+use deploy::fleet::in_parallel;
+use deploy::render;
+use hosts::{Host, Inventory};
+use monitoring::companion::Status;
+use monitoring::format::{counted, harmless, some_names};
+use monitoring::health::{ClusterStatus, State};
+use monitoring::sample::Failure;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use super::{SHOW_WITHIN, log_in};
+use crate::ui::{Cell, Style, View};
+
+const COLUMNS: [&str; 5] = ["GATEWAY", "STATE", "RELEASE", "CLIENTS", "NODE"];
+/// With more gateways, those in the same state share a row.
+const ROWS_MAX: usize = 8;
+
+#[derive(Default)]
+pub(super) struct Companions(Vec<Reading>);
+
+struct Reading {
+    host: Host,
+    report: Result<Report, Failure>,
+    /// The node of a gateway's new clients.
+    node: Option<String>,
+}
+
+impl Companions {
+    pub(super) async fn read(
+        inventory: &Inventory,
+        with_ssh: bool,
+        within: Duration,
+    ) -> Companions {
+        let logins = Semaphore::new(inventory.max_parallel);
+        let ask = async |host: &Host| {
+            if let Some(report) = read_directly(inventory, host).await {
+                return Ok(report);
+            }
+            if !with_ssh {
+                return Err(Failure::Silent("it cannot be read without ssh".to_owned()));
+            }
+            let _permit = logins.acquire().await;
+            let report = read_through_ssh(&log_in(inventory, host).await?).await;
+            report.map_err(|error| Failure::Silent(error.to_string()))
+        };
+        let read = async |host: &Host| {
+            let report = tokio::time::timeout(within.saturating_sub(SHOW_WITHIN), ask(host)).await;
+            let report =
+                report.unwrap_or_else(|_| Err(Failure::Silent("no answer in time".to_owned())));
+            let mut reading = Reading { host: host.clone(), report, node: None };
+            let name = |address: &String| {
+                let node = inventory.hosts.iter().find(|node| node.client_endpoint() == *address);
+                node.map_or_else(|| harmless(address), |node| node.name.clone())
+            };
+            reading.node = reading.status().and_then(|status| status.nodes.first()).map(name);
+            reading
+        };
+        let hosts = &inventory.companions;
+        Companions(in_parallel(hosts.iter().collect(), hosts.len(), read).await)
+    }
+
+    pub(super) fn add_hints(&self, inventory: &Inventory, cluster: &mut ClusterStatus) {
+        let mut members = inventory.clone();
+        let is_out = |host: &Host| {
+            cluster.rows.iter().any(|row| row.id == host.id && row.state == State::NonMember)
+        };
+        members.hosts.retain(|host| !is_out(host));
+        let hints =
+            Vec::from_iter(self.0.iter().flat_map(|reading| reading.hints(&members, cluster)));
+        cluster.hints.extend(hints.into_iter().map(Into::into));
+    }
+
+    /// Returns the status of the cluster, with a further field if it has companions.
+    pub(super) fn json(&self, cluster: &ClusterStatus) -> Value {
+        let mut json = json!(cluster);
+        let of_host = |it: &Reading| {
+            json!({
+                "name": it.host.name,
+                "kind": it.host.kind(),
+                "state": it.state(),
+                "status": it.status(),
+                "error": it.report.as_ref().err().map(ToString::to_string),
+            })
+        };
+        if !self.0.is_empty() {
+            json["companions"] = self.0.iter().map(of_host).collect();
+        }
+        json
+    }
+
+    pub(super) fn show(&self, view: &mut View, is_wide: bool) {
+        let (gateways, monitors): (Vec<_>, Vec<_>) =
+            self.0.iter().partition(|it| it.host.monitor().is_none());
+        let lists_all = is_wide || gateways.len() <= ROWS_MAX;
+        let mut groups: BTreeMap<_, Vec<&Reading>> = BTreeMap::new();
+        for (index, gateway) in gateways.into_iter().enumerate() {
+            let release = gateway.status().map(|status| &status.release);
+            let key = (lists_all.then_some(index), gateway.state(), release, &gateway.node);
+            groups.entry(key).or_default().push(gateway);
+        }
+        if !self.0.is_empty() {
+            view.empty_line();
+        }
+        if !groups.is_empty() {
+            view.table(&COLUMNS, &["RELEASE"], groups.values().map(|group| row(group)));
+        }
+        for monitor in monitors {
+            view.facts(monitor.facts());
+        }
+    }
+}
+
+fn row(group: &[&Reading]) -> Vec<Cell> {
+    let first = group[0];
+    let name =
+        if group.len() == 1 { first.host.name.clone() } else { counted(group.len(), "gateway") };
+    let mut cells = vec![name.into(), Cell::new(first.state(), first.style())];
+    if let Some(status) = first.status() {
+        let counts = group.iter().filter_map(|it| it.status()).map(|it| it.client_count);
+        cells.push(format!("{:.30}", status.release).into());
+        cells.push(counts.fold(0, usize::saturating_add).to_string().into());
+        cells.push(first.node.as_deref().unwrap_or("-").into());
+    }
+    cells
+}
+
+impl Reading {
+    fn status(&self) -> Option<&Status> {
+        match &self.report {
+            Ok(Report::Running(status)) => Some(status),
+            _ => None,
+        }
+    }
+
+    fn state(&self) -> &'static str {
+        match &self.report {
+            Ok(Report::Running(status)) if status.problem.is_none() => "ready",
+            Ok(Report::Running(_)) => "not ready",
+            Ok(Report::Silent) => "frozen",
+            Ok(Report::Stopped) => "down",
+            Err(Failure::Unreachable(_)) => "unreachable",
+            Err(_) => "unknown",
+        }
+    }
+
+    fn style(&self) -> Style {
+        if self.status().is_some_and(|it| it.problem.is_none()) { Style::Plain } else { Style::Bad }
+    }
+
+    /// Describes a monitor.
+    fn facts(&self) -> Vec<Cell> {
+        let mut facts =
+            vec![Cell::new(format!("{}: {}", self.host.name, self.state()), self.style())];
+        let Some(status) = self.status() else { return facts };
+        let targets = counted(status.target_count, "target");
+        facts.push(match status.unread_count {
+            0 => format!("reads all {targets}").into(),
+            count => {
+                let names = some_names(&status.unread, count);
+                Cell::new(format!("does not read {count} of {targets}: {names}"), Style::Warn)
+            }
+        });
+        for (verb, programs) in [("runs", &status.programs), ("lacks", &status.missing_programs)] {
+            if !programs.is_empty() {
+                facts.push(format!("{verb} {}", some_names(programs, programs.len())).into());
+            }
+        }
+        facts
+    }
+
+    fn hints(&self, members: &Inventory, cluster: &ClusterStatus) -> Vec<String> {
+        let (name, kind) = (&self.host.name, self.host.kind());
+        let status = match &self.report {
+            Ok(Report::Running(status)) => status,
+            Ok(Report::Silent) => {
+                return vec![format!("`paxosctl restart -n {name}` restarts a frozen {kind}")];
+            }
+            Ok(Report::Stopped) => {
+                return vec![format!(
+                    "`paxosctl start -n {name}` starts a {kind} that is down; a new one needs `up`"
+                )];
+            }
+            Err(_) => {
+                return vec![format!(
+                    "`paxosctl check -n {name}` says why a {kind} cannot be read"
+                )];
+            }
+        };
+        let mut hints = Vec::new();
+        if let Some(problem) = &status.problem {
+            hints.push(format!(
+                "{name} is not ready: {problem:.200}; `paxosctl logs -n {name}` has the details"
+            ));
+        }
+        // Without a leader, it is not known which hosts are members.
+        if cluster.leader.is_none() {
+            return hints;
+        }
+        if render::companion::access(members, &self.host)
+            .is_ok_and(|it| it.revision != status.revision)
+        {
+            let facts = if self.host.monitor().is_some() { "targets" } else { "members or CA" };
+            hints.push(format!(
+                "{name} lacks the current {facts}: `paxosctl up --no-restart` sends them"
+            ));
+        }
+        if cluster.rows.iter().all(|row| row.version.as_ref() != Some(&status.release)) {
+            hints.push(format!(
+                "a {kind} runs another release than the nodes: `paxosctl up` updates it"
+            ));
+        }
+        hints
+    }
+}

@@ -1,0 +1,203 @@
+//! Gateways and a monitor from the inventory. Prometheus and Alertmanager are real, and Grafana is a stand-in.
+
+mod long_runs;
+mod system;
+
+use std::fs;
+use std::net::TcpStream;
+use std::process::Command;
+
+use redis::Commands;
+use serde_json::Value;
+use wait::blocking::until;
+
+use self::system::System;
+use super::monitor::exchange;
+use crate::lab_site::Site;
+use crate::skipped;
+
+#[test]
+fn whole_system_runs_from_one_inventory_with_systemd() {
+    let Some(site) = Site::with_systemd("whole", 5) else { return };
+    whole_system_runs(&System::of(site));
+}
+
+/// The gateway `near` shares its machine with the node n1, and `far` has n4 for itself.
+fn whole_system_runs(system: &System) {
+    if Command::new("prometheus-alertmanager").arg("--version").output().is_err() {
+        return skipped("Alertmanager is not installed (Debian: prometheus-alertmanager)");
+    }
+    let site = system.site();
+    let monitor = format!(
+        "[monitoring]\nscrape_interval = '2s'\n[monitoring.host]\naddress = '{}'\n",
+        site.address("n5")
+    );
+    let companions = system.gateway("near", "n1") + &system.gateway("far", "n4") + &monitor;
+    system.write_inventory(&[1, 2, 3], &companions);
+    system
+        .ctl("check -n monitor,far")
+        .expect(0)
+        .says("the host lacks grafana")
+        .says("alerts reach nobody");
+    fs::write(
+        site.disk("n5").join("opt/grafana-server"),
+        include_str!("companions/grafana-server"),
+    )
+    .unwrap();
+    system.sh("n5", "mount -t tmpfs -o mode=755 none /usr/local/bin && install /opt/grafana-server /usr/local/bin");
+
+    system.ctl("up --yes").expect(0);
+    system
+        .ctl("up --yes")
+        .expect(0)
+        .says("No changes. ")
+        .says("No changes for near, far, monitor.");
+    system.await_status(&["reads all 5 targets", "runs prometheus, grafana, alertmanager"]);
+    system.ctl("status").never_says("lacks").never_says("another release");
+    let grafana = system.open_tunnel("grafana");
+    assert_eq!(exchange(&grafana.address, &grafana.path).0, 200);
+    drop(grafana);
+    companions_have_few_rights(system);
+
+    system.with_queue(["n1", "n4"], || {
+        let release = system.releases.build("second");
+        system.ctl("up --yes").expect(0).says("not restarted, because it has clients");
+        assert_eq!(site.running_release("n5"), Some(release));
+        system.write_inventory(&[1, 2, 3, 5], &companions);
+        system.ctl("member replace n3 n5 --yes").expect(0).says("send the list of targets");
+    });
+    system.await_status(&["reads all 5 targets", "a gateway runs another release"]);
+    system.ctl("status").never_says("lacks");
+
+    site.crash_node("n4");
+    system.connect("n4");
+    failures_reach_alertmanager(system);
+
+    for host in site.lab.host_names() {
+        site.lab.switch_off(&host).unwrap();
+    }
+    for host in ["n4", "n5", "n1", "n2"] {
+        site.lab.switch_on(host).unwrap();
+    }
+    system.await_status(&["monitor: ready", "reads all 5 targets"]);
+    system.connect("n1");
+    system.connect("n4");
+
+    system.ctl("stop --all --yes").expect(0);
+    for (host, program) in [("n1", "paxos-node"), ("n4", "paxos-node"), ("n5", "prometheus")] {
+        assert!(site.lab.processes(host, program).unwrap().is_empty(), "{program} on {host}");
+    }
+}
+
+fn companions_have_few_rights(system: &System) {
+    system
+        .ctl("exec -n near,monitor --as-node -- id -un")
+        .expect(0)
+        .says("paxos-gateway")
+        .says("paxos-monitor");
+    system.ctl("exec -n near --as-node -- cat /var/lib/paxos/identity").expect(4).says("denied");
+    for port in 7384..=7387 {
+        assert!(TcpStream::connect((system.site().address("n5"), port)).is_err(), "{port} is open");
+    }
+}
+
+fn failures_reach_alertmanager(system: &System) {
+    system.site().lab.switch_off("n4").unwrap();
+    system.ctl("status").expect(0).says("unreachable");
+    // A watcher would start a killed node again before the alert fires.
+    system.site().lab.switch_off("n2").unwrap();
+    let tunnel = system.open_tunnel("alertmanager");
+    for (name, label, value) in
+        [("PaxosGatewayDown", "gateway", "far"), ("PaxosNodeDown", "node", "n2")]
+    {
+        until(name, || {
+            let alerts: Vec<Value> =
+                serde_json::from_str(&exchange(&tunnel.address, "/api/v2/alerts").1).unwrap();
+            alerts
+                .iter()
+                .any(|it| it["labels"]["alertname"] == name && it["labels"][label] == value)
+        });
+    }
+}
+
+#[test]
+fn gateway_has_the_trials_and_the_commands_of_a_node() {
+    let Some(site) = Site::new("gwverbs", 2) else { return };
+    let system = System::of(site);
+    let site = system.site();
+    let gateway = system.gateway("gw", "n2");
+    system.write_inventory(&[1], &format!("{gateway}data_dir = '/var/lib/shop'\n"));
+    system.sh("n2", "install -d -o paxos-gateway /var/lib/shop && touch /var/lib/shop/orders");
+    system.ctl("up").expect(9).says("done, except on gw");
+    system.write_inventory(&[1], &gateway);
+    system.ctl("up --dry-run --detailed-exitcode").expect(10);
+    assert_eq!(system.ctl("up -o json").expect(0).json()["changed"], true);
+    let first = site.running_release("n2");
+
+    if system.releases.build_one_that_does_not_run().is_some() {
+        system.ctl("up -n gw").expect(9).says("the gateway does not work with its new release");
+        assert_eq!(site.running_release("n2"), first);
+    }
+    let second = system.releases.build("second");
+    let mut client = system.connect("n2");
+    until("the client is counted", || {
+        system.ctl("status -o json").json()["companions"][0]["status"]["client_count"] == 1
+    });
+    system.ctl("up -n gw --yes").expect(9).says("--allow disconnect");
+    client.set::<_, _, ()>("k", "v").unwrap();
+    system.ctl("up -l kind=gateway --allow disconnect").expect(0);
+    assert_eq!(site.running_release("n2"), Some(second));
+    system.ctl("rollback -n gw --yes").expect(0);
+    assert_eq!(site.running_release("n2"), first);
+
+    system.ctl("stop -n gw").expect(2).says("--yes");
+    system.ctl("stop -n gw --yes").expect(0);
+    system.ctl("up --yes").expect(0).says("an operator has stopped it");
+    system.ctl("status").expect(0).says("start -n gw");
+    system.ctl("start").expect(0);
+    system.ctl("restart -n gw --yes").expect(0);
+    system.ctl("logs -n gw").expect(0).says("serving HTTP pages");
+
+    system.write_inventory(&[1], "");
+    system.ctl(&format!("destroy --gateway {} --yes", site.address("n2"))).expect(0);
+    assert_eq!(site.running_release("n2"), None);
+    assert_eq!(
+        system.sh("n2", "cat /mnt/cron/*; ls /var/lib/paxos* /var/lib/shop/* || true"),
+        "/var/lib/shop/orders\n"
+    );
+    system.ctl("call GET k").expect(0).says("v");
+}
+
+#[test]
+fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
+    let Some(site) = Site::new("gwfollow", 3) else { return };
+    let mut system = System::of(site);
+    let gateway = system.gateway("gw", "n3");
+    system.head = system
+        .head
+        .replace("[security]", "[security]\ntls = { ca = 'first.pem', ca_key = 'first.key' }");
+    system.write_inventory(&[1], &gateway);
+    system.ctl("up --dry-run").expect(0);
+    system.ctl("up").expect(0);
+    system.connect("n3").set::<_, _, ()>("k", "kept").unwrap();
+    assert_eq!(system.sh("n3", "grep -rIl 'PRIVATE KEY' /opt /var/lib || true"), "");
+    system.ctl("backup old.paxos").expect(0);
+
+    // A copy of the inventory does not take the gateway from the cluster that it serves.
+    system.write_inventory(&[2], &gateway);
+    system.ctl("stop -n gw --yes").expect(7).says("--allow other-cluster");
+    system.site().kill_node("n1");
+    system.ctl("restore old.paxos --yes").expect(0);
+    assert_eq!(system.connect("n3").get::<_, String>("k").unwrap(), "kept");
+
+    system.head = system.head.replace("first.", "second.");
+    system.write_inventory(&[2], &gateway);
+    system.ctl("up --new-ca").expect(0);
+    system.ctl("up -n n2 --allow lockout").expect(0);
+    system.await_status(&["gw lacks the current members or CA"]);
+    system.ctl("up --no-restart").expect(0);
+    system.ctl("status").never_says("lacks");
+    system.connect("n3");
+    system.site().crash_node("n3");
+    system.connect("n3");
+}

@@ -1,0 +1,115 @@
+//! A lab whose inventory has nodes, gateways and a monitor, and the programs that use it.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::net::TcpStream;
+use std::process::{Child, Stdio};
+use std::sync::mpsc::{self, TryRecvError};
+
+use redis::Commands;
+use rustix::process::{Pid, Signal, kill_process};
+use wait::blocking::{eventually, until};
+
+use crate::lab_site::{Releases, Said, Site};
+
+pub(super) struct System {
+    pub(super) releases: Releases,
+    /// The inventory without its hosts.
+    pub(super) head: String,
+}
+
+impl System {
+    pub(super) fn of(site: Site) -> System {
+        let releases = Releases::of(site);
+        let text = fs::read_to_string(&releases.inventory).unwrap();
+        System { head: text.split_once("[[host]]").unwrap().0.to_owned(), releases }
+    }
+
+    pub(super) fn site(&self) -> &Site {
+        &self.releases.site
+    }
+
+    pub(super) fn write_inventory(&self, node_ids: &[u32], companions: &str) {
+        let node = |id| {
+            let address = self.site().address(&format!("n{id}"));
+            format!("[[host]]\nname = 'n{id}'\nid = {id}\naddress = '{address}'\n")
+        };
+        let nodes = String::from_iter(node_ids.iter().map(node));
+        fs::write(&self.releases.inventory, format!("{}{nodes}{companions}", self.head)).unwrap();
+    }
+
+    /// Returns the table of a gateway that this machine can use.
+    pub(super) fn gateway(&self, name: &str, host: &str) -> String {
+        let address = self.site().address(host);
+        format!(
+            "[[gateway]]\nname = '{name}'\naddress = '{address}'\nlisten = '0.0.0.0'\nclient_port = 7382\n"
+        )
+    }
+
+    pub(super) fn ctl(&self, words: &str) -> Said {
+        self.site().ctl(&self.releases.inventory, &Vec::from_iter(words.split(' ')))
+    }
+
+    #[track_caller]
+    pub(super) fn await_status(&self, words: &[&str]) {
+        self.site().until_said(&self.releases.inventory, 0, words);
+    }
+
+    pub(super) fn sh(&self, host: &str, script: &str) -> String {
+        self.site().lab.output(host, script).unwrap()
+    }
+
+    /// Waits until the gateway of `host` serves.
+    pub(super) fn connect(&self, host: &str) -> redis::Connection {
+        let client = redis::Client::open((self.site().address(host), 7382)).unwrap();
+        eventually("the gateway serves", || {
+            let mut connection = client.get_connection().ok()?;
+            connection.exists::<_, bool>("k").ok().map(|_| connection)
+        })
+    }
+
+    /// Runs `work` while jobs go from the gateway of one host to that of another. Any error fails the test.
+    pub(super) fn with_queue(&self, hosts: [&str; 2], work: impl FnOnce()) {
+        let [mut producer, mut worker] = hosts.map(|host| self.connect(host));
+        let (works, has_ended) = mpsc::channel::<()>();
+        let queue = std::thread::spawn(move || {
+            let mut job = 0;
+            while has_ended.try_recv() == Err(TryRecvError::Empty) {
+                job += 1;
+                assert_eq!(producer.rpush::<_, _, u32>("jobs", job).unwrap(), 1);
+                assert_eq!(worker.blpop::<_, (String, u32)>("jobs", 5.0).unwrap().1, job);
+                std::thread::sleep(std::time::Duration::from_millis(10));
+            }
+            job
+        });
+        work();
+        drop(works);
+        crate::show(&format!("{} jobs went through the gateways", queue.join().unwrap()));
+    }
+
+    pub(super) fn open_tunnel(&self, program: &str) -> Tunnel {
+        let mut command =
+            self.site().command(&self.releases.inventory, &["monitor", "page", program]);
+        let mut paxosctl = command.stderr(Stdio::piped()).spawn().unwrap();
+        let mut line = String::new();
+        BufReader::new(paxosctl.stderr.as_mut().unwrap()).read_line(&mut line).unwrap();
+        let url = line.split(' ').find_map(|word| word.strip_prefix("http://")).expect(&line);
+        let (address, path) = url.split_at(url.find('/').unwrap_or(url.len()));
+        let tunnel = Tunnel { paxosctl, address: address.to_owned(), path: path.to_owned() };
+        until("the tunnel is open", || TcpStream::connect(address).is_ok());
+        tunnel
+    }
+}
+
+pub(super) struct Tunnel {
+    paxosctl: Child,
+    pub(super) address: String,
+    pub(super) path: String,
+}
+
+impl Drop for Tunnel {
+    fn drop(&mut self) {
+        let _ = kill_process(Pid::from_child(&self.paxosctl), Signal::INT);
+        let _ = self.paxosctl.wait();
+    }
+}

@@ -1,0 +1,125 @@
+//! Runs a gateway or a monitor on a host. These two kinds of process are the *companions* of a cluster.
+//!
+//! `paxos-node` calls this crate if its settings file describes a companion. It answers the same commands as a
+//! node. So one release file, one watcher and one kind of trial serve all three kinds.
+
+mod gateway_service;
+mod monitor_service;
+mod program;
+mod service;
+
+use std::fs;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use monitoring::companion::{Kind, Settings, Status};
+use monitoring::{http, monitor};
+use tracing_appender::rolling::{RollingFileAppender, Rotation};
+
+use self::gateway_service::GatewayService;
+use self::monitor_service::MonitorService;
+
+/// The watcher waits for this file, because the disk of the data folder may be mounted late.
+const IDENTITY_FILE: &str = "identity";
+/// A companion has no key, and no member has its id.
+const IDENTITY: &str = r#"{"id":0,"cluster_uuid":"","incarnation":"","public_key":""}"#;
+const TRACE_DAYS: usize = 7;
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+
+pub struct Companion {
+    settings: Settings,
+    access_file: PathBuf,
+}
+
+impl Companion {
+    /// Returns `None` if the file does not describe a companion.
+    pub fn load(path: &Path) -> Option<Companion> {
+        let settings = toml::from_str(&fs::read_to_string(path).ok()?).ok()?;
+        Some(Companion { settings, access_file: path.with_file_name(config::ACCESS_FILE) })
+    }
+
+    /// Runs until SIGTERM. `release` is the name of this program.
+    pub fn run(&self, release: &str) -> Result<()> {
+        let Companion { settings, access_file } = self;
+        self.identity()?;
+        let files = RollingFileAppender::builder()
+            .rotation(Rotation::DAILY)
+            .max_log_files(TRACE_DAYS)
+            .filename_suffix("log")
+            .build(settings.data_dir.join("trace"));
+        // A gateway must start on a full disk too.
+        let (queue, _guard) = match files {
+            Ok(files) => tracing_appender::non_blocking(files),
+            Err(_) => tracing_appender::non_blocking(std::io::stderr()),
+        };
+        let filter = monitoring::trace::filter("info").expect("the filter is valid");
+        let _ = monitoring::trace::start(filter, queue);
+        let access = service::read_access(access_file)?;
+        block_on(async {
+            match &settings.companion {
+                Kind::Gateway(own) => {
+                    let gateway = GatewayService::start(own, &access)?;
+                    service::run(gateway, settings, release, access_file, access).await
+                }
+                Kind::Monitor(own) => {
+                    let monitor = MonitorService::start(settings, own, &access)?;
+                    service::run(monitor, settings, release, access_file, access).await
+                }
+            }
+        })
+    }
+
+    /// Marks the data folder as that of a companion.
+    pub fn format(&self) -> Result<()> {
+        let dir = &self.settings.data_dir;
+        let write = || {
+            let mut file = fs::File::create_new(dir.join(IDENTITY_FILE))?;
+            file.write_all(IDENTITY.as_bytes())?;
+            file.sync_all()?;
+            fs::File::open(dir)?.sync_all()
+        };
+        write().with_context(|| format!("cannot prepare {}", dir.display()))
+    }
+
+    /// Fails unless the data folder is that of a companion.
+    pub fn identity(&self) -> Result<&'static str> {
+        let dir = &self.settings.data_dir;
+        let found = fs::read_to_string(dir.join(IDENTITY_FILE)).unwrap_or_default();
+        ensure!(found == IDENTITY, "{} is not the folder of a gateway or a monitor", dir.display());
+        Ok(IDENTITY)
+    }
+
+    /// Returns the page `/status` of the running process.
+    pub fn status(&self) -> Result<String> {
+        Ok(serde_json::to_string(&block_on(self.read_status())?)?)
+    }
+
+    /// Waits until the running process has followed `access.toml`.
+    pub fn await_reload(&self) -> Result<()> {
+        let revision = service::read_access(&self.access_file)?.revision;
+        let wait = async {
+            while self.read_status().await?.revision != revision {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            Ok(())
+        };
+        let late = "the process has not read its new settings; its log has the reason";
+        block_on(async { tokio::time::timeout(ANSWER_WITHIN, wait).await.context(late)? })
+    }
+
+    async fn read_status(&self) -> Result<Status> {
+        let Settings { cluster, name, http, .. } = &self.settings;
+        let page = http::get(&monitor::local(*http).to_string(), "/status", ANSWER_WITHIN).await?;
+        match Status::parse(&page.text) {
+            Some(status) if status.cluster == *cluster && status.name == *name => Ok(status),
+            _ => bail!("another program listens at {http}"),
+        }
+    }
+}
+
+/// All tasks run on the main thread, because a child process ends with the thread that has started it.
+fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
+}

@@ -1,0 +1,78 @@
+//! Reaches gateways and monitors. Each is alone in its fleet, with its own lock and its own plan. So it delays
+//! no other host, and its answers decide nothing about another.
+
+use std::time::Duration;
+
+use hosts::{Host, Inventory};
+use monitoring::companion::Status;
+use monitoring::http;
+use paxos_host::protocol::{Page, ReadStatus};
+
+use crate::error::{Error, Result};
+use crate::fleet::{self, Fleet, Member};
+use crate::ssh::Destination;
+
+const PAGE_WITHIN: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug)]
+pub enum Report {
+    Stopped,
+    /// The process runs, but does not answer.
+    Silent,
+    Running(Box<Status>),
+}
+
+/// Returns a fleet with exactly one member.
+pub async fn connect(inventory: &Inventory, host: &Host) -> Result<Fleet> {
+    let fleet = fleet::connect(&[host], 1, |host| Destination::of(inventory, host)).await;
+    Error::merge(fleet.unasked.clone()).map(|()| fleet)
+}
+
+pub async fn read_through_ssh(member: &Member) -> Result<Report> {
+    Ok(match member.ask("read the status", ReadStatus).await? {
+        Page::Stopped => Report::Stopped,
+        Page::Silent | Page::Loading(_) => Report::Silent,
+        Page::Text(page) => {
+            Status::parse(&page).map(Box::new).map_or(Report::Silent, Report::Running)
+        }
+    })
+}
+
+/// Returns `None` unless this machine reaches the HTTP port of this very companion.
+pub async fn read_directly(inventory: &Inventory, host: &Host) -> Option<Report> {
+    if host.monitor().is_some() || !host.ssh.jump.is_empty() {
+        return None;
+    }
+    let address = hosts::endpoint(&host.address, host.http_port);
+    let page = http::get(&address, "/status", PAGE_WITHIN);
+    let status = Status::parse(&page.await.ok()?.text)?;
+    let is_own = status.cluster == inventory.cluster.name && status.name == host.name;
+    is_own.then(|| Report::Running(Box::new(status)))
+}
+
+/// Steps, checks and `paxos-host` call each process "the node". Returns their text for a companion.
+pub fn reword(text: &str, host: &Host) -> String {
+    let mut text = text.to_owned();
+    for article in ["the", "this"] {
+        let parts = text
+            .split(&format!("{article} nodes"))
+            .map(|part| {
+                part.replace(&format!("{article} node"), &format!("{article} {}", host.kind()))
+            })
+            .collect::<Vec<_>>();
+        text = parts.join(&format!("{article} nodes"));
+    }
+    text
+}
+
+/// Like [`reword`], and names the host.
+pub fn reword_error(error: Error, host: &Host) -> Error {
+    Error {
+        host: Some(host.name.as_str().into()),
+        doing: reword(&error.doing, host),
+        causes: error.causes.iter().map(|cause| reword(cause, host)).collect(),
+        hint: error.hint.map(|hint| reword(&hint, host)),
+        others: error.others.into_iter().map(|other| reword_error(other, host)).collect(),
+        ..error
+    }
+}

@@ -1,0 +1,93 @@
+//! Checks the host of a gateway or a monitor.
+
+use hosts::{Host, Inventory, Monitor};
+use paxos_host::protocol::{Connect, Connection, FindProgram};
+
+use super::{Finding, Outcome, examine, judge, reach};
+use crate::companions::{connect, reword};
+use crate::error::Result;
+use crate::fleet::Member;
+use crate::render;
+
+/// Fails if the host cannot be reached or read.
+pub async fn check_companion(
+    inventory: &Inventory,
+    architectures: &[String],
+    host: &Host,
+) -> Result<Vec<Finding>> {
+    let fleet = connect(inventory, host).await?;
+    let member = &fleet.members[0];
+    let examined = examine(member.clone()).await?;
+    let mut findings = judge::host(host, architectures, true, &examined);
+    findings.retain(|finding| match (finding.check, host.monitor()) {
+        ("clock", None) | ("nofile", Some(_)) => false,
+        // The ports of a running monitor belong to its children.
+        ("ports", Some(_)) => examined.facts.process.is_none(),
+        _ => true,
+    });
+    for finding in &mut findings {
+        finding.message = reword(&finding.message, host);
+    }
+    if let Some(monitor) = host.monitor() {
+        findings.extend(packages(inventory, member, monitor).await?);
+    }
+    findings.push(firewalls(inventory, member).await?);
+    Ok(findings)
+}
+
+async fn packages(
+    inventory: &Inventory,
+    member: &Member,
+    monitor: &Monitor,
+) -> Result<Vec<Finding>> {
+    let host = &member.host;
+    let mut findings = Vec::new();
+    let mut say = |check, result, message| {
+        findings.push(Finding { node: host.name.clone(), check, result, message })
+    };
+    for command in
+        render::companion::monitor_settings(inventory, host, monitor).commands(&host.data_dir)
+    {
+        let mut is_found = false;
+        for program in command.programs {
+            is_found |= member.ask("search a program", FindProgram((*program).to_owned())).await?;
+        }
+        let (name, get_it) = (command.name, command.get_it);
+        let is_needed =
+            name == "prometheus" || name == "alertmanager" && monitor.alertmanager_config.is_some();
+        let missing = if is_needed { Outcome::Fail } else { Outcome::Warn };
+        if is_found {
+            say("packages", Outcome::Pass, format!("{name} is installed"));
+        } else {
+            say("packages", missing, format!("the host lacks {name} ({get_it})"));
+        }
+    }
+    if let Err(error) = render::companion::access(inventory, host) {
+        say("alerts", Outcome::Fail, error.to_string());
+    } else if monitor.alertmanager_config.is_none() && monitor.alertmanagers.is_empty() {
+        let message = "alerts reach nobody: set `alertmanager_config` or `alertmanagers` under [monitoring.host]";
+        say("alerts", Outcome::Warn, message.to_owned());
+    }
+    Ok(findings)
+}
+
+/// Before `up`, the ports are closed. Only a missing answer shows a firewall, or a machine that is off.
+async fn firewalls(inventory: &Inventory, member: &Member) -> Result<Finding> {
+    let nodes = inventory.hosts.iter();
+    let addresses: Vec<String> = match member.host.monitor() {
+        Some(_) => nodes.chain(inventory.gateways()).map(Host::http_endpoint).collect(),
+        None => nodes.map(Host::client_endpoint).collect(),
+    };
+    let targets = addresses.iter().map(|address| reach::target(address.clone(), 1)).collect();
+    let tried = member.ask("try the ports of the other hosts", Connect(targets)).await?;
+    let blocked =
+        addresses.into_iter().zip(tried.connections).filter(|(_, it)| *it == Connection::Blocked);
+    let (result, message) =
+        match Vec::from_iter(blocked.map(|(address, _)| address)).join(", ").as_str() {
+            "" => (Outcome::Pass, "no firewall is in the way".to_owned()),
+            blocked => {
+                (Outcome::Warn, format!("no answer from {blocked}: check the firewalls on the way"))
+            }
+        };
+    Ok(Finding { node: member.host.name.clone(), check: "reach", result, message })
+}

@@ -1,0 +1,100 @@
+//! The files of a gateway or a monitor. They have no secret, because these hosts are trusted less than nodes.
+//!
+//! All functions expect an inventory whose `hosts` are only the members.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use hosts::{Companion, Host, Inventory, Monitor};
+use monitoring::companion::{Access, GatewaySettings, Kind, MonitorSettings, Settings};
+use monitoring::monitor::{self, ScrapeTarget};
+use serde::Serialize;
+
+use crate::digest;
+use crate::error::{Error, Result};
+
+/// Returns the text of the file that says whose folder this is.
+pub(crate) fn mark(inventory: &Inventory, host: &Host) -> String {
+    format!("{} {}\n", host.kind(), inventory.cluster.name)
+}
+
+/// Returns the settings and `access.toml` in one text, like the `node.toml` of a node.
+pub(crate) fn settings_toml(inventory: &Inventory, host: &Host) -> Result<String> {
+    let companion = match host.companion.as_ref().expect("the host is a companion") {
+        &Companion::Gateway { hold, memory_bytes } => {
+            let listen = SocketAddr::new(host.listen, host.client_port);
+            Kind::Gateway(GatewaySettings { listen, hold, memory_bytes })
+        }
+        Companion::Monitor(monitor) => Kind::Monitor(monitor_settings(inventory, host, monitor)),
+    };
+    let settings = Settings {
+        cluster: inventory.cluster.name.clone(),
+        name: host.name.clone(),
+        data_dir: host.data_dir.clone(),
+        http: SocketAddr::new(host.http_listen(), host.http_port),
+        companion,
+    };
+    let (settings, access) = (to_toml(&settings)?, to_toml(&access(inventory, host)?)?);
+    Ok(format!("{settings}\n[access]\n{}\n{access}", config::RELOADED_BELOW))
+}
+
+pub fn monitor_settings(inventory: &Inventory, host: &Host, monitor: &Monitor) -> MonitorSettings {
+    MonitorSettings {
+        programs: monitor::Settings {
+            prometheus: SocketAddr::new(host.listen, monitor.prometheus_port),
+            grafana: SocketAddr::new(host.listen, monitor.grafana_port),
+            scrape_interval: inventory.monitoring.scrape_interval,
+        },
+        // Whoever reaches this port can silence alerts.
+        alertmanager: (Ipv4Addr::LOCALHOST, monitor.alertmanager_port).into(),
+        alertmanager_config: monitor.alertmanager_config.clone(),
+    }
+}
+
+/// Fails if the file of the CA cannot be read, or if the URL of an Alertmanager is invalid.
+pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
+    let target = |host: &Host| scrape_target(host, host.http_endpoint());
+    let parse = |url: &String| {
+        let doing = format!("cannot use {url:?} in `alertmanagers`");
+        url.parse().map_err(|why: String| Error::usage(doing).because(why))
+    };
+    let access = match host.monitor() {
+        Some(monitor) => Access {
+            nodes: inventory.hosts.iter().map(target).collect(),
+            gateways: inventory.gateways().map(target).collect(),
+            alertmanagers: monitor.alertmanagers.iter().map(parse).collect::<Result<_>>()?,
+            ..Access::default()
+        },
+        None => Access {
+            seeds: inventory.hosts.iter().map(Host::client_endpoint).collect(),
+            has_tls: inventory.tls.is_some(),
+            ca: read_ca(inventory)?,
+            ..Access::default()
+        },
+    };
+    let revision = digest::name(&digest::of_bytes(to_toml(&access)?.as_bytes())).to_owned();
+    Ok(Access { revision, ..access })
+}
+
+/// `address` is the HTTP port, as Prometheus reaches it.
+pub fn scrape_target(host: &Host, address: String) -> ScrapeTarget {
+    let zone = host.labels.get("zone").cloned().unwrap_or_default();
+    ScrapeTarget { node: host.name.clone(), host: host.address.clone(), zone, address }
+}
+
+/// The file may have the key of the CA too.
+fn read_ca(inventory: &Inventory) -> Result<Option<String>> {
+    let Some(path) = inventory.tls.as_ref().and_then(|tls| tls.certificates.ca()) else {
+        return Ok(None);
+    };
+    let error = || Error::usage(format!("cannot read the CA {}", path.display()));
+    let text = std::fs::read(path).map_err(|cause| error().because(cause))?;
+    let certificates = certificate::only_certificates(&text);
+    if certificates.is_empty() {
+        return Err(error().because("the file has no certificate"));
+    }
+    Ok(Some(certificates))
+}
+
+fn to_toml(value: &impl Serialize) -> Result<String> {
+    toml::to_string(value).map_err(|cause| Error::usage("cannot write the settings").because(cause))
+}

@@ -1,0 +1,60 @@
+//! The work that only a gateway or a monitor needs. All other steps are those of a node.
+
+use std::time::{Duration, Instant};
+
+use paxos_host::protocol::TextFile;
+
+use super::wait_healthy;
+use crate::companions::{self, Report};
+use crate::error::{Error, Kind, Result};
+use crate::fleet::Member;
+use crate::plan::HostPlan;
+use crate::render;
+use crate::run::Run;
+
+const BETWEEN_READINGS: Duration = Duration::from_millis(250);
+
+pub(crate) async fn claim(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
+    let mark = render::companion::mark(run.inventory, &member.host);
+    member.write_file(TextFile::Companion, Some(mark)).await
+}
+
+/// Waits until the companion has reported no problem for the time `steady_for`.
+pub(super) async fn wait(
+    run: &Run<'_>,
+    member: &Member,
+    deadline: Instant,
+    steady_for: Duration,
+) -> Result<()> {
+    let (name, kind) = (&member.host.name, member.host.kind());
+    let failed = || Error::new(Kind::Remote, format!("the {kind} does not work")).on(&**name);
+    let mut healthy_since = None;
+    loop {
+        run.pause(&format!("wait until the {kind} works"))?;
+        let problem = match companions::read_through_ssh(member).await? {
+            Report::Stopped => return Err(wait_healthy::exited(member).await),
+            Report::Silent => Some("it does not answer".to_owned()),
+            Report::Running(status)
+                if status.missing_programs.iter().any(|it| it == "prometheus") =>
+            {
+                return Err(failed().because("its host lacks Prometheus").hint(format!(
+                    "`paxosctl check -n {name}` names the package. Install it, and run `paxosctl restart -n {name}`"
+                )));
+            }
+            Report::Running(status) => status.problem,
+        };
+        match problem {
+            None if healthy_since.get_or_insert_with(Instant::now).elapsed() >= steady_for => {
+                return Ok(());
+            }
+            None => {}
+            Some(problem) if Instant::now() > deadline => {
+                return Err(failed().because(problem).hint(format!(
+                    "`paxosctl logs -n {name}` and `paxosctl check -n {name}` show the reason"
+                )));
+            }
+            Some(_) => healthy_since = None,
+        }
+        tokio::time::sleep(BETWEEN_READINGS).await;
+    }
+}

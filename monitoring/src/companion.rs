@@ -1,0 +1,104 @@
+//! What `paxosctl` tells a gateway or a monitor that it installs, and what these *companions* report.
+//!
+//! Programs of other releases read all of this. So only add fields, each with a default.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::alertmanager::Alertmanager;
+use crate::format::parse_harmless;
+use crate::monitor::{self, CommandLine, ScrapeTarget};
+
+/// The settings file. A companion reads it only at its start, so a change needs a trial.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Settings {
+    pub cluster: String,
+    pub name: String,
+    pub data_dir: PathBuf,
+    /// The address of the page `/status`.
+    pub http: SocketAddr,
+    pub companion: Kind,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Kind {
+    Gateway(GatewaySettings),
+    Monitor(MonitorSettings),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct GatewaySettings {
+    pub listen: SocketAddr,
+    pub hold: Duration,
+    pub memory_bytes: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct MonitorSettings {
+    pub programs: monitor::Settings,
+    pub alertmanager: SocketAddr,
+    pub alertmanager_config: Option<PathBuf>,
+}
+
+impl MonitorSettings {
+    /// Prometheus comes first. A monitor works without the other programs.
+    pub fn commands(&self, dir: &Path) -> [CommandLine; 3] {
+        let config = self.alertmanager_config.as_deref();
+        [
+            monitor::prometheus_command(dir, &self.programs),
+            monitor::grafana_command(dir, &self.programs),
+            monitor::alertmanager_command(dir, self.alertmanager, config),
+        ]
+    }
+}
+
+/// The file `access.toml`: how to reach the cluster. A running companion follows it. It has no secret.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Access {
+    /// A digest of the other fields.
+    pub revision: String,
+    /// For a gateway: the client addresses of the members.
+    pub seeds: Vec<String>,
+    pub has_tls: bool,
+    /// The certificates of the CAs, as PEM. Without them, a gateway trusts the CAs of its machine.
+    pub ca: Option<String>,
+    /// For a monitor: its targets, and where else it sends alerts.
+    pub nodes: Vec<ScrapeTarget>,
+    pub gateways: Vec<ScrapeTarget>,
+    pub alertmanagers: Vec<Alertmanager>,
+}
+
+/// The page `/status` of a companion.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    pub cluster: String,
+    pub name: String,
+    pub release: String,
+    /// The [`Access::revision`] that is in effect.
+    pub revision: String,
+    /// Why the companion cannot do its work.
+    pub problem: Option<String>,
+    /// The addresses at which it reaches nodes. A gateway names the node for new clients first.
+    pub nodes: Vec<String>,
+    pub client_count: usize,
+    /// For a monitor: the programs that are ready, and those that its host lacks.
+    pub programs: Vec<String>,
+    pub missing_programs: Vec<String>,
+    pub target_count: usize,
+    pub unread_count: usize,
+    /// The names of the first targets that Prometheus cannot read.
+    pub unread: Vec<String>,
+}
+
+impl Status {
+    /// Reads the page of a host, which may be hostile.
+    pub fn parse(page: &str) -> Option<Status> {
+        parse_harmless(page).ok()
+    }
+}
