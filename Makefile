@@ -122,13 +122,13 @@ kill: ## kill the containers of `make up` with SIGKILL, and remove them
 show: ## list the containers and the networks of `make up`
 	@$(NO_PROJECT) || { $(COMPOSE) ps && echo && docker network ls --filter 'label=com.docker.compose.project=$(PROJECT)'; }
 
-ssh_up: compile ## install and start the cluster of HOSTS=inventory.toml on its hosts
+ssh_up: compile ## install and start the nodes, gateways and monitor of HOSTS=inventory.toml
 	@$(CTL) -i '$(HOSTS)' up --yes
 
-ssh_down: compile ## stop the cluster of HOSTS
+ssh_down: compile ## stop the nodes, gateways and monitor of HOSTS
 	@$(CTL) -i '$(HOSTS)' stop --all --yes
 
-ssh_show: compile ## show the nodes of HOSTS and their health
+ssh_show: compile ## show the health of the nodes, gateways and monitor of HOSTS
 	@$(CTL) -i '$(HOSTS)' status -o wide
 
 lab_up: compile-dev ## create LAB_HOSTS test hosts on this machine, each with its own sshd (needs root)
