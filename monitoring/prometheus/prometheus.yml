@@ -53,5 +53,5 @@ scrape_configs:
       - action: labeldrop
         regex: severity|alertname|node
     file_sd_configs:
-      - files: [gateways.yml, gateways/*.json]
+      - files: [gateways*.yml]
         refresh_interval: 10s

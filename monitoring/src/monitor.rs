@@ -164,10 +164,10 @@ pub fn targets_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
     }
 }
 
-/// Like [`targets_file`], for the gateways of the inventory.
+/// Like [`targets_file`], for the gateways of the inventory. JSON is valid YAML.
 pub fn gateways_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
     File {
-        path: format!("prometheus/gateways/{cluster}.json"),
+        path: format!("prometheus/gateways-{cluster}.yml"),
         text: groups(cluster, "gateway", targets),
     }
 }
@@ -198,7 +198,7 @@ pub fn alertmanagers(dir: &Path) -> Vec<String> {
 /// Writes each file under a temporary name and renames it, so that no process reads an incomplete
 /// file. The temporary name does not end in `.json`, because Prometheus watches `*.json`.
 pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
-    for folder in ["prometheus/data", "grafana/data", "prometheus/targets", "prometheus/gateways"] {
+    for folder in ["prometheus/data", "grafana/data", "prometheus/targets"] {
         fs::create_dir_all(dir.join(folder))?;
     }
     let gateways = File {
