@@ -50,6 +50,7 @@ rules::names! {
     LinkWithoutMemoryIsSettled,
     NewScriptIsTried,
     SuspectIsTried,
+    PostponedWriteKeepsItsSeed,
     LinkWritesOnlyInChunks,
     ChunkCarriesAnsweredReplies,
     ChunkEndsBeforeBlockingCommand,

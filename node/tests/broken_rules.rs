@@ -80,9 +80,10 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     KeptRepliesBelongToOneNumber:
         chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
     KeptRepliesUseFreeDataMemory: moves::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
-    LinkWithoutMemoryIsSettled: moves::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
+    LinkWithoutMemoryIsSettled: moves::popped_jobs_arrive_although_their_link_has_no_memory_for_them,
     NewScriptIsTried:
         long_requests::endless_script_of_a_direct_client_stops_the_stores_only_if_known_and_only_once,
+    PostponedWriteKeepsItsSeed: long_requests::long_branch_of_a_script_keeps_its_chance,
     SuspectIsTried:
         long_requests::endless_script_of_a_direct_client_stops_the_stores_only_if_known_and_only_once,
     LinkWritesOnlyInChunks: chunks::write_outside_a_chunk_ends_the_link_behind_the_earlier_replies,
@@ -152,6 +153,7 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
         long_requests::endless_write_behind_a_gateway_never_gets_all_steps_in_the_log,
     PostponedRequestsShareSteps:
         long_requests::write_behind_a_postponed_one_gets_fewer_steps_in_their_entry,
+    TriedWriteHasLimit: long_requests::write_that_turns_endless_after_its_trial_is_postponed_again,
     PostponedChunkKeepsItsNumber: long_requests::postponed_write_is_executed_once_and_in_order,
     LoginKeepsItsShareOfSessions:
         sessions::waiting_worker_keeps_its_session_while_another_user_takes_all,

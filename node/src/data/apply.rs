@@ -10,7 +10,7 @@ use store::apply::{Applied, EntryFacts, LogCommand, Origin, Output, PREFETCHED, 
 use store::commands::{Answered, Transaction};
 use store::resp::gateway::{ChunkId, Frame};
 use store::resp::{Command, Reply};
-use store::{Applying, BRIEF_STEPS, Joined, KeyList, Limit, Reading, Settled, TooManySessions};
+use store::{Applying, Joined, KeyList, Limit, Reading, Settled, TooManySessions};
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind};
@@ -25,8 +25,7 @@ use crate::log::skip;
 use crate::os::crash;
 use crate::status::metrics::Op;
 
-/// The reply to a read that is not executed, because of unread replies, or because an earlier write of its
-/// pipeline has made it long.
+/// The reply to a read that is not executed, because there are too many unread replies.
 const TOO_LONG: &str =
     "TRYAGAIN The command was not executed: read the earlier replies, then retry";
 
@@ -175,6 +174,9 @@ impl Data {
             let applied = run.step(&mut self.store, output);
             self.react(current, applied, log);
         }
+        if let Some((command, seed)) = run.postponed() {
+            self.trials.suspect(command, (id != NOBODY).then_some(seed));
+        }
     }
 
     /// Does what one step asks of this node.
@@ -184,7 +186,7 @@ impl Data {
             Applied::Write(command, _) => {
                 self.note_write(current, command);
                 if log.refusal() == Some(Limit::Steps) {
-                    self.trials.suspect(command);
+                    self.trials.suspect(command, None);
                     self.trials.forget_known();
                 }
                 // The log does not say whether the command of a direct client may sleep.
@@ -299,7 +301,6 @@ impl Data {
 
     /// Lets a postponed request begin again. Only the log still has its commands.
     fn send_to_trial(&mut self, current: &mut Current, command: Command<'_>) {
-        self.trials.suspect(command);
         let Some(BatchedRequest { id, kind }) = current.request.take() else { return };
         let request = match kind {
             RequestKind::Exec(mut exec) => {
@@ -348,8 +349,10 @@ impl Data {
         let bytes_max = if is_far_above { LONG_REPLY_BYTES } else { self.store.reply_bytes_max() };
         self.reply.restart(mode.protocol, bytes_max);
         let (mut log, read) = (self.call_log_for(id), (mode.sender(), read.call().command));
-        let steps = self.store.read_command(reading, read, BRIEF_STEPS, &log, &mut self.reply);
-        if steps.is_err() || !self.reply.is_complete() {
+        self.store
+            .read_command(reading, read, usize::MAX, &log, &mut self.reply)
+            .expect("no key is past its deadline by log time");
+        if !self.reply.is_complete() {
             return self.clients.complete(id, &Reply::error(TOO_LONG));
         }
         let read_keys = log.take_read_keys();

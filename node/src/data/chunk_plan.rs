@@ -111,8 +111,10 @@ impl Data {
     fn chunk_head(&self, id: RequestId, client: &Client, chunk: &Chunk) -> ChunkHead {
         let kind = if client.awaits_alone(id.sequence) {
             ChunkKind::MaySleep
-        } else if self.trials.verdict(id) == Some(Verdict::Long) && self.store.version() >= 2 {
-            ChunkKind::Tried
+        } else if let Some(Verdict::Ended(trial)) = self.trials.verdict(id)
+            && self.store.version() >= 2
+        {
+            ChunkKind::Tried(trial)
         } else {
             ChunkKind::Untried
         };

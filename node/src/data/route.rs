@@ -163,7 +163,7 @@ impl Data {
         refusal: fn(&str) -> Reply,
     ) -> Result<Option<Route<'a>>, Hold> {
         match self.trials.verdict(id) {
-            Some(Verdict::Short | Verdict::Long) => Ok(None),
+            Some(Verdict::Ended(_)) => Ok(None),
             Some(Verdict::InTrial) => Err(Hold::Trial),
             Some(Verdict::Endless) => {
                 Ok(Some(Route::Refuse(Limit::Steps, refusal(&self.store.refusal(Limit::Steps)))))

@@ -7,15 +7,17 @@
 //! 3. If the trial ends, the request goes into the log. If it needs more than `steps_max`, it is refused.
 //! 4. A script that has ended without an error is *known*, and needs no further trial.
 //! 5. A known script can turn endless with other arguments or data. So the write of a gateway gets only few
-//!    steps in the log, unless it has passed a long trial. Beyond them, the store *postpones* it, and rule 1
+//!    steps in the log, and twice those of its trial. Beyond them, the store *postpones* it, and rule 1
 //!    applies. A direct client gets all steps, because its later writes may be in the log already.
 //!
-//! None of this is replicated. Apply learns only whether a chunk was tried.
+//! None of this is replicated. Apply learns only the steps and the seed of a trial.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::hash::Hash;
 
 use rules::rule;
 use rustc_hash::FxHashSet;
+use store::apply::TrialRun;
 use store::commands::Tried;
 use store::resp::{Command, CommandBuf};
 use store::{BRIEF_STEPS, Sender, Store};
@@ -28,6 +30,8 @@ const FIRST_STEPS: usize = 1 << 16;
 const STEPS_FACTOR: usize = 8;
 /// At this number, the node forgets all known scripts, or all suspects.
 const KNOWN_MAX: usize = 16 * 1024;
+/// The seed of a client that has left stays behind, so their number needs a limit.
+const SEEDS_MAX: usize = 64;
 
 /// A request that needs a trial.
 #[derive(Debug)]
@@ -41,10 +45,7 @@ pub(super) struct Candidate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     InTrial,
-    /// The request has ended in the first round.
-    Short,
-    /// The request has ended in a later round.
-    Long,
+    Ended(TrialRun),
     Endless,
 }
 
@@ -57,6 +58,7 @@ pub struct Trial {
 pub struct FinishedTrial {
     round: Round,
     tried: Tried,
+    steps: usize,
 }
 
 #[derive(Debug)]
@@ -64,13 +66,15 @@ struct Round {
     id: RequestId,
     candidate: Candidate,
     steps_max: usize,
+    seed: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Trials {
     known: FxHashSet<ScriptKey>,
-    /// The length and the hash of each request that has run out of steps in the log.
-    suspects: BTreeSet<(usize, u64)>,
+    /// The length and the hash of each request that has run out of steps in the log. The values are the
+    /// seeds of its postponed calls at this node.
+    suspects: BTreeMap<(usize, u64), Vec<u64>>,
     /// The last tried request of each connection.
     verdicts: BTreeMap<ClientId, (RequestId, Verdict)>,
     waiting: Vec<Round>,
@@ -90,21 +94,30 @@ fn fingerprint(parts: &[&[u8]]) -> (usize, u64) {
     (len_bytes(parts), hasher.digest())
 }
 
+/// Returns a number that differs for each request.
+fn new_seed(store: &Store, id: RequestId) -> u64 {
+    let mut hasher = Xxh3Default::new();
+    (store.state_hash(), store.time_ms(), id).hash(&mut hasher);
+    hasher.digest()
+}
+
 impl Round {
     /// Brief rounds have their own lane, so that they never wait for an endless script.
     fn lane(&self) -> usize {
         usize::from(self.steps_max > BRIEF_STEPS)
     }
 
-    fn run(&self, store: &Store) -> Tried {
+    fn run(self, store: &Store) -> FinishedTrial {
         let Candidate { sender, command, .. } = &self.candidate;
-        store.try_write((*sender, command.as_command()), self.steps_max)
+        let (tried, steps) =
+            store.try_write((*sender, command.as_command()), self.steps_max, self.seed);
+        FinishedTrial { round: self, tried, steps }
     }
 }
 
 impl Trial {
     pub fn run(self) -> FinishedTrial {
-        FinishedTrial { tried: self.round.run(&self.store), round: self.round }
+        self.round.run(&self.store)
     }
 }
 
@@ -121,7 +134,7 @@ impl Trials {
         // Few requests have the length of a suspect, and only these are hashed.
         let bytes = len_bytes(parts);
         let is_suspect = self.suspects.range((bytes, 0)..(bytes + 1, 0)).next().is_some()
-            && self.suspects.contains(&fingerprint(parts));
+            && self.suspects.contains_key(&fingerprint(parts));
         rule!(NewScriptIsTried, is_new) || rule!(SuspectIsTried, is_suspect)
     }
 
@@ -133,13 +146,18 @@ impl Trials {
 
     /// Runs the first round.
     pub(super) fn begin(&mut self, store: &Store, id: RequestId, candidate: Candidate) -> Verdict {
-        let round = Round { id, candidate, steps_max: FIRST_STEPS };
-        let tried = round.run(store);
-        if tried == Tried::Succeeded {
-            self.suspects.remove(&fingerprint(&[round.candidate.command.as_command().encoded()]));
+        let fingerprint = fingerprint(&[candidate.command.as_command().encoded()]);
+        let kept = self.suspects.get_mut(&fingerprint).and_then(Vec::pop);
+        let seed = rule!(PostponedWriteKeepsItsSeed, kept).unwrap_or_else(|| new_seed(store, id));
+        let round = Round { id, candidate, steps_max: FIRST_STEPS, seed };
+        let finished = round.run(store);
+        if finished.tried == Tried::Succeeded
+            && self.suspects.get(&fingerprint).is_some_and(Vec::is_empty)
+        {
+            self.suspects.remove(&fingerprint);
         }
         self.waiting.retain(|round| round.id.client_id != id.client_id);
-        self.note(round, tried)
+        self.note(finished)
     }
 
     pub(super) fn next_round(&mut self, store: &Store) -> Option<Trial> {
@@ -149,16 +167,17 @@ impl Trials {
         Some(Trial { store: store.clone(), round: self.waiting.remove(index) })
     }
 
-    pub(super) fn finish_round(&mut self, FinishedTrial { round, tried }: FinishedTrial) {
+    pub(super) fn finish_round(&mut self, finished: FinishedTrial) {
+        let round = &finished.round;
         self.is_running[round.lane()] = false;
         if self.verdicts.get(&round.id.client_id) == Some(&(round.id, Verdict::InTrial)) {
-            self.note(round, tried);
+            self.note(finished);
         }
     }
 
-    fn note(&mut self, round: Round, tried: Tried) -> Verdict {
+    fn note(&mut self, FinishedTrial { round, tried, steps }: FinishedTrial) -> Verdict {
         let id = round.id;
-        let ended = if round.steps_max == FIRST_STEPS { Verdict::Short } else { Verdict::Long };
+        let ended = Verdict::Ended(TrialRun { steps: steps as u64, seed: round.seed });
         let verdict = match tried {
             Tried::Succeeded => {
                 if self.known.len() >= KNOWN_MAX {
@@ -181,11 +200,13 @@ impl Trials {
     }
 
     /// Call this if a request has run out of steps in the log. Its library may send it again, to any node.
-    pub(super) fn suspect(&mut self, request: Command<'_>) {
+    pub(super) fn suspect(&mut self, request: Command<'_>, own_seed: Option<u64>) {
         if self.suspects.len() >= KNOWN_MAX {
             self.suspects.clear();
         }
-        self.suspects.insert(fingerprint(&[request.encoded()]));
+        let seeds = self.suspects.entry(fingerprint(&[request.encoded()])).or_default();
+        seeds.truncate(SEEDS_MAX - 1);
+        seeds.extend(own_seed);
     }
 
     pub(super) fn forget_known(&mut self) {

@@ -8,7 +8,7 @@
 
 mod log_command;
 
-pub use log_command::{ChunkHead, ChunkKind, LogCommand, LoggedChunk, SessionAction};
+pub use log_command::{ChunkHead, ChunkKind, LogCommand, LoggedChunk, SessionAction, TrialRun};
 
 use rules::rule;
 
@@ -92,6 +92,7 @@ pub enum Applied<'a> {
 pub struct Run<'a> {
     origin: Origin,
     next: Next<'a>,
+    postponed: Option<(Command<'a>, u64)>,
 }
 
 enum Next<'a> {
@@ -141,7 +142,12 @@ impl Store {
 impl<'a> Run<'a> {
     #[inline]
     pub fn new(origin: Origin, command: LogCommand<'a>) -> Run<'a> {
-        Run { origin, next: Next::Begin(command) }
+        Run { origin, next: Next::Begin(command), postponed: None }
+    }
+
+    /// Returns the write that has ended a chunk because it needs many steps, and the seed of its random numbers.
+    pub fn postponed(&self) -> Option<(Command<'a>, u64)> {
+        self.postponed
     }
 
     /// Returns the name of the command for the next step, or `None` if the run has ended.
@@ -224,10 +230,11 @@ impl<'a> Run<'a> {
     /// Returns `None` if the write is postponed. Only a chunk allows this, because no later write of its
     /// client is in the log.
     #[inline]
-    fn write_untried(
-        &self,
+    fn write_or_postpone(
+        &mut self,
         store: &mut Store,
-        command: Command<'_>,
+        command: Command<'a>,
+        trial: Option<TrialRun>,
         output: &mut Output<'_>,
     ) -> Option<Cost> {
         if !rule!(UntriedWriteIsPostponed, store.version() >= 2) {
@@ -235,9 +242,22 @@ impl<'a> Run<'a> {
         }
         let Origin { applying, sender, protocol, .. } = self.origin;
         let Output { reply, reply_bytes_max, answered, log } = output;
-        let steps = store.steps_for_untried_write(command.encoded().len());
         reply.restart(protocol, *reply_bytes_max);
-        store.apply_or_postpone(applying, (sender, command), steps, answered, log, reply)
+        let earned = |trial: TrialRun| {
+            rule!(
+                TriedWriteHasLimit,
+                (trial.steps as usize).saturating_mul(2),
+                instead_of = usize::MAX
+            )
+        };
+        let steps = store
+            .steps_for_untried_write(command.encoded().len())
+            .saturating_add(trial.map_or(0, earned));
+        let drawn = store.begin_command(applying);
+        let seed = trial.map_or(drawn, |trial| trial.seed);
+        let cost = store.apply_or_postpone(seed, (sender, command), steps, answered, log, reply);
+        self.postponed = cost.is_none().then_some((command, seed));
+        cost
     }
 
     /// Executes the first command of a chunk, if its number is new.
@@ -254,8 +274,11 @@ impl<'a> Run<'a> {
         let reply_bytes_max = output.reply_bytes_max.max(NULL_BYTES_MAX);
         let mut output = Output { reply_bytes_max, answered: &answered, ..output };
         let cost = match head.kind {
-            ChunkKind::Untried => self.write_untried(store, first, &mut output),
-            ChunkKind::MaySleep | ChunkKind::Tried => Some(self.write(store, first, &mut output)),
+            ChunkKind::Untried => self.write_or_postpone(store, first, None, &mut output),
+            ChunkKind::Tried(trial) => {
+                self.write_or_postpone(store, first, Some(trial), &mut output)
+            }
+            ChunkKind::MaySleep => Some(self.write(store, first, &mut output)),
         };
         let mut use_number = || store.note_executed_chunk(head.id, self.origin.sender.login);
         let Some(cost) = cost else {
@@ -283,7 +306,7 @@ impl<'a> Run<'a> {
 
     /// Executes a further command. Returns `None` if the chunk ends before it.
     fn continue_chunk(
-        &self,
+        &mut self,
         store: &mut Store,
         rest: &mut RestOfChunk<'a>,
         output: Output<'_>,
@@ -302,7 +325,7 @@ impl<'a> Run<'a> {
         let Output { reply, reply_bytes_max, log, .. } = output;
         let mut output = Output { reply: &mut *reply, reply_bytes_max, answered: &[], log };
         let applied = if spec.is_write() {
-            let cost = self.write_untried(store, command, &mut output)?;
+            let cost = self.write_or_postpone(store, command, None, &mut output)?;
             rest.write_steps += cost.steps;
             Applied::Write(command, cost)
         } else if spec.is_read() {

@@ -20,6 +20,7 @@ rules::names! {
     UntriedWriteIsPostponed,
     PostponedRequestsShareSteps,
     PostponedChunkKeepsItsNumber,
+    TriedWriteHasLimit,
     LoginKeepsItsShareOfSessions,
     LoginGetsItsShareOfSessions,
     LimitStopsWholeRequest,

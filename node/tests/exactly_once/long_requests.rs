@@ -9,7 +9,7 @@ use super::waiting::tell;
 /// Counts its calls, and then loops as often as its argument says.
 const SCRIPT: &str = "EVAL local\tn=redis.call('INCR','n')for\ti=1,ARGV[1]+0\tdo\tend\treturn\tn 0";
 /// More loops than an untried write may have.
-const LONG: u32 = 500_000;
+const LONG: u32 = 1_000_000;
 
 fn behaviour() -> Behaviour {
     Behaviour { steps_max: 1_000_000, ..Behaviour::default() }
@@ -98,7 +98,30 @@ pub(crate) fn write_behind_a_postponed_one_gets_fewer_steps_in_their_entry() {
         assert!(own.starts_with(':'), "{own}");
         rig.cluster.nodes[rig.leader].first_unapplied() > slot.next()
     };
-    let mut lengths = (0..LONG).step_by(50_000).rev();
+    let mut lengths = (0..LONG).step_by(100_000).rev();
     let longest = lengths.find(|loops| !is_postponed("1", *loops)).unwrap();
     assert!(is_postponed("1", LONG) && is_postponed("1e18", longest), "{longest} loops");
+}
+
+/// Both trials find the element, but only one of the two calls in the log does.
+#[test]
+pub(crate) fn write_that_turns_endless_after_its_trial_is_postponed_again() {
+    let mut rig = rig();
+    rig.ask_both("DEL k; DEL k", "DEL k; RPUSH q j");
+    let line = "EVAL if\tnot\tredis.call('LPOP','q')then\twhile\t1\tdo\tend\tend 0";
+    let replies = rig.ask_both(line, &line.replace("\t1", "\t2"));
+    assert!(replies.concat().contains("it ran too long"), "{replies:?}");
+    assert_eq!(stop_count(&mut rig.cluster, rig.leader), 0);
+}
+
+#[test]
+pub(crate) fn long_branch_of_a_script_keeps_its_chance() {
+    let mut rig = rig();
+    let script =
+        format!("EVAL if\tmath.random()<.5\tthen\tfor\ti=1,{LONG}\tdo\tend\treturn\t7\tend 0");
+    for before in ["", "DEL k; "] {
+        let is_long = |call: &u32| rig.ask(&format!("{before}{script} {call}")).ends_with(":7");
+        let count = (0..100).filter(is_long).count();
+        assert!((38..=62).contains(&count), "{count} of 100 calls were long");
+    }
 }

@@ -341,11 +341,11 @@ pub(crate) fn write_is_not_executed_if_its_client_gives_up_while_all_stores_are_
 /// The sizes are a sixteenth of jobs of 2 MB at nodes of 256 MiB.
 #[test]
 pub(crate) fn no_large_job_is_lost_if_workers_pop_a_full_store_at_once() {
-    const JOB_COUNT: usize = 60;
+    const JOB_COUNT: usize = 28;
     let job = "j".repeat(125_000);
     for leader_dies in [true, false] {
         let mut rig = Rig::with(config::Behaviour {
-            store_bytes_max: 9 << 20,
+            store_bytes_max: 5 << 20,
             clients_bytes_max: 2 << 20,
             ..Default::default()
         });
@@ -366,4 +366,18 @@ pub(crate) fn no_large_job_is_lost_if_workers_pop_a_full_store_at_once() {
         let served = rig.workers.values().filter(|reply| reply.len() / job.len() == 1);
         assert_eq!(served.count(), JOB_COUNT, "leader_dies: {leader_dies}");
     }
+}
+
+#[test]
+pub(crate) fn popped_jobs_arrive_although_their_link_has_no_memory_for_them() {
+    let mut rig = Rig::with(config::Behaviour {
+        store_bytes_max: 16 << 20,
+        clients_bytes_max: 1 << 20,
+        ..Default::default()
+    });
+    let job = "j".repeat(125_000);
+    for _ in 0..20 {
+        rig.tell(&format!("RPUSH jobs {job}"));
+    }
+    assert_eq!(rig.ask("LPOP jobs 20").len() / job.len(), 20);
 }

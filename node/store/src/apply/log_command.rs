@@ -66,8 +66,17 @@ pub enum ChunkKind {
     Untried,
     /// An attempt of a blocking command. After a null reply, the next attempt has the same number.
     MaySleep,
-    /// The command has ended on a copy of the store, so it gets all steps. It needs store version 2.
-    Tried,
+    /// The command has ended on a copy of the store, so it gets more steps. It needs store version 2.
+    Tried(TrialRun),
+}
+
+/// How a write has run on a copy of the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct TrialRun {
+    /// Other writes may have made it endless since then. So it is postponed again after twice these steps.
+    pub steps: u64,
+    /// With new random numbers for each attempt, the short branches of a script would win too often.
+    pub seed: u64,
 }
 
 impl<'a> LogCommand<'a> {

@@ -40,21 +40,22 @@ impl Store {
         log: &CallLog,
         reply: &mut ReplyWriter,
     ) -> Cost {
-        self.apply_or_postpone(applying, request, usize::MAX, answered, log, reply)
+        let seed = self.begin_command(applying);
+        self.apply_or_postpone(seed, request, usize::MAX, answered, log, reply)
             .expect("a request with all steps is not postponed")
     }
 
     /// Like [`Store::apply_command`], but undoes the request and returns `None` after `postponed_at_steps`.
+    /// Call [`Store::begin_command`] first.
     pub(crate) fn apply_or_postpone(
         &mut self,
-        applying: Applying,
+        seed: u64,
         (Sender { login, db }, command): (Sender, Command<'_>),
         postponed_at_steps: usize,
         answered: &[Answered],
         log: &CallLog,
         reply: &mut ReplyWriter,
     ) -> Option<Cost> {
-        let seed = self.begin_command(applying);
         let figures = self.figures_if_expired();
         let steps_max = self.steps_for_write().min(postponed_at_steps);
         let request = Request::new(self.budget_for_write(steps_max), login, log);
@@ -110,10 +111,11 @@ impl Store {
         &self,
         request: &Request<'_>,
         db: u8,
+        seed: u64,
         command: Command<'_>,
         reply: &mut ReplyWriter,
     ) -> Outcome {
-        let execution = Execution::new(db, self.time_ms(), 0, request);
+        let execution = Execution::new(db, self.time_ms(), seed, request);
         self.clone().atomically(|copy| copy.execute(&execution, command, &[], reply))
     }
 
@@ -133,29 +135,32 @@ impl Store {
     pub fn is_producer(&self, (Sender { login, db }, command): (Sender, Command<'_>)) -> bool {
         let log = CallLog::default();
         let request = Request::new(self.budget_for_read(BRIEF_STEPS), login, &log);
-        let outcome = self.execute_on_copy(&request, db, command, &mut ReplyWriter::default());
+        let outcome = self.execute_on_copy(&request, db, 0, command, &mut ReplyWriter::default());
         request.consumption.get() == Consumption::None
             && (request.has_added.get() || outcome.is_err())
     }
 
-    /// Runs a write or a transaction on a copy of the store, with at most `steps_max` steps.
+    /// Runs a write or a transaction on a copy of the store, with at most `steps_max` steps. Also returns
+    /// the steps that it has used.
     pub fn try_write(
         &self,
         (Sender { login, db }, command): (Sender, Command<'_>),
         steps_max: usize,
-    ) -> Tried {
+        seed: u64,
+    ) -> (Tried, usize) {
         let (log, steps_max) = (CallLog::default(), steps_max.min(self.steps_max()));
         let request = Request::new(self.budget_for_write(steps_max), login, &log);
         let is_transaction = command.name() == Transaction::NAME;
         // The writer keeps only enough for the reply to an aborted transaction.
         let reply = &mut ReplyWriter::new(Protocol::Resp2, b"*-1\r\n".len());
-        match self.execute_on_copy(&request, db, command, reply) {
+        let tried = match self.execute_on_copy(&request, db, seed, command, reply) {
             Ok(()) if log.has_failed_call() || (is_transaction && reply.is_null()) => Tried::Failed,
             Ok(()) => Tried::Succeeded,
             Err(Stop::Limit(Limit::Steps)) if steps_max < self.steps_max() => Tried::Unfinished,
             Err(Stop::Limit(Limit::Steps)) => Tried::Endless,
             Err(_) => Tried::Failed,
-        }
+        };
+        (tried, steps_max - request.budget.steps_left())
     }
 
     /// Executes a read with at most `steps_max` steps, and returns how many it has needed. With

@@ -7,6 +7,7 @@ use std::fmt::Write;
 use store::activity::CallLog;
 use store::apply::{
     Applied, ChunkHead, ChunkKind, EntryFacts, LogCommand, Origin, Output, Run, SessionAction,
+    TrialRun,
 };
 use store::commands::{self, Cost, SubscriberUpdate, SubscriptionChange};
 use store::resp::gateway::{ChunkId, SessionId};
@@ -222,7 +223,7 @@ impl Node {
                 let id = ChunkId { session: SessionId(number(id)), number: number(at) };
                 let kind = match &kind[..] {
                     b"attempt" => ChunkKind::MaySleep,
-                    b"tried" => ChunkKind::Tried,
+                    b"tried" => ChunkKind::Tried(TrialRun { steps: 1 << 24, seed: 1 }),
                     _ => ChunkKind::Untried,
                 };
                 let head = ChunkHead { id, kind, is_muted: false };
