@@ -136,7 +136,7 @@ async fn damaged_journal_is_refused_with_its_offset_and_a_solution() {
     assert!(at.is_some_and(|at| at <= offset && offset - at < 64 << 10), "{offset}: {said}");
     let name = segment.file_name().unwrap().to_str().unwrap();
     assert!(said.contains(name), "{said}");
-    let way_back = format!("paxosctl member replace {}", cluster.node(victim).name);
+    let way_back = format!("paxosctl member rebuild {}", cluster.node(victim).name);
     assert!(said.contains(&way_back), "{said}");
     assert_eq!(fs::read(&segment).unwrap(), rotten, "the node must not change the journal");
     others_serve(&mut cluster, &mut client).await;

@@ -40,6 +40,7 @@ mod pitfalls;
 mod plain_clients;
 mod run;
 mod scenarios;
+mod scrub;
 mod skips;
 mod small_machines;
 mod snapshots;

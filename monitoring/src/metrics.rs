@@ -215,6 +215,12 @@ table! {
         "All inodes of the file system that holds the node's data; 0 if it creates them on demand.");
     DATA_LOST = gauge("paxos_data_folder_lost",
         "1 if the identity or the journal of the running node is no longer in its data folder.");
+    DAMAGED_FILES = gauge("paxos_damaged_files",
+        "Files in which the last scrub has found damage. The node may not start again before their repair.");
+    REPAIRED_FILES = counter("paxos_repaired_files_total",
+        "Damaged files that this process has repaired from its memory.");
+    SCRUB_AGE = gauge("paxos_scrub_age_seconds",
+        "Time since the last scrub has read all files, or else since the start of the node.");
     READ_ONLY = gauge("paxos_read_only",
         "1 while the node leads and refuses writes that add data, because disks are full.");
     LOADING = gauge("paxos_loading",

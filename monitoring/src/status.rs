@@ -19,6 +19,19 @@ pub const SCHEMA_VERSION: u32 = 1;
 /// `status` warns this many days before a certificate expires (PaxosCertificateExpiresSoon).
 pub const CERTIFICATE_WARNING_DAYS: u64 = 30;
 
+/// What a process has found when it read its files again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ScrubStatus {
+    pub finished_count: u64,
+    /// The time since the end of the last scrub, or else since the start of the node.
+    pub age_ms: u64,
+    /// The number of files that are not repaired yet.
+    pub damaged_count: u64,
+    pub repaired_count: u64,
+    pub repaired_ago_ms: Option<u64>,
+}
+
 /// The content of the page `/status`. This node knows that all slots up to `chosen_slot` are
 /// chosen, has applied all slots up to `applied_slot`, and has a snapshot of all slots up to
 /// `snapshot_slot`. These fields are 0 if there is no such slot yet.
@@ -107,6 +120,9 @@ pub struct NodeStatus {
     pub is_read_only: bool,
     /// True if the identity or the journal is no longer in the data folder.
     pub has_lost_data: bool,
+    /// `None` for release 0.1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scrub: Option<ScrubStatus>,
     /// Names the lagging peers for which the leader slows down clients that write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writers_slowed: Option<String>,
@@ -427,7 +443,7 @@ impl NodeStatus {
         limit > 0 && limit.saturating_sub(self.store_bytes) < SMALL_WRITE_BYTES
     }
 
-    pub(crate) fn is_stuck(&self) -> bool {
+    pub fn is_stuck(&self) -> bool {
         self.age_ms > AGE_MS_MAX
     }
 

@@ -41,6 +41,7 @@ use crate::disk::identity::Identity;
 use crate::disk::log_reader::LogReader;
 use crate::disk::log_writer::{DiskFullPolicy, LogWriter};
 use crate::disk::recent_starts::Restarts;
+use crate::disk::scrub::Scrubber;
 use crate::exchange::ToConsensus;
 use crate::mailboxes::{Mailboxes, Order};
 use crate::os::clock;
@@ -54,7 +55,7 @@ use crate::status::http::latest_status::LatestStatus;
 use crate::status::metrics::Metrics;
 use crate::wire::Frame;
 
-/// The settings and the identity of the node, as read at the start of the process. Only the
+/// The settings, the identity and the files of the node, as read at the start of the process. Only the
 /// settings of [`NodeConfig::reloaded_from`] can change later.
 pub struct Setup {
     pub config: NodeConfig,
@@ -63,6 +64,7 @@ pub struct Setup {
     pub scrape_from: ScrapeFrom,
     pub tls: Option<ClientTls>,
     pub mailboxes: Arc<Mailboxes>,
+    pub scrubber: Scrubber,
 }
 
 pub struct ConsensusThread {
@@ -206,6 +208,7 @@ impl ConsensusThread {
         self.consensus.tick(now);
         self.consensus.evict();
         let journal_bytes = self.log_writer.state.written_bytes.load(Relaxed);
+        self.setup.scrubber.tick(now, &mut self.snapshots, &self.consensus.replica);
         self.snapshots.tick(now, &mut self.consensus, &self.links, journal_bytes);
         if now.mono_us >= self.tracker.next_publish_us {
             self.publish(now);

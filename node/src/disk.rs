@@ -8,6 +8,7 @@ pub mod log_writer;
 pub mod longest_lease;
 pub mod recent_starts;
 pub mod retired;
+pub mod scrub;
 pub mod skipped;
 pub mod small_file;
 
@@ -19,6 +20,8 @@ use anyhow::{Context, Result};
 
 pub const ADMIN_SOCKET: &str = "admin.sock";
 pub const JOURNAL_DIR: &str = "journal";
+/// Name of the file with this node's copy of the initial configuration.
+pub const MEMBERS_COPY: &str = "members.toml";
 pub const SNAPSHOT_DIR: &str = "snapshots";
 /// Prefix of backup files. A new node turns such a file into its first snapshot.
 pub const BACKUP_PREFIX: &str = "backup-";

@@ -160,8 +160,7 @@ fn refusal(name: &str, error: JournalError) -> anyhow::Error {
         JournalError::Corrupt { .. } | JournalError::Missing { .. } => {
             anyhow!(error).context(format!(
                 "the journal of {name} has lost data that was synced to disk. Nothing was changed. \
-                 Rebuild this node from its peers under a new id: paxosctl member replace {name} \
-                 NEW"
+                 Rebuild this node from its peers under a new id: paxosctl member rebuild {name}"
             ))
         }
         // Another release has written this journal, so do not advise to rebuild the node.

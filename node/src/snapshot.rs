@@ -17,6 +17,7 @@ mod lagging;
 mod log_share;
 mod partial_file;
 mod receiver;
+mod renewal;
 mod schedule;
 mod sender;
 mod worker;
@@ -41,6 +42,7 @@ use crate::status::metrics::{Metrics, SnapshotKind};
 use crate::wire::{FileId, TransferMessage};
 use store::StoreFigures;
 
+pub(crate) use self::file::verify_checksums;
 pub use self::file::{
     Found, SnapshotError, load_newest, newest_on, set_aside_after, store_versions_on,
 };
@@ -83,6 +85,8 @@ pub struct Snapshots {
     unreadable: Vec<Slot>,
     /// The store version at the first slot of the log.
     first_store_version: Option<u32>,
+    /// See [`Snapshots::renew`].
+    renewed_below: Option<Slot>,
     schedule: Schedule,
     writing: Option<Writing>,
     /// A received file that is loaded when the data thread has dropped the old store.
@@ -159,6 +163,7 @@ impl Snapshots {
             kept,
             unreadable,
             first_store_version: None,
+            renewed_below: None,
             schedule: Schedule::new(every_bytes),
             writing: None,
             to_load: None,
@@ -460,7 +465,8 @@ impl Snapshots {
             && consensus.replica.log_bytes(first_available) >= FREED_BYTES_MIN
             && now.mono_us >= self.schedule.full_again_us;
         let store_version = consensus.configuration_in_effect().store_version;
-        let is_outdated = self.store_version_on_disk(consensus) < store_version;
+        let is_outdated =
+            self.store_version_on_disk(consensus) < store_version || self.is_renewing();
         let is_due = match self.schedule.retry_us {
             Some(retry_us) => now.mono_us >= retry_us,
             None => {

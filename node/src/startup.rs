@@ -22,8 +22,9 @@ use crate::disk::log_reader::LogReader;
 use crate::disk::log_writer::LogWriter;
 use crate::disk::longest_lease::longest_lease_us;
 use crate::disk::recent_starts::Restarts;
+use crate::disk::scrub::Scrubber;
 use crate::disk::small_file::write_durably;
-use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, leader_changes, retired, skipped};
+use crate::disk::{JOURNAL_DIR, MEMBERS_COPY, SNAPSHOT_DIR, leader_changes, retired, skipped};
 use crate::engine::Engine;
 use crate::loading::{self, Origin, Start};
 use crate::log::order::ProcessId;
@@ -37,9 +38,6 @@ use crate::status::http::{self, latest_status::LatestStatus};
 use crate::status::metrics::Metrics;
 use crate::wire::Versions;
 use store::commands::split_address;
-
-/// Name of the file with this node's copy of the initial configuration.
-const MEMBERS_COPY: &str = "members.toml";
 
 /// Creates the node's identity, its key and an empty journal. Run this only once for each node.
 /// After an error, for example on a disk that is too small, it can be run again.
@@ -163,6 +161,8 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     identity::count_process(&config.data_dir, &process)?;
     let restarts = Restarts::note_start(&config.data_dir, clock::now().wall_ms);
 
+    let scrubber =
+        Scrubber::new(&config, journal.reader(), Arc::clone(&snapshot_disk), clock::now())?;
     let wake = Arc::new(Notify::new());
     let syncs = Arc::clone(&metrics);
     let observe = move |took| syncs.observe_sync(took);
@@ -210,7 +210,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let listener = listener.with_context(cannot_listen)?;
     let changes_file =
         leader_changes::start_writer(&config.data_dir, identity.cluster.to_string())?;
-    let setup = Setup { config, identity, latest_status, scrape_from, tls, mailboxes };
+    let setup = Setup { config, identity, latest_status, scrape_from, tls, mailboxes, scrubber };
     let mut thread = ConsensusThread::new(
         setup, consensus, links, log_writer, log_reader, snapshots, membership,
     );
@@ -259,7 +259,7 @@ pub(crate) fn members(config: &NodeConfig, config_path: &Path) -> Result<Configu
     let newest = members.store_version.unwrap_or(store_versions().newest);
     members.store_version = Some(backup::first_store_version(&config.data_dir, newest)?);
     let configuration = configuration(&members);
-    write_durably(&copy, &members.to_toml())
+    write_durably(&copy, members.to_toml())
         .with_context(|| format!("cannot write {}", copy.display()))?;
     Ok(configuration)
 }

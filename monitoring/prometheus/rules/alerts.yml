@@ -62,8 +62,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: the data folder of {{ $labels.node }} is gone"
-          description: "{{ $labels.node }} still runs, but cannot start again. Clients notice nothing yet. If the folder was only moved or unmounted, put it back. Otherwise run `paxosctl member replace {{ $labels.node }} NEW`."
+          description: "{{ $labels.node }} still runs, but cannot start again. Clients notice nothing yet. If the folder was only moved or unmounted, put it back. Otherwise run `paxosctl member rebuild {{ $labels.node }}`."
           runbook_url: "monitoring/RUNBOOK.md#paxosdatafolderlost"
+
+      - alert: PaxosDiskDamaged
+        expr: paxos_damaged_files > 0 or increase(paxos_repaired_files_total[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: the disk of {{ $labels.node }} has damaged data"
+          description: "A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired."
+          runbook_url: "monitoring/RUNBOOK.md#paxosdiskdamaged"
 
       - alert: PaxosQuorumAtRisk
         # With one or two voters, this is always so. Do not report it.

@@ -65,7 +65,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Returns the findings about one member.
 pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
-    let all = [lost_data, stuck, restarts, disk, slow_sync, certificate];
+    let all = [lost_data, damage, stuck, restarts, disk, slow_sync, certificate];
     all.into_iter().filter_map(|of| of(status))
 }
 
@@ -86,18 +86,40 @@ pub(super) fn of_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Vec<F
 /// PaxosDataFolderLost.
 fn lost_data(status: &NodeStatus) -> Option<Finding> {
     let name = &status.name;
-    // `member replace` needs the admin socket of the leader, which is in its data folder.
-    let stop = match status.leader == Some(status.id) {
-        true => format!("run `paxosctl stop -n {name}`, so that another node leads. Then "),
-        false => String::new(),
-    };
     status.has_lost_data.then(|| Finding {
         severity: Severity::Unreliable,
         what: format!("the data folder of {name} is gone, so {name} cannot start again"),
         needs_up: false,
         next_step: format!(
-            "if the folder was only moved or unmounted, put it back. Otherwise {stop}give its host a \
-             new `id` and name in the inventory, and run `paxosctl member replace {name} NEW`"
+            "if the folder was only moved or unmounted, put it back. Otherwise run `paxosctl member \
+             rebuild {name}`"
+        ),
+    })
+}
+
+/// PaxosDiskDamaged.
+fn damage(status: &NodeStatus) -> Option<Finding> {
+    let (name, scrub) = (&status.name, status.scrub.filter(|_| !status.has_lost_data)?);
+    if scrub.damaged_count > 0 {
+        let files = counted(scrub.damaged_count as usize, "damaged file");
+        return Some(Finding {
+            severity: Severity::Unreliable,
+            what: format!("{name} has {files}, so it may not start again"),
+            needs_up: false,
+            next_step: format!(
+                "do not stop it, because it repairs them from its memory. If this lasts although its disk \
+                 has space, run `paxosctl member rebuild {name}`"
+            ),
+        });
+    }
+    let ago = duration(scrub.repaired_ago_ms.filter(|ago_ms| *ago_ms < 7 * DAY_MS)?);
+    let files = counted(scrub.repaired_count as usize, "damaged file");
+    Some(Finding {
+        severity: Severity::Advice,
+        what: format!("{name} has repaired {files}, last {ago} ago"),
+        needs_up: false,
+        next_step: format!(
+            "its disk may fail again. `paxosctl logs -n {name} --grep damage` names the files"
         ),
     })
 }

@@ -3,7 +3,7 @@
 //! A journal may have a billion records. So the index does not list records, but *spans*: parts of
 //! a segment with whole groups. Most labels in a span are consecutive, so a few ranges describe them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Range, RangeInclusive};
 
 /// Maximum length of a span with more than one group.
@@ -15,6 +15,10 @@ const OPEN_RUNS: usize = 4;
 pub(crate) struct Index {
     /// Oldest first.
     segments: VecDeque<SegmentIndex>,
+    /// The number of each segment that a replay needs, and the offset up to which it is synced.
+    pub(crate) synced_ends: BTreeMap<u64, u64>,
+    /// The newest segment in which [`Reader::verify`](crate::Reader::verify) has found damage, or 0.
+    pub(crate) damaged: u64,
 }
 
 struct SegmentIndex {
@@ -56,6 +60,7 @@ impl Index {
 
     pub(crate) fn trim(&mut self, first_number: u64) {
         self.segments.retain(|segment| segment.number >= first_number);
+        self.synced_ends.retain(|number, _| *number >= first_number);
     }
 
     /// Returns the spans with any of these labels, oldest first, each with its segment's number.

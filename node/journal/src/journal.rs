@@ -13,7 +13,7 @@ use crate::frame::{GROUP_HEADER_BYTES, Kind, TRIM_BODY_BYTES, group_bytes, recor
 use crate::pool::{Options, Pool, Purpose};
 use crate::reader::Reader;
 use crate::replay::{self, ReplaySummary, Visit};
-use crate::segment::{SEGMENT, Segment, SegmentHeader, file_name};
+use crate::segment::{SEGMENT, Segment, file_name};
 
 /// Records that are written together. After a crash, replay returns all of them or none.
 #[derive(Clone, Copy, Debug)]
@@ -108,9 +108,7 @@ impl Journal {
         let reader = Reader::new(Arc::clone(&disk), found.index);
         let mut pool = Pool::open(disk, options)?;
         for number in found.leftovers {
-            let name = file_name(SEGMENT, number);
-            let file_bytes = pool.file_bytes(&name)?;
-            pool.recycle(&name, file_bytes)?;
+            pool.recycle(&file_name(SEGMENT, number))?;
         }
         let mut closed = VecDeque::from(found.segments);
         let newest = closed.pop_back().expect("a journal has at least one segment");
@@ -261,6 +259,8 @@ impl Journal {
         self.recycle(1)?;
         if !self.active.has_room_for_records(bytes) {
             self.roll(group.checkpoint, bytes, purpose)?;
+        } else if self.reader.index().damaged == self.active.segment.header.number {
+            unless_full(self.roll(group.checkpoint, bytes, Purpose::Ordinary))?;
         }
         let start = self.active.end();
         self.active.add_records(group.records);
@@ -303,6 +303,7 @@ impl Journal {
         self.flush()?;
         self.active.sync(&*self.pool.disk)?;
         let mut index = self.reader.index();
+        index.synced_ends.insert(self.active.segment.header.number, self.active.segment.end);
         for (group, label) in self.unindexed.drain(..) {
             index.add(self.active.segment.header.number, group, label);
         }
@@ -338,8 +339,13 @@ impl Journal {
             return self.pool.remove_surplus();
         }
         for closed in self.trimmed.drain(..count.min(self.trimmed.len())) {
-            let SegmentHeader { number, file_bytes, .. } = closed.header;
-            self.pool.recycle(&file_name(SEGMENT, number), file_bytes)?;
+            let name = file_name(SEGMENT, closed.header.number);
+            // A damaged file may lie on bad sectors.
+            if closed.header.number <= self.reader.index().damaged {
+                self.pool.remove(&name)?;
+            } else {
+                self.pool.recycle(&name)?;
+            }
         }
         let disk = &self.pool.disk;
         disk.sync_dir().map_err(disk.error("sync the directory", ""))?;

@@ -232,8 +232,10 @@ impl Pool {
     }
 
     /// Turns the file of an old segment into a spare file, or removes it.
-    pub(crate) fn recycle(&mut self, name: &str, file_bytes: u64) -> Result<()> {
-        if file_bytes != self.options.segment_bytes || self.ready.len() >= self.kept_max {
+    pub(crate) fn recycle(&mut self, name: &str) -> Result<()> {
+        if self.file_bytes(name).ok() != Some(self.options.segment_bytes)
+            || self.ready.len() >= self.kept_max
+        {
             return self.remove(name);
         }
         let number = self.new_number();
@@ -256,12 +258,16 @@ impl Pool {
         self.next_number - 1
     }
 
-    pub(crate) fn file_bytes(&self, name: &str) -> Result<u64> {
+    fn file_bytes(&self, name: &str) -> Result<u64> {
         self.disk.open(name).and_then(|file| file.len()).map_err(self.disk.error("open", name))
     }
 
-    fn remove(&self, name: &str) -> Result<()> {
-        self.disk.remove(name).map_err(self.disk.error("remove", name))
+    /// A file that is missing already is no error.
+    pub(crate) fn remove(&self, name: &str) -> Result<()> {
+        match self.disk.remove(name) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(self.disk.error("remove", name)),
+        }
     }
 
     fn make_spare(&self, name: &str, number: u64) -> Result<()> {

@@ -1,13 +1,15 @@
 //! Reads synced records by their labels, while another thread appends to the journal.
 
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use crate::disk::Disk;
 use crate::error::Result;
 use crate::frame::Entry;
 use crate::index::Index;
-use crate::replay::{Refusal, read_span};
+use crate::replay::{Refusal, read_span, verify};
+use crate::segment::{SEGMENT, file_name};
 
 #[derive(Clone)]
 pub struct Reader {
@@ -23,6 +25,27 @@ impl Reader {
 
     pub(crate) fn index(&self) -> MutexGuard<'_, Index> {
         self.index.lock().expect("no thread panics while it holds the index")
+    }
+
+    /// Returns the number and the path of each segment that a replay needs.
+    pub fn segments(&self) -> Vec<(u64, PathBuf)> {
+        let path = |number| self.disk.path(&file_name(SEGMENT, number));
+        self.index().synced_ends.keys().map(|number| (*number, path(*number))).collect()
+    }
+
+    /// Checks that a replay could read this segment. Calls `has_read` with the size of each piece.
+    ///
+    /// After an error, new records go into a later segment, so that a trim can remove this one. A segment
+    /// that is trimmed during the call counts as whole.
+    pub fn verify(&self, number: u64, has_read: &mut dyn FnMut(u64)) -> Result<()> {
+        let Some(end) = self.index().synced_ends.get(&number).copied() else { return Ok(()) };
+        let Err(error) = verify(&*self.disk, number, end, has_read) else { return Ok(()) };
+        let mut index = self.index();
+        if !index.synced_ends.contains_key(&number) {
+            return Ok(());
+        }
+        index.damaged = index.damaged.max(number);
+        Err(error)
     }
 
     /// Returns consecutive labels from `first` on, whose records are close to each other: in one

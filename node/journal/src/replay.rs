@@ -126,6 +126,29 @@ pub(crate) fn read_span(
     Ok(())
 }
 
+/// Checks the groups of a segment below the offset `end`, and that the rest of the file can be read. Calls
+/// `has_read` with the size of each piece.
+pub(crate) fn verify(
+    disk: &dyn Disk,
+    number: u64,
+    end: u64,
+    has_read: &mut dyn FnMut(u64),
+) -> Result<()> {
+    let mut reader = SegmentReader::open(disk, number)?;
+    let mut offset = SEGMENT_HEADER_BYTES;
+    while offset < reader.header.file_bytes {
+        let bytes = if offset < end {
+            let group = reader.group_at(offset)?;
+            group.ok_or_else(|| reader.corrupt(offset, "synced data is damaged"))?.group_bytes()
+        } else {
+            reader.bytes(offset, WINDOW_BYTES.min(reader.header.file_bytes - offset))?.len() as u64
+        };
+        offset += bytes;
+        has_read(bytes);
+    }
+    Ok(())
+}
+
 /// Returns the numbers of all segments on the disk, in ascending order.
 fn segment_numbers(disk: &dyn Disk) -> Result<Vec<u64>> {
     let names = disk.list().map_err(disk.error("list", ""))?;
@@ -214,6 +237,7 @@ impl Survey {
             self.summary.groups += u64::from(group.kind == Kind::Records);
             offset += group.group_bytes();
         }
+        self.index.synced_ends.insert(segment.header.number, end);
         self.segments.push(segment);
         Ok(())
     }

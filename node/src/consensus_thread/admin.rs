@@ -266,6 +266,7 @@ impl ConsensusThread {
                 }
                 json!(self.snapshots.cover(below))
             }
+            ["scrub"] => json!({ "finished_count": self.setup.scrubber.request() }),
             ["stop"] => {
                 self.begin_shutdown(now);
                 json!({ "stopping": true })

@@ -16,7 +16,6 @@ use serde_json::{Value, json};
 use super::ConsensusThread;
 use super::admin::{Reply, try_again};
 use crate::consensus::ProposalOutcome;
-use crate::disk::longest_lease::longest_lease_us;
 use crate::settings;
 use store::commands::split_address;
 
@@ -232,7 +231,7 @@ impl ConsensusThread {
             return;
         }
         let lease_us = self.consensus.replica.lease_terms().lease_us;
-        if let Err(error) = longest_lease_us(&self.setup.config.data_dir, lease_us) {
+        if let Err(error) = self.setup.scrubber.store_lease(lease_us) {
             tracing::error!(
                 "cannot save the lease length on disk ({error:#}). After a restart, this node \
                  needs this value to respect the leases that it has granted"

@@ -70,6 +70,7 @@ impl ConsensusThread {
             (&table::LEADER_CHANGES, self.figures.leader_changes()),
             (&table::FAILOVERS, self.consensus.replica.failover_count()),
             (&table::JOURNAL_WRITTEN_BYTES, self.log_writer.state.written_bytes.load(Relaxed)),
+            (&table::REPAIRED_FILES, self.setup.scrubber.repaired_count),
             (&table::STATE_HASH_MISMATCHES, self.consensus.divergence.mismatches()),
         ] {
             raise(&e.counter(metric), total);

@@ -90,6 +90,7 @@ impl ConsensusThread {
             disk_is_full: self.log_writer.state.is_full(),
             journal_is_blocked: self.log_writer.state.is_blocked(),
             is_read_only: replica.leading().is_some() && replica.lacks_space(now),
+            scrub: Some(self.setup.scrubber.status(now)),
             has_lost_data: disk::is_lost(&config.data_dir),
             alone,
             refused: self.refused(),

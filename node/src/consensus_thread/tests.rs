@@ -83,6 +83,8 @@ impl Alone {
         let journal = Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).expect("create");
         let synced = Arc::new(Notify::new());
         let (log_reader, _) = LogReader::new(StoredLog::new(journal.reader(), Vec::new()));
+        let scrubber =
+            Scrubber::new(&config, journal.reader(), Arc::new(files.clone()), now).expect("files");
         let log_writer = LogWriter::start(journal, Arc::clone(&synced), |_| ()).expect("a thread");
         let metrics = Arc::new(Metrics::new("0", "0"));
         let latest_status = Arc::new(LatestStatus::new(Arc::clone(&metrics)));
@@ -114,7 +116,8 @@ impl Alone {
             mailboxes: Arc::clone(&mailboxes),
         });
         let scrape_from = crate::status::http::ScrapeFrom::default();
-        let setup = Setup { config, identity, latest_status, scrape_from, tls: None, mailboxes };
+        let setup =
+            Setup { config, identity, latest_status, scrape_from, tls: None, mailboxes, scrubber };
         let thread = ConsensusThread::new(
             setup, consensus, links, log_writer, log_reader, snapshots, membership,
         );

@@ -37,7 +37,7 @@ use crate::tls::NodeKey;
 const SCHEMA: u32 = 1;
 pub(super) const IDENTITY: &str = "identity";
 const PARTIAL: &str = "identity.partial";
-const STARTS: &str = "starts";
+pub(super) const STARTS: &str = "starts";
 /// The node reads at most this much of the identity file. A valid file has about 400 bytes.
 const IDENTITY_LEN_MAX: u64 = 4096;
 
@@ -108,7 +108,7 @@ impl fmt::Display for ClusterUuid {
 #[error(
     "{0} has no identity: it was never formatted, or its disk is lost or not mounted. If the node is \
      new, format it with `paxosctl up` (or `paxos-node format`). If it lost its disk, replace it \
-     under a new id with `paxosctl member replace`"
+     under a new id with `paxosctl member rebuild`"
 )]
 pub struct Unformatted(PathBuf);
 
@@ -197,7 +197,7 @@ pub fn next_process(data_dir: &Path) -> Result<Process> {
         bail!(
             "{} is damaged: neither of its two entries has a valid checksum. Nothing was changed. \
              Do not use an old copy of this file, because its numbers are outdated. Replace the \
-             node under a new id with `paxosctl member replace`",
+             node under a new id with `paxosctl member rebuild`",
             path.display()
         );
     };
@@ -267,7 +267,7 @@ fn decode(path: &Path, text: &[u8]) -> Result<Identity> {
         anyhow!(
             "{} is damaged: {what}. Nothing was changed. The content of this file never changes, so \
              you can restore an exact copy of it. If you have no copy, replace the node under a \
-             new id with `paxosctl member replace`",
+             new id with `paxosctl member rebuild`",
             path.display()
         )
     };

@@ -2,6 +2,7 @@
 //! format version.
 
 use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
@@ -37,7 +38,7 @@ impl SmallFile {
             ),
             None => bail!(
                 "{path} is damaged: it ends with `{line}` instead of a version; nothing was \
-                 changed. Replace the node under a new id with `paxosctl member replace`"
+                 changed. Replace the node under a new id with `paxosctl member rebuild`"
             ),
         }
     }
@@ -57,10 +58,11 @@ impl SmallFile {
 }
 
 /// Writes a file durably. After a crash, the file has either its old content or the new content.
-pub(crate) fn write_durably(path: &Path, text: &str) -> std::io::Result<()> {
+pub(crate) fn write_durably(path: &Path, content: impl AsRef<[u8]>) -> std::io::Result<()> {
     let part = PathBuf::from(format!("{}.part", path.display()));
-    let mut file = std::fs::File::create(&part)?;
-    file.write_all(text.as_bytes())?;
+    let mut file =
+        std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&part)?;
+    file.write_all(content.as_ref())?;
     file.sync_all()?;
     std::fs::rename(&part, path)?;
     std::fs::File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()

@@ -46,7 +46,7 @@ pub enum SnapshotError {
     OtherVersion { path: PathBuf, version: WireError },
     #[error(
         "none of the {count} snapshots in {dir} can be read (newest: {newest}); nothing was \
-         deleted. Rebuild this node from its peers under a new id: paxosctl member replace"
+         deleted. Rebuild this node from its peers under a new id: paxosctl member rebuild"
     )]
     NoneGood { dir: PathBuf, count: usize, newest: String },
 }
@@ -171,6 +171,20 @@ pub(super) fn verify(
     name: &str,
 ) -> Result<(FileId, Configuration), SnapshotError> {
     read(disk, name, Loader::only_checking).map(|(file, state)| (file, state.configuration))
+}
+
+/// Checks only the checksums of a file that [`verify`] has accepted before. Calls `has_read` with the size of
+/// each frame.
+pub(crate) fn verify_checksums(
+    disk: &dyn Disk,
+    name: &str,
+    has_read: &mut dyn FnMut(u64),
+) -> Result<(), SnapshotError> {
+    let (mut frames, ..) = open(disk, name)?;
+    while let Some(chunk) = frames.next_chunk()? {
+        has_read(chunk.len() as u64);
+    }
+    frames.finish().map(drop)
 }
 
 pub(super) fn read(

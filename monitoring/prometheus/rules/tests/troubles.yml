@@ -37,7 +37,7 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n2}
             exp_annotations:
               summary: 'demo: the data folder of n2 is gone'
-              description: 'n2 still runs, but cannot start again. Clients notice nothing yet. If the folder was only moved or unmounted, put it back. Otherwise run `paxosctl member replace n2 NEW`.'
+              description: 'n2 still runs, but cannot start again. Clients notice nothing yet. If the folder was only moved or unmounted, put it back. Otherwise run `paxosctl member rebuild n2`.'
               runbook_url: 'monitoring/RUNBOOK.md#paxosdatafolderlost'
 
   - name: 'PaxosLeaderSlow fires for a busy leader, but not if all nodes wait or the leader is idle'
@@ -170,3 +170,29 @@ tests:
       - alertname: PaxosRequestsRefused
         eval_time: 15m
         exp_alerts: []
+
+  - name: 'PaxosDiskDamaged fires at once, and stays after the repair'
+    interval: 1m
+    input_series:
+      - {series: 'paxos_damaged_files{cluster="demo",node="n2"}', values: '0 0 1 0x5'}
+      - {series: 'paxos_repaired_files_total{cluster="demo",node="n2"}', values: '0 0 0 1x5'}
+    alert_rule_test:
+      - alertname: PaxosDiskDamaged
+        eval_time: 1m
+        exp_alerts: []
+      - alertname: PaxosDiskDamaged
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n2}
+            exp_annotations:
+              summary: 'demo: the disk of n2 has damaged data'
+              description: 'A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosdiskdamaged'
+      - alertname: PaxosDiskDamaged
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n2}
+            exp_annotations:
+              summary: 'demo: the disk of n2 has damaged data'
+              description: 'A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosdiskdamaged'

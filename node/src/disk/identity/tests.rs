@@ -102,7 +102,7 @@ fn interrupted_format_and_lost_disk_have_different_errors() {
     let (_dir, config) = fresh();
     fs::create_dir_all(&config.data_dir).expect("create");
     let unformatted = load(&config).expect_err("nothing there").to_string();
-    assert!(unformatted.contains("never formatted") && unformatted.contains("member replace"));
+    assert!(unformatted.contains("never formatted") && unformatted.contains("member rebuild"));
     fs::write(config.data_dir.join(PARTIAL), "{").expect("write");
     for error in [load(&config).err(), format(&config).err()] {
         let error = error.expect("half a format");
@@ -233,7 +233,7 @@ fn damaged_starts_file_needs_a_new_node_and_no_old_copy() {
     format(&config).expect("format");
     fs::write(config.data_dir.join(STARTS), [0; 2 * ENTRY_LEN as usize]).expect("write");
     let error = next_process(&config.data_dir).expect_err("refused").to_string();
-    assert!(error.contains("`paxosctl member replace`"), "{error}");
+    assert!(error.contains("`paxosctl member rebuild`"), "{error}");
     assert!(!error.to_lowercase().contains("restore"), "{error}");
 }
 

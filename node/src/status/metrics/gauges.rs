@@ -9,6 +9,7 @@ use super::seconds;
 
 pub(super) fn set(e: &Exposition, status: &NodeStatus) {
     let configuration = &status.configuration;
+    let scrub = status.scrub.unwrap_or_default();
     for (metric, value) in [
         (&table::CONFIGURATION_NUMBER, configuration.number.into()),
         (&table::VOTERS, configuration.voters().count() as u64),
@@ -28,6 +29,8 @@ pub(super) fn set(e: &Exposition, status: &NodeStatus) {
         (&table::DATA_DISK_FREE_INODES, status.disk_free_inodes),
         (&table::DATA_DISK_INODES, status.disk_total_inodes),
         (&table::DATA_LOST, status.has_lost_data.into()),
+        (&table::DAMAGED_FILES, scrub.damaged_count),
+        (&table::SCRUB_AGE, scrub.age_ms / 1_000),
         (&table::READ_ONLY, status.is_read_only.into()),
         (&table::STORE_BYTES, status.store_bytes),
         (&table::STORE_BYTES_LIMIT, status.store_limit_bytes),

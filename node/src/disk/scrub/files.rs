@@ -1,0 +1,140 @@
+//! One scrub: reads the journal, the snapshots and the small files from the disk, and not from its cache.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use journal::{Disk, Reader};
+use rustix::fs::{Advice, fadvise};
+
+use crate::disk::identity::{IDENTITY, STARTS};
+use crate::disk::longest_lease::{LONGEST_LEASE, longest_lease_us};
+use crate::disk::skipped::SKIPPED;
+use crate::disk::small_file::write_durably;
+use crate::disk::{JOURNAL_DIR, MEMBERS_COPY};
+use crate::snapshot::verify_checksums;
+
+/// The daily scrub reads 8 MB in a second, which is 690 GB in a day.
+const BYTES_PER_US: u64 = 8;
+const PAUSE_EVERY_BYTES: u64 = 1 << 20;
+
+pub(super) struct Damage {
+    pub(super) kind: Kind,
+    pub(super) name: String,
+    pub(super) error: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Segment,
+    Snapshot,
+    Small,
+}
+
+pub(super) struct Files {
+    data_dir: PathBuf,
+    /// The [`journal_inode`] at the start of the node.
+    journal_inode: Option<(u64, u64)>,
+    journal: Reader,
+    snapshots: Arc<dyn Disk>,
+    /// The right content of each small file.
+    small: Mutex<BTreeMap<&'static str, Vec<u8>>>,
+    /// True while an operator waits. The scrub then makes no pauses.
+    pub(super) is_awaited: AtomicBool,
+}
+
+impl Files {
+    pub(super) fn new(data_dir: &Path, journal: Reader, snapshots: Arc<dyn Disk>) -> Result<Files> {
+        let mut small = BTreeMap::new();
+        for name in [IDENTITY, STARTS, MEMBERS_COPY, SKIPPED.name, LONGEST_LEASE.name] {
+            if data_dir.join(name).exists() {
+                small.insert(name, read(&data_dir.join(name))?);
+            }
+        }
+        Ok(Files {
+            data_dir: data_dir.to_owned(),
+            journal_inode: journal_inode(data_dir),
+            journal,
+            snapshots,
+            small: Mutex::new(small),
+            is_awaited: AtomicBool::new(false),
+        })
+    }
+
+    fn small(&self) -> MutexGuard<'_, BTreeMap<&'static str, Vec<u8>>> {
+        self.small.lock().expect("a panic ends the process")
+    }
+
+    pub(super) fn store_lease(&self, lease_us: u64) -> Result<()> {
+        let mut small = self.small();
+        longest_lease_us(&self.data_dir, lease_us)?;
+        small.insert(LONGEST_LEASE.name, read(&LONGEST_LEASE.path(&self.data_dir))?);
+        Ok(())
+    }
+
+    /// Returns the damaged files, and rewrites the small ones among them.
+    pub(super) fn scrub(&self, snapshot_names: Vec<String>) -> Vec<Damage> {
+        // The folder may only be moved or unmounted, so nothing must be written in its place.
+        if journal_inode(&self.data_dir) != self.journal_inode {
+            let error =
+                "the folder is gone, or is no longer the one that this node has opened".to_owned();
+            return vec![Damage { kind: Kind::Small, name: JOURNAL_DIR.to_owned(), error }];
+        }
+        let mut unpaused_bytes = 0;
+        let mut pace = |bytes| {
+            unpaused_bytes += if self.is_awaited.load(Relaxed) { 0 } else { bytes };
+            if unpaused_bytes >= PAUSE_EVERY_BYTES {
+                std::thread::sleep(Duration::from_micros(
+                    std::mem::take(&mut unpaused_bytes) / BYTES_PER_US,
+                ));
+            }
+        };
+        let mut found = Vec::new();
+        for (number, path) in self.journal.segments() {
+            found.extend(check(Kind::Segment, &path, || {
+                Ok(self.journal.verify(number, &mut pace)?)
+            }));
+        }
+        // The files may come from an older copy. Peers notice this by the old `starts`, so it must stay
+        // until the journal is right.
+        let may_rewrite = found.is_empty();
+        for name in snapshot_names {
+            let verify = || Ok(verify_checksums(&*self.snapshots, &name, &mut pace)?);
+            found.extend(check(Kind::Snapshot, &self.snapshots.path(&name), verify));
+        }
+        for (name, content) in &*self.small() {
+            let path = self.data_dir.join(name);
+            let compare =
+                || (read(&path)? == *content).then_some(()).context("its content has changed");
+            let Some(damage) = check(Kind::Small, &path, compare) else { continue };
+            found.push(damage);
+            if may_rewrite && let Err(error) = write_durably(&path, content) {
+                tracing::error!(%error, "cannot write {} again", path.display());
+            }
+        }
+        found
+    }
+}
+
+fn check(kind: Kind, path: &Path, verify: impl FnOnce() -> Result<()>) -> Option<Damage> {
+    // If the file cannot be opened, `verify` says so.
+    if let Ok(file) = File::open(path) {
+        let _ = fadvise(file, 0, None, Advice::DontNeed);
+    }
+    let error = format!("{:#}", verify().err()?);
+    Some(Damage { kind, name: path.file_name().unwrap_or_default().display().to_string(), error })
+}
+
+fn read(path: &Path) -> Result<Vec<u8>> {
+    fs::read(path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// Returns the device and the inode of the journal's folder.
+fn journal_inode(data_dir: &Path) -> Option<(u64, u64)> {
+    data_dir.join(JOURNAL_DIR).metadata().ok().map(|found| (found.dev(), found.ino()))
+}
