@@ -8,6 +8,7 @@ mod cloud_hosts;
 mod companions;
 mod compose;
 mod copies;
+mod damaged_disks;
 mod diagnosis;
 mod failover_dropped;
 mod hostile_hosts;

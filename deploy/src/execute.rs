@@ -83,7 +83,7 @@ impl Run<'_> {
         match step {
             Step::Claim => Box::pin(self.on_each(hosts, companion::claim)),
             Step::Upload { .. } => Box::pin(self.on_each(hosts, install::upload)),
-            Step::SetAside => Box::pin(data::set_aside(self, hosts)),
+            Step::SetAside | Step::SetAsideFormer => Box::pin(data::set_aside(self, hosts)),
             Step::Record => Box::pin(install::record(self, hosts)),
             Step::Stop => Box::pin(start_stop::stop(self, hosts)),
             Step::StopFormer { pid } => Box::pin(self.on_each(hosts, async |run, member, _| {

@@ -126,6 +126,11 @@ impl Facts {
         }
     }
 
+    /// Returns whether the folder of the inventory has nothing from which a node could start.
+    pub fn has_lost_data(&self) -> bool {
+        matches!(self.data, Data::Blank | Data::Broken { .. }) && self.data_left_in.is_none()
+    }
+
     /// Returns the release that the node runs, or that it would run after a start.
     pub fn runs(&self) -> Option<&str> {
         let running = self.process.as_ref().map(|process| process.release.as_str());

@@ -35,6 +35,7 @@ pub mod release;
 pub mod render;
 pub mod route;
 pub mod run;
+pub mod scrub;
 pub mod ssh;
 mod steps;
 pub mod survivors;

@@ -26,12 +26,16 @@ pub async fn rollback(member: &Member) -> Result<Option<String>> {
 /// Returns the hint for an interrupted `member replace`. Call this function only if the role of this
 /// node differs from the inventory.
 pub async fn replacement(member: &Member) -> Result<Option<String>> {
-    let hint = "a `member replace` has begun, but has not finished. If it no longer runs, the same \
-                `paxosctl member replace OLD NEW` finishes it. Do this before any other step";
     let entries = audit::read(member, COMMANDS).await?;
     let last = entries.iter().rfind(|entry| is(entry, "member") && !is(entry, "member lead"));
-    let is_unfinished = |last: &&Entry| is(last, "member replace") && last.result != audit::OK;
-    Ok(last.filter(is_unfinished).map(|_| hint.to_owned()))
+    let Some(last) = last.filter(|last| last.result != audit::OK) else { return Ok(None) };
+    let commands = [("member replace", "OLD NEW"), ("member rebuild", "NODE")];
+    Ok(commands.iter().find(|(command, _)| is(last, command)).map(|(command, arguments)| {
+        format!(
+            "a `{command}` has begun, but has not finished. If it no longer runs, the same \
+             `paxosctl {command} {arguments}` finishes it. Do this before any other step"
+        )
+    }))
 }
 
 /// Returns the hint for an interrupted `up`, if it has not started the node of this host yet.

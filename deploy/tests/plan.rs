@@ -179,7 +179,7 @@ fn a_node_that_lost_its_disk_is_never_formatted_again() {
     let mut world = World::running();
     world.of(2).data = Data::Blank;
     world.of(2).process = None;
-    refused(&world, &["n2", "holds no data", "already exists", "n1"], "member replace");
+    refused(&world, &["n2", "holds no data", "already exists", "n1"], "member rebuild n2");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Removes a host from the text of an inventory. All other text stays the same. A JSON
+//! Changes a host in the text of an inventory. All other text stays the same. A JSON
 //! inventory is not edited, because another program generates it.
 
 use config::Span;
@@ -36,6 +36,12 @@ pub fn remove_host(text: &str, name: &str) -> Result<String, EditError> {
         start = span.end;
     }
     Ok(edited)
+}
+
+pub fn set_id(text: &str, name: &str, id: u32) -> Result<String, EditError> {
+    let tree = read(text)?;
+    let span = &find(text, &tree, name)?.get("id").ok_or(EditError::Unreadable)?.span;
+    Ok(format!("{}{id}{}", &text[..span.start], &text[span.end..]))
 }
 
 /// Whether a part of `value` is written in `line`. Other tables may stand between the parts of a

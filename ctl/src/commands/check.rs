@@ -20,6 +20,8 @@ use crate::{created, repeats};
 /// installs nothing. For new hosts, use --trust, because `paxosctl` connects only to hosts with
 /// known keys.
 ///
+/// Running nodes read all their files, and repair damaged ones.
+///
 /// Only warnings and failures are shown. With -v or `-o json`, the passed checks are shown too.
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -65,6 +67,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let architectures: Vec<String> = releases.keys().cloned().collect();
     let fleet = common::connect(context, &inventory, &nodes).await;
     let unreached = fleet.unasked.iter().any(|error| error.kind == Kind::Ssh);
+    if !context.global.dry_run {
+        findings.extend(deploy::scrub::findings(&fleet).await);
+    }
     let allows_volatile = context.global.allow.contains(&RiskKind::VolatileStorage);
     let (found, facts) = if nodes.is_empty() {
         Default::default()

@@ -2,6 +2,7 @@
 //! here is an entry in the log, and `up` never adds or removes a member.
 
 mod lead;
+mod rebuild;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -62,7 +63,7 @@ enum Change {
         #[command(flatten)]
         lock: LockWait,
     },
-    /// Replace a member, for example after its disk was lost.
+    /// Replace a member, for example after its host was lost.
     ///
     /// The new host must be in the inventory, with an id that was never used. It may be the same
     /// machine as the old host, if the old data was moved away. At the end, the command turns the
@@ -74,6 +75,11 @@ enum Change {
         #[command(flatten)]
         new: NewMember,
     },
+    /// Give a voter its data back from the other nodes, after its disk was lost or damaged.
+    ///
+    /// The host keeps its name and its address. The command writes a new id for it into the inventory, and
+    /// moves the old data into a folder `replaced-TIME`. After an interruption, run it again.
+    Rebuild(NewMember),
     /// Change the leases of all members.
     ///
     /// These settings are in the replicated log. The settings in the files of the nodes are used
@@ -123,14 +129,16 @@ struct MemberChange<'a> {
     settings: ClusterSettings,
     desired: DesiredState<'a>,
     catch_up_within: Duration,
+    edit: Option<rebuild::Edit>,
 }
 
 async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let none = ClusterSettings::default();
     let (node, catch_up_within, lock, settings) = match action {
-        Change::Add(new) | Change::Promote(new) | Change::Replace { new, .. } => {
-            (new.name.as_str(), new.catch_up, &new.lock, none)
-        }
+        Change::Add(new)
+        | Change::Promote(new)
+        | Change::Rebuild(new)
+        | Change::Replace { new, .. } => (new.name.as_str(), new.catch_up, &new.lock, none),
         Change::Remove { name, lock } => (name.as_str(), Duration::ZERO, lock, none),
         &Change::Settings { lease_ms, drift_percent, ref lock } => {
             let settings = ClusterSettings { lease_ms, drift_percent };
@@ -140,6 +148,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let command = match action {
         Change::Add(_) => format!("member add {node}"),
         Change::Promote(_) => format!("member promote {node}"),
+        Change::Rebuild(_) => format!("member rebuild {node}"),
         Change::Remove { .. } => format!("member remove {node}"),
         Change::Replace { old, .. } => format!("member replace {old} {node}"),
         Change::Settings { .. } => format!("member settings {}", settings.flags().join(" ")),
@@ -150,6 +159,10 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         Change::Remove { .. } | Change::Settings { .. } => BTreeMap::new(),
         _ => deploy::release::find(&inventory.cluster.binary)?,
     };
+    let (inventory, edit) = match action {
+        Change::Rebuild(_) => rebuild::with_new_id(context, inventory, node).await?,
+        _ => (inventory, None),
+    };
     let fleet = common::connect_to_change(context, &inventory).await;
     // An unreachable host is only a warning, because `remove` and `replace` must also work if the
     // host of the removed member is dead.
@@ -157,7 +170,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let skipped = fleet.unasked.iter().filter(|error| error.host.as_deref() != joining);
     context.ui.warn_all(skipped.map(|error| format!("{error}; skipping this host")));
     let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
-    let change = MemberChange { action, command, node, settings, desired, catch_up_within };
+    let change = MemberChange { action, command, node, settings, desired, catch_up_within, edit };
     let leaving = match action {
         Change::Remove { name, .. } | Change::Replace { old: name, .. } => Some(name),
         _ => None,
@@ -180,7 +193,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     if let Some(redundancy) = redundancy.as_ref().filter(|_| !context.json()) {
         context.ui.data(change.redundancy_in_words(redundancy));
     }
-    let mut is_inventory_changed = false;
+    let mut is_inventory_changed = change.edit.is_some() && applied.audit_id.is_some();
     if let Some(DepartingMember { name, id, .. }) = departed
         && let Some(typed) = leaving
         && !context.global.dry_run
@@ -230,6 +243,7 @@ impl apply::Change for MemberChange<'_> {
         match self.action {
             Change::Add(_) => member::add(desired, facts, node),
             Change::Promote(_) => member::promote(desired, facts, node),
+            Change::Rebuild(_) => member::rebuild(desired, facts, node),
             Change::Remove { .. } => member::remove(desired, facts, node),
             Change::Replace { old, .. } => member::replace(desired, facts, old, node),
             Change::Settings { .. } => cluster_settings::change(desired, facts, self.settings),
@@ -248,6 +262,10 @@ impl apply::Change for MemberChange<'_> {
                  again.",
                 self.node
             ),
+            (Change::Rebuild(_), Some(DepartingMember { name, id, .. })) => format!(
+                "Id {id} can never be used again, so check first that the disk of {name} is mounted. Rebuild \
+                 {name} of cluster {cluster}?"
+            ),
             _ => format!("Execute this plan for cluster {cluster}?"),
         })
     }
@@ -255,6 +273,9 @@ impl apply::Change for MemberChange<'_> {
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         run.catch_up_within = self.catch_up_within;
         run.resume = format!("`paxosctl {}`", self.command);
+        if let Some(edit) = &self.edit {
+            edit.save(&run, self.node)?;
+        }
         run.execute().await
     }
 }
@@ -265,7 +286,7 @@ impl MemberChange<'_> {
     fn redundancy_in_words(&self, redundancy: &Redundancy) -> String {
         let Redundancy { caught_up, voters, missing, .. } = redundancy;
         let restored = match self.action {
-            Change::Replace { .. } if caught_up == voters => " restored",
+            Change::Replace { .. } | Change::Rebuild(_) if caught_up == voters => " restored",
             _ => "",
         };
         let headroom = redundancy.headroom();

@@ -354,6 +354,9 @@ impl StatusReader {
             timeout_at(end.into(), self.unfinished(&status.rows))
         );
         let lost = deploy::plan::lost_cluster::advice(self.hosts.len(), &facts);
+        let without_data = Vec::from_iter(
+            self.hosts.iter().filter(|host| facts.get(&host.id).is_some_and(facts::Facts::has_lost_data)),
+        );
         if let Some(advice) = crashes::mark(&self.logins.inventory, &mut samples, facts) {
             status = health::judge(&samples, &self.expectations);
             if advice.is_skip && status.leader.is_none() {
@@ -366,6 +369,20 @@ impl StatusReader {
         if self.logins.inventory.backup.is_some() && status.backup.is_none() && !status.partial {
             let what = "the inventory has [backup], but no host sends backups";
             status.hints.push(Hint::with_up_or_start(what, "`paxosctl up` sets them up"));
+        }
+        for Host { name, .. } in without_data {
+            let own = status
+                .hints
+                .iter_mut()
+                .filter(|it| it.to_string().starts_with(&format!("{name} is down")));
+            for hint in own.filter(|_| status.leader.is_some()) {
+                *hint = Hint::with_up_or_start(
+                    format!("{name} is down, and its data is gone or damaged"),
+                    format!(
+                        "check that its disk is mounted. Then `paxosctl member rebuild {name}` copies the data from the other nodes"
+                    ),
+                );
+            }
         }
         status.hints.extend(changed);
         if let Some(hint) = unfinished.ok().flatten().or(lost.filter(|_| status.leader.is_none())) {

@@ -270,13 +270,13 @@ fn commands_name_the_same_fix_for_a_shared_folder() {
 }
 
 #[test]
-fn damaged_file_of_the_next_start_fails_the_check_and_prevents_a_restart() {
+fn damaged_file_of_the_next_start_prevents_a_restart_until_check_repairs_it() {
     let Some(site) = Site::new("small", 1) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
     for file in ["longest_lease_us", "members.toml"] {
         site.lab.output("n1", &format!("echo 'x[' > /var/lib/paxos/{file}")).unwrap();
-        site.ctl(inventory, &["check"]).says("FAIL").says(file);
-        site.ctl(inventory, &["restart", "--yes"]).expect(7).says(file);
+        site.ctl(inventory, &["restart", "--yes"]).expect(7).says(file).says("check -n n1");
+        site.ctl(inventory, &["check"]).says("has repaired 1 damaged file").never_says(file);
     }
 }

@@ -237,7 +237,7 @@ fn pitfall_97_command_that_costs_quorum_or_data_is_refused() {
     // n1 has lost its data, and with it its promises. `up` must refuse to format the disk again.
     site.lab.output("n1", "rm -rf /var/lib/paxos").unwrap();
     let said = site.ctl(inventory, &["up"]).expect(7);
-    said.says("error[GUARD] n1").says("member replace");
+    said.says("error[GUARD] n1").says("member rebuild n1");
     assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
 }
 

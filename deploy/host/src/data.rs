@@ -180,18 +180,20 @@ pub(crate) fn retire(site: &Site, &Retire { id, configuration }: &Retire) -> Res
 
 /// Until the backup is copied, a file in the data folder names it. While this file exists, `up`
 /// refuses to start the node, because the new cluster would be empty.
-pub(crate) fn set_aside(site: &Site, backup: &str) -> Result<String> {
+pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
     service::keep_stopped(site)?;
     install::create_data_dir(site)?;
-    let (data, line) = (&site.data, format!("{backup}\n"));
+    let data = &site.data;
     let to = format!("{SET_ASIDE_PREFIX}{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
     let move_away = |name: &str| {
         fs::rename(data.join(name), data.join(&to).join(name)).cannot(data.doing("move", name))
     };
     site.as_node(|| {
         data.create(&to, 0o700)?;
-        data.write(&format!("{to}/{}", layout::REPLACED_BY), Readers::Nobody, &line)?;
-        data.write(UNFINISHED_BACKUP, Readers::Nobody, &line)?;
+        if let Some(line) = backup.map(|name| format!("{name}\n")) {
+            data.write(&format!("{to}/{}", layout::REPLACED_BY), Readers::Nobody, &line)?;
+            data.write(UNFINISHED_BACKUP, Readers::Nobody, &line)?;
+        }
         for name in data
             .list("")?
             .iter()

@@ -186,7 +186,7 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
         AnyRequest::Format(it) => done(it, |_| data::format(site)),
         AnyRequest::SkipRequest(it) => done(it, |it| data::skip_request(site, &it.position)),
         AnyRequest::Retire(it) => done(it, |it| data::retire(site, &it)),
-        AnyRequest::SetAside(it) => done(it, |it| data::set_aside(site, &it.backup)),
+        AnyRequest::SetAside(it) => done(it, |it| data::set_aside(site, it.backup.as_deref())),
         AnyRequest::ClearRecovery(it) => done(it, |it| data::clear_recovery(site, it.keeps_folder)),
         AnyRequest::Wipe(it) => done(it, |it| data::wipe(site, &it)),
     }

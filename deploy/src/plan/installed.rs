@@ -252,7 +252,7 @@ pub(super) fn plan(
             Vec::new()
         };
         if steps.iter().any(|step| matches!(step, Step::Restart { .. })) {
-            preconditions::can_start_again(inventory, host, facts)?;
+            preconditions::can_start_again(host, facts)?;
         }
         if !steps.is_empty() || found.process.is_some() {
             plan.hosts.push(HostPlan { steps, ..HostPlan::untouched(host, found, !is_member) });

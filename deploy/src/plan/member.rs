@@ -6,6 +6,10 @@
 //! - *Only harmful changes are refused.* A learner may always be added while there is a leader. A
 //!   voter may be removed when a quorum of the other voters has caught up.
 
+mod rebuild;
+
+pub use rebuild::{id_for_rebuild, rebuild};
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -88,6 +92,10 @@ pub fn remove(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resul
 /// Returns the plan that replaces a voter with a host of the inventory, in one log entry.
 pub fn replace(desired: &DesiredState<'_>, facts: &AllFacts, old: &str, new: &str) -> Result<Plan> {
     let planner = MembershipPlanner::new(desired, facts, format!("replace {old} with {new}"))?;
+    replacement(&planner, old, new)
+}
+
+fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<Plan> {
     let host = planner.host(new)?;
     planner.refuse_learner(host, &format!("member replace {old} {new}"))?;
     let departing = planner.departing(old, Some(host.id))?;
@@ -365,7 +373,7 @@ impl<'a> MembershipPlanner<'a> {
                     "id {id} is a member, but {data_dir} holds no data of this node: the disk was \
                      lost. With an empty disk, the node could vote twice"
                 ),
-                replace_lost_disk(host, free_id(self.desired.inventory, self.facts)),
+                replace_lost_disk(host),
             ),
             (Data::Identity(identity), _) if identity.id != id => {
                 let is_ours = identity.cluster_uuid == *uuid;

@@ -134,8 +134,8 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
                 said.clone(),
                 format!(
                     "nothing was changed; `paxosctl logs -n {name}` may show the reason. If the data \
-                     is lost, replace the node with one that has a new id: `paxosctl member replace \
-                     {name} NEW`"
+                     is damaged, `paxosctl check -n {name}` lets a running node repair it. For a node that \
+                     is down, run `paxosctl member rebuild {name}`"
                 ),
             ),
             _ => continue,
@@ -325,7 +325,7 @@ pub(super) fn no_lost_disk(
     }
     let voters = || members.iter().copied().filter(|host| host.role == hosts::Role::Voter);
     let error = error.hint(match 2 * voters().filter(is_blank).count() < voters().count() {
-        true => replace_lost_disk(lost, free_id(inventory, facts)),
+        true => replace_lost_disk(lost),
         false => {
             "if the data is on disks that are not mounted, mount them and run the command again. If a \
              majority of the disks is lost permanently, `paxosctl recover` saves the remaining data"
@@ -337,7 +337,7 @@ pub(super) fn no_lost_disk(
 
 /// Returns an error if the data folder of a running node is gone or damaged, because the node could
 /// not start again.
-pub(super) fn can_start_again(inventory: &Inventory, host: &Host, facts: &AllFacts) -> Result<()> {
+pub(super) fn can_start_again(host: &Host, facts: &AllFacts) -> Result<()> {
     let Some(found) = facts.get(&host.id) else { return Ok(()) };
     if let Data::Broken { .. } = found.data {
         return readable_data(&[host], facts);
@@ -353,14 +353,13 @@ pub(super) fn can_start_again(inventory: &Inventory, host: &Host, facts: &AllFac
         .because(format!(
             "its data in {data_dir} is gone, so the node could not start again; it still runs"
         ))
-        .hint(replace_lost_disk(host, free_id(inventory, facts))))
+        .hint(replace_lost_disk(host)))
 }
 
-pub(super) fn replace_lost_disk(host: &Host, free_id: u32) -> String {
+pub(super) fn replace_lost_disk(host: &Host) -> String {
     format!(
-        "if the data is on a disk that is not mounted, mount it and run the command again. A node that \
-         lost its disk needs a new id: give this host `id = {free_id}` and a new name, \
-         such as n{free_id}, in the inventory, then run `paxosctl member replace {} n{free_id}`",
+        "if the data is on a disk that is not mounted, mount it and run the command again. If it is lost, \
+         `paxosctl member rebuild {}` copies it from the other nodes",
         host.name
     )
 }

@@ -26,7 +26,7 @@ pub fn reboot(
         if stays_stopped(found) {
             return Ok(vec![reboot]);
         }
-        preconditions::can_start_again(inventory, host, facts)?;
+        preconditions::can_start_again(host, facts)?;
         starts_at_boot(host, found)?;
         Ok(match (&found.process, &found.service.trial) {
             (None, _) => vec![Step::Start, reboot],

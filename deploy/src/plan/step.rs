@@ -28,6 +28,8 @@ pub enum Step {
     Stop,
     /// Stop the node that ran on this host before the host got its current id.
     StopFormer { pid: u32 },
+    /// Like [`Step::SetAside`], for the node that [`Step::StopFormer`] has stopped.
+    SetAsideFormer,
     /// Make sure that no member has applied a request. Members in `unchecked` need no proof.
     CheckNotApplied { position: Position, unchecked: Vec<String> },
     /// Let the stopped node leave out a request of its log.
@@ -128,7 +130,7 @@ impl Step {
                 "copy releases",
                 &format!("copy release {release} ({})", mebibytes(*bytes)),
             ),
-            Step::SetAside => words(
+            Step::SetAside | Step::SetAsideFormer => words(
                 '-',
                 "set the former data aside",
                 "move the former data into data_dir/replaced-TIME",

@@ -60,7 +60,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         backups::add_trial(&mut host_plan);
         let restarts = host_plan.restarts();
         if restarts {
-            preconditions::can_start_again(inventory, host, facts)?;
+            preconditions::can_start_again(host, facts)?;
         }
         if let Some([from, now, to]) = addresses::change(host, &known_addresses, found, restarts) {
             host_plan.steps.push(Step::ChangeAddresses { from, now, to });

@@ -30,7 +30,7 @@ pub(crate) async fn set_aside(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> 
             Step::CopyBackup(file) => Some(file.name()),
             _ => None,
         });
-        let request = SetAside { backup: backup.unwrap_or_default() };
+        let request = SetAside { backup };
         let folder = member.ask("set the former data aside", request).await?;
         run.progress.step(&plan.name, format!("the former data is in {folder:.200}"));
         Ok(())

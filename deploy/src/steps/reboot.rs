@@ -43,6 +43,9 @@ pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     }
     let ids = BTreeSet::from_iter(hosts.iter().map(|host| host.id));
     let work = async {
+        for Rebooted { member, .. } in &rebooted {
+            crate::scrub::before_stop(run, member).await?;
+        }
         run.check_quorum(&ids).await?;
         let began = Instant::now();
         reboot(run, &rebooted, began).await?;

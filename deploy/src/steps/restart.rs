@@ -30,6 +30,7 @@ use crate::steps::wait_healthy::{self, TRIAL_WATCHED_FOR};
 use crate::steps::{change, connect_members, start_stop};
 
 pub(crate) async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+    crate::scrub::before_stop(run, member).await?;
     run.check_quorum(&BTreeSet::from([plan.id])).await?;
     if let Some((_, to)) = plan.new_addresses() {
         change::set_addresses(run, plan, to).await?;

@@ -219,16 +219,13 @@ fn node_without_its_data_folder_is_replaced(cluster: &Cluster) {
     let pid = cluster.pid("n3");
     cluster.on("n3", "rm -r /var/lib/paxos/*");
     let said = cluster.degraded("the data folder of n3 is gone");
-    said.says(" member replace n3 NEW`").says("can lose 0 more");
+    said.says(" member rebuild n3`").says("can lose 0 more");
     let said = cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(7);
     crate::show(&said.stderr);
-    said.says("could not start again").says(" member replace n3 n4`");
+    said.says("could not start again").says(" member rebuild n3`");
     assert_eq!(cluster.pid("n3"), pid);
     cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(7).says("n3 has lost its data folder");
 
-    let text = fs::read_to_string(&cluster.inventory).unwrap();
-    let text = text.replace("name = \"n3\"", "name = \"n4\"").replace("id = 3", "id = 4");
-    fs::write(&cluster.inventory, text).unwrap();
-    cluster.ctl(&["member", "replace", "n3", "n4", "--yes", "--allow=volatile-storage"]).expect(0);
+    cluster.ctl(&["member", "rebuild", "n3", "--yes", "--allow=volatile-storage"]).expect(0);
     cluster.is_healthy_again();
 }

@@ -290,8 +290,8 @@ pub struct Retire {
 /// Moves the data of a former node into a folder `replaced-TIME`, and answers with its path.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SetAside {
-    /// The name of the backup that replaces the data.
-    pub backup: String,
+    /// The name of the backup that replaces the data. `None` if the other members send it.
+    pub backup: Option<String>,
 }
 
 /// Removes the temporary files of `recover`.

@@ -12,7 +12,7 @@ fn wipe(incarnation: &str) -> Wipe {
 }
 
 fn set_aside() -> SetAside {
-    SetAside { backup: "backup-0123456789ab".to_owned() }
+    SetAside { backup: Some("backup-0123456789ab".to_owned()) }
 }
 
 #[test]
@@ -62,8 +62,8 @@ fn set_aside_keeps_all_data_and_deletes_only_copies_of_backups() {
     assert_eq!(host.sh("ls disk/data | grep -v replaced-"), "backup-unfinished\nlost+found\n");
     let survey = serve.ask(SURVEY);
     assert_eq!((survey.current, survey.access, survey.data.content), (None, None, Data::Blank));
-    assert_eq!(survey.data.missing_backup, Some(set_aside().backup));
-    assert_eq!(survey.data.replaced_by, [set_aside().backup]);
+    assert_eq!(survey.data.missing_backup, set_aside().backup);
+    assert_eq!(survey.data.replaced_by, set_aside().backup.as_slice());
     assert_eq!(survey.data.old_data, [folder]);
     serve.refuses(START, "no node is installed");
 }

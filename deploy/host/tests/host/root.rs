@@ -104,7 +104,7 @@ fn links_in_the_data_folder_gain_the_node_nothing() {
         |serve| format!("{:?}", serve.put(Place::Backup, b"backup")),
         |serve| format!("{:?}", serve.try_ask(ClearRecovery { keeps_folder: true })),
         |serve| format!("{:?}", serve.try_ask(Retire { id: 1, configuration: 7 })),
-        |serve| format!("{:?}", serve.try_ask(SetAside { backup: "backup".to_owned() })),
+        |serve| format!("{:?}", serve.try_ask(SetAside { backup: Some("backup".to_owned()) })),
         |serve| format!("{:?}", serve.try_ask(Wipe { incarnation: None })),
     ];
     for attempt in attempts {

@@ -1,0 +1,65 @@
+//! What operators do about damaged and wiped disks.
+
+use std::fs;
+
+use crate::lab_site::{Break, HEALTHY, Site};
+
+/// Changes a byte in the checkpoint of the oldest segment.
+const SPOIL_JOURNAL: &str = "printf X | dd bs=1 seek=4096 conv=notrunc of=$(ls /var/lib/paxos/journal/segment-* | head -n 1)";
+
+#[test]
+fn check_and_restart_let_idle_nodes_repair_their_journals() {
+    let Some(site) = Site::new("scrub", 3) else { return };
+    let inventory = site.open_inventory();
+    let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
+    ctl("up").expect(0);
+    ctl("call SET k kept").expect(0);
+    for host in ["n1", "n2", "n3"] {
+        site.lab.output(host, SPOIL_JOURNAL).unwrap();
+    }
+    ctl("check -n n1,n2").says("n1, n2 (scrub): the node has repaired 1 damaged file");
+    site.ctl(&inventory, &HEALTHY).expect(0).says("n1 has repaired 1 damaged file");
+    ctl("restart --yes").expect(0).says("n3: the node has repaired 1 damaged file");
+    ctl("call GET k").expect(0).says("kept");
+}
+
+#[test]
+fn rebuild_needs_a_quorum_and_finishes_after_each_interruption() {
+    let Some(site) = Site::new("rebuild", 3) else { return };
+    let inventory = site.open_inventory();
+    let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
+    ctl("up").expect(0);
+    ctl("call SET k kept").expect(0);
+    let text = fs::read_to_string(&inventory).unwrap();
+
+    // The leader loses its disk while another node is down.
+    ctl("member lead n1").expect(0);
+    ctl("stop -n n2 --yes").expect(0);
+    site.lab.output("n1", "rm -r /var/lib/paxos/*").unwrap();
+    site.until_said(&inventory, 12, &["the data folder of n1 is gone"]);
+    ctl("member rebuild n1 --yes").expect(7).says("a quorum needs 2 other voters");
+    ctl("start").expect(0);
+    ctl("member rebuild n1").expect(2).says("is mounted");
+    assert_eq!(fs::read_to_string(&inventory).unwrap(), text);
+    ctl("member rebuild n1 --yes").expect(0).says("redundancy restored");
+    ctl("member rebuild n1 --yes").expect(0).says("No changes");
+
+    ctl("stop -n n2 --yes").expect(0);
+    site.lab.output("n2", "rm /var/lib/paxos/identity").unwrap();
+    ctl("status").expect(12).says("member rebuild n2").never_says("start -n n2");
+    site.break_at_each_step(
+        &inventory,
+        &["member", "rebuild", "n2", "--yes"],
+        Break::Kill,
+        |_, _| (),
+    )
+    .expect(0);
+    assert_eq!(
+        fs::read_to_string(&inventory).unwrap(),
+        text.replace("id = 1", "id = 4").replace("id = 2", "id = 5")
+    );
+    site.lab.output("n2", "ls /var/lib/paxos/replaced-*/journal/segment-*").unwrap();
+    site.ctl(&inventory, &HEALTHY).expect(0).says("can lose 1 more");
+    ctl("call -n n2 GET k").expect(0).says("kept");
+    ctl("up").expect(0).says("No changes");
+}

@@ -1,0 +1,121 @@
+//! Plans `member rebuild`: a voter is replaced by a new node on its own host. The old node may have forgotten
+//! votes, so only its name and its addresses stay.
+
+use hosts::Host;
+use monitoring::status::NodeStatus;
+
+use super::{MembershipPlanner, replacement};
+use crate::cluster_state::NodeState;
+use crate::error::{Kind, Result};
+use crate::facts::{AllFacts, Data, Facts, SETTINGS};
+use crate::plan::preconditions::{OTHER_FOLDER, TRY_LATER, free_id};
+use crate::plan::{DesiredState, Plan, Step};
+use crate::{guard, layout};
+
+const WITHOUT_QUORUM: &str = "start the other nodes first. If a majority of the disks is lost, run `paxosctl recover`, \
+                              which may need the old data of this node";
+
+/// Returns the id that the host must have in the inventory for [`rebuild`]. It keeps its id if an interrupted
+/// run has chosen it, or if its node is healthy.
+pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<u32> {
+    let planner = planner(desired, facts, name)?;
+    let host = planner.host(name)?;
+    if former_id(&planner, host).is_some() {
+        return Ok(host.id);
+    }
+    if !planner.live.is_voter(host.id) {
+        return Err(planner.error(Kind::Usage, name, format!("{name} is no voter")).hint(format!(
+            "remove a learner with `paxosctl member remove {name}`, and add its host again under a new id"
+        )));
+    }
+    let is_whole = |status: &NodeStatus| {
+        status.leader.is_some()
+            && !status.has_lost_data
+            && status.scrub.is_none_or(|it| it.damaged_count == 0)
+    };
+    let is_healthy = facts.get(&host.id).is_some_and(|found| {
+        found.identity().is_some() && found.status.as_ref().is_some_and(is_whole)
+    });
+    Ok(if is_healthy { host.id } else { free_id(desired.inventory, facts) })
+}
+
+pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<Plan> {
+    let planner = planner(desired, facts, name)?;
+    let host = planner.host(name)?;
+    let Some(former) = former_id(&planner, host) else {
+        let mut plan = planner.admit(host)?;
+        plan.notes.push(format!(
+            "{name} is healthy. To rebuild it anyway, first run `paxosctl stop -n {name}`"
+        ));
+        return Ok(plan);
+    };
+    let is_new = |found: &&Facts| found.identity().is_some_and(|identity| identity.id == host.id);
+    let Some(found) = facts.get(&host.id).filter(|found| !is_new(found)) else {
+        return replacement(&planner, name, name);
+    };
+    refuse_other_data(&planner, host, found, former)?;
+    refuse_without_quorum(&planner, name, former)?;
+    let mut afterwards = facts.clone();
+    afterwards.insert(host.id, without_node(found));
+    let mut plan = replacement(&MembershipPlanner { facts: &afterwards, ..planner }, name, name)?;
+    let own = plan.hosts.iter_mut().find(|it| it.id == host.id).expect("the plan has the new node");
+    own.steps.extend(found.process.as_ref().map(|process| Step::StopFormer { pid: process.pid }));
+    own.steps.push(Step::SetAsideFormer);
+    Ok(plan)
+}
+
+fn planner<'a>(
+    desired: &'a DesiredState<'a>,
+    facts: &'a AllFacts,
+    name: &str,
+) -> Result<MembershipPlanner<'a>> {
+    MembershipPlanner::new(desired, facts, format!("rebuild {name}"))
+        .map_err(|error| error.hint(WITHOUT_QUORUM))
+}
+
+/// Returns the voter that has the name of the host, but another id.
+fn former_id(planner: &MembershipPlanner<'_>, host: &Host) -> Option<u32> {
+    let named = planner.live.voters().filter(|voter| voter.name == host.name);
+    named.map(|voter| voter.id).find(|id| planner.desired.inventory.host_by_id(*id).is_none())
+}
+
+/// A wrong address in the inventory must not cost another node its data.
+fn refuse_other_data(
+    planner: &MembershipPlanner<'_>,
+    host: &Host,
+    found: &Facts,
+    former: u32,
+) -> Result<()> {
+    let uuid = &planner.leader.cluster_uuid;
+    let differs = |key, own: &str| found.values.setting(key).is_some_and(|value| value != own);
+    let is_foreign = differs("cluster_uuid", uuid)
+        || differs("name", &host.name)
+        || found.identity().is_some_and(|it| it.id != former || it.cluster_uuid != *uuid);
+    let (cause, hint) = match &found.data {
+        _ if is_foreign => ("the folders on this host belong to another node", OTHER_FOLDER),
+        Data::NotNow { why } => (why.as_str(), TRY_LATER),
+        _ => return Ok(()),
+    };
+    Err(planner.error(Kind::Guard, &host.name, cause).hint(hint))
+}
+
+/// The other voters must add the new node without the old one.
+fn refuse_without_quorum(planner: &MembershipPlanner<'_>, name: &str, former: u32) -> Result<()> {
+    let voters = guard::voters_in_facts(planner.desired.inventory, planner.facts);
+    let count =
+        voters.iter().filter(|it| it.id != former && it.state == NodeState::CaughtUp).count();
+    let needed = voters.len() / 2 + 1;
+    if count >= needed {
+        return Ok(());
+    }
+    let cause =
+        format!("a quorum needs {needed} other voters that have caught up, but there are {count}");
+    Err(planner.error(Kind::Guard, name, cause).hint(WITHOUT_QUORUM))
+}
+
+/// Returns the facts of a host after [`Step::SetAsideFormer`].
+fn without_node(found: &Facts) -> Facts {
+    let mut files = found.files.clone();
+    files.retain(|name, _| ![SETTINGS, layout::ACCESS, layout::MEMBERS].contains(&name.as_str()));
+    Facts { files, current: None, process: None, status: None, data: Data::Blank, ..found.clone() }
+}
