@@ -80,7 +80,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     KeptRepliesBelongToOneNumber:
         chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
     KeptRepliesUseFreeDataMemory: moves::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
-    LinkWithoutMemoryIsSettled: moves::popped_jobs_arrive_although_their_link_has_no_memory_for_them,
+    LinkWithoutMemoryIsSettled: chunks::link_without_memory_for_popped_jobs_ends_so_that_they_are_settled,
     NewScriptIsTried:
         long_requests::endless_script_of_a_direct_client_stops_the_stores_only_if_known_and_only_once,
     PostponedWriteKeepsItsSeed: long_requests::long_branch_of_a_script_keeps_its_chance,

@@ -362,3 +362,21 @@ fn blocked_reader_reports_its_ids_and_waits_only_for_the_rest_of_its_time() {
         assert_eq!(link.answer(&mut cluster), format!("blocked {read} 5-1 {reply}").trim());
     }
 }
+
+#[test]
+pub(crate) fn link_without_memory_for_popped_jobs_ends_so_that_they_are_settled() {
+    let (mut cluster, leader) = Cluster::with_behaviour(config::Behaviour {
+        store_bytes_max: 16 << 20,
+        clients_bytes_max: 1 << 20,
+        ..Default::default()
+    });
+    let job = "j".repeat(125_000);
+    for _ in 0..20 {
+        tell(&mut cluster, leader, &format!("RPUSH jobs {job}"));
+    }
+    let link = Link::with_session(&mut cluster, leader);
+    link.send_chunk(&mut cluster, 1, "LPOP jobs 20");
+    let frames = link.frames(&mut cluster);
+    assert!(frames.is_empty() && cluster.is_closing(leader, link.id), "{frames:.50}");
+    assert_eq!(settle(&mut cluster, leader, 1).len() / job.len(), 20);
+}

@@ -93,9 +93,10 @@ pub(crate) fn write_behind_a_postponed_one_gets_fewer_steps_in_their_entry() {
         let mut rig = rig();
         rig.ask_both("DEL k; DEL k", "DEL k; DEL k");
         let slot = rig.cluster.nodes[rig.leader].first_unapplied();
-        let [_, own] =
-            rig.ask_both(&format!("{SCRIPT} {loops_before}"), &format!("{SCRIPT} {loops}"));
-        assert!(own.starts_with(':'), "{own}");
+        // The rig delivers the bytes of the neighbour last.
+        let [second, _] =
+            rig.ask_both(&format!("{SCRIPT} {loops}"), &format!("{SCRIPT} {loops_before}"));
+        assert!(second.starts_with(':'), "{second}");
         rig.cluster.nodes[rig.leader].first_unapplied() > slot.next()
     };
     let mut lengths = (0..LONG).step_by(100_000).rev();

@@ -367,17 +367,3 @@ pub(crate) fn no_large_job_is_lost_if_workers_pop_a_full_store_at_once() {
         assert_eq!(served.count(), JOB_COUNT, "leader_dies: {leader_dies}");
     }
 }
-
-#[test]
-pub(crate) fn popped_jobs_arrive_although_their_link_has_no_memory_for_them() {
-    let mut rig = Rig::with(config::Behaviour {
-        store_bytes_max: 16 << 20,
-        clients_bytes_max: 1 << 20,
-        ..Default::default()
-    });
-    let job = "j".repeat(125_000);
-    for _ in 0..20 {
-        rig.tell(&format!("RPUSH jobs {job}"));
-    }
-    assert_eq!(rig.ask("LPOP jobs 20").len() / job.len(), 20);
-}
