@@ -8,10 +8,10 @@ use deploy::companions::{connect, reword_error};
 use deploy::execute::under_lock;
 use deploy::fleet::{Fleet, in_parallel};
 use deploy::plan::companion::{self, Order};
-use deploy::plan::{self, Plan, Risk, RiskKind};
+use deploy::plan::{self, Plan, Risk, RiskKind, Step};
 use deploy::progress::{Event, Progress};
 use deploy::run::Run;
-use deploy::{cluster_state, facts, lock};
+use deploy::{cluster_state, facts, lock, preflight};
 use hosts::{Host, Inventory};
 use monitoring::format::{counted, some_names};
 use serde_json::{Value, json};
@@ -145,7 +145,12 @@ impl<'a> Task<'a> {
     async fn plan(&self, fleet: &Fleet) -> Result<Plan> {
         let member = &fleet.members[0];
         let facts = facts::read(member).await?;
-        companion::plan(self.inventory, &member.host, &facts, self.order, self.is_selected())
+        let plan =
+            companion::plan(self.inventory, &member.host, &facts, self.order, self.is_selected())?;
+        if facts.process.is_none() && plan.hosts.iter().any(|it| it.steps.contains(&Step::Start)) {
+            preflight::refuse_taken_ports(member).await?;
+        }
+        Ok(plan)
     }
 
     fn show(&self, plans: &[(&Host, Plan)], failed_count: usize) {
@@ -308,6 +313,7 @@ impl Outcome {
     /// Ends a command for which only companions were selected.
     pub fn finish(self, context: &Context, command: &str) -> Result<()> {
         context.report(command, None, self.json());
-        if self.has_changed { common::except_on(self.errors) } else { Error::merge(self.errors) }
+        let is_partly_done = self.has_changed && self.plans.len() > self.errors.len();
+        if is_partly_done { common::except_on(self.errors) } else { Error::merge(self.errors) }
     }
 }

@@ -10,6 +10,7 @@ use paxos_host::protocol::{Page, ReadStatus};
 
 use crate::error::{Error, Result};
 use crate::fleet::{self, Fleet, Member};
+use crate::plan::Step;
 use crate::ssh::Destination;
 
 const PAGE_WITHIN: Duration = Duration::from_secs(1);
@@ -52,7 +53,7 @@ pub async fn read_directly(inventory: &Inventory, host: &Host) -> Option<Report>
 
 /// Steps, checks and `paxos-host` call each process "the node". Returns their text for a companion.
 pub fn reword(text: &str, host: &Host) -> String {
-    let mut text = text.to_owned();
+    let mut text = text.replace(Step::WaitHealthy.words().title, "wait until the node works");
     for article in ["the", "this"] {
         let parts = text
             .split(&format!("{article} nodes"))

@@ -355,7 +355,9 @@ impl StatusReader {
         );
         let lost = deploy::plan::lost_cluster::advice(self.hosts.len(), &facts);
         let without_data = Vec::from_iter(
-            self.hosts.iter().filter(|host| facts.get(&host.id).is_some_and(facts::Facts::has_lost_data)),
+            self.hosts
+                .iter()
+                .filter(|host| facts.get(&host.id).is_some_and(facts::Facts::has_lost_data)),
         );
         if let Some(advice) = crashes::mark(&self.logins.inventory, &mut samples, facts) {
             status = health::judge(&samples, &self.expectations);

@@ -129,6 +129,10 @@ fn gateway_has_the_trials_and_the_commands_of_a_node() {
     system.write_inventory(&[1], &format!("{gateway}data_dir = '/var/lib/shop'\n"));
     system.sh("n2", "install -d -o paxos-gateway /var/lib/shop && touch /var/lib/shop/orders");
     system.ctl("up").expect(9).says("done, except on gw");
+    // No watcher may wait for the port of another program.
+    system.write_inventory(&[1], &gateway.replace("7382", "22"));
+    system.ctl("up -n gw").expect(7).says("port 22 is used");
+    assert_eq!(system.sh("n2", "ls /opt"), "");
     system.write_inventory(&[1], &gateway);
     system.ctl("up --dry-run --detailed-exitcode").expect(10);
     assert_eq!(system.ctl("up -o json").expect(0).json()["changed"], true);
@@ -143,7 +147,7 @@ fn gateway_has_the_trials_and_the_commands_of_a_node() {
     until("the client is counted", || {
         system.ctl("status -o json").json()["companions"][0]["status"]["client_count"] == 1
     });
-    system.ctl("up -n gw --yes").expect(9).says("--allow disconnect");
+    system.ctl("up -n gw --yes").expect(7).says("--allow disconnect");
     client.set::<_, _, ()>("k", "v").unwrap();
     system.ctl("up -l kind=gateway --allow disconnect").expect(0);
     assert_eq!(site.running_release("n2"), Some(second));
@@ -186,6 +190,8 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     // A copy of the inventory does not take the gateway from the cluster that it serves.
     system.write_inventory(&[2], &gateway);
     system.ctl("stop -n gw --yes").expect(7).says("--allow other-cluster");
+    system.site().kill_node("n3");
+    system.ctl("destroy -n gw --yes").expect(7).says("--allow other-cluster");
     system.site().kill_node("n1");
     system.ctl("restore old.paxos --yes").expect(0);
     assert_eq!(system.connect("n3").get::<_, String>("k").unwrap(), "kept");

@@ -165,7 +165,17 @@ fn risks(
     };
     let serves_others =
         status.is_some_and(|it| !it.nodes.is_empty() && !it.nodes.iter().any(is_member));
-    if serves_others && !own.steps.is_empty() {
+    // `restore` and `member` give a stopped gateway other nodes on purpose.
+    let names_others =
+        |seeds: &str| !inventory.hosts.iter().any(|it| seeds.contains(&it.client_endpoint()));
+    let has_served_others = status.is_none()
+        && matches!(order, Order::Up(_) | Order::Remove)
+        && facts
+            .values
+            .setting("access.seeds")
+            .filter(|_| host.monitor().is_none())
+            .is_some_and(names_others);
+    if (serves_others || has_served_others) && !own.steps.is_empty() {
         risks.insert(RiskKind::OtherCluster.risk(
             "acts on gateways or a monitor that work for other nodes than those of the inventory",
             "a second cluster on the same machines needs its own name and its own ports",

@@ -1,13 +1,14 @@
 //! Checks the host of a gateway or a monitor.
 
 use hosts::{Host, Inventory, Monitor};
-use paxos_host::protocol::{Connect, Connection, FindProgram};
+use paxos_host::protocol::{Connect, Connection, Exec, FindProgram, RunProbe};
 
 use super::{Finding, Outcome, examine, judge, reach};
 use crate::companions::{connect, reword};
-use crate::error::Result;
+use crate::error::{Error, Kind, Result};
 use crate::fleet::Member;
 use crate::render;
+use crate::ssh::quote;
 
 /// Fails if the host cannot be reached or read.
 pub async fn check_companion(
@@ -29,16 +30,32 @@ pub async fn check_companion(
         finding.message = reword(&finding.message, host);
     }
     if let Some(monitor) = host.monitor() {
-        findings.extend(packages(inventory, member, monitor).await?);
+        findings.extend(packages(inventory, member, monitor, examined.facts.has_settings()).await?);
     }
     findings.push(firewalls(inventory, member).await?);
     Ok(findings)
+}
+
+/// Call this before a start. The watcher would try again for ever, and take the port when its owner restarts.
+/// The clients of that program would then write to this cluster.
+pub async fn refuse_taken_ports(member: &Member) -> Result<()> {
+    let host = &member.host;
+    let ports = host.ports().into_iter().map(|(_, port)| port).collect();
+    let probe =
+        member.ask("check the ports", RunProbe { listen: host.listen, ports, syncs: 0 }).await?;
+    let failed =
+        judge::ports(host, &probe).into_iter().filter(|(result, _)| *result == Outcome::Fail);
+    let error = |(_, why)| {
+        Error::new(Kind::Guard, format!("cannot start the {}", host.kind())).because(why)
+    };
+    Error::merge(failed.map(error).collect())
 }
 
 async fn packages(
     inventory: &Inventory,
     member: &Member,
     monitor: &Monitor,
+    is_installed: bool,
 ) -> Result<Vec<Finding>> {
     let host = &member.host;
     let mut findings = Vec::new();
@@ -60,6 +77,17 @@ async fn packages(
             say("packages", Outcome::Pass, format!("{name} is installed"));
         } else {
             say("packages", missing, format!("the host lacks {name} ({get_it})"));
+        }
+    }
+    if let Some(path) = monitor.alertmanager_config.as_ref().map(|it| it.display().to_string()) {
+        let test =
+            Exec { line: format!("test -r {}", quote(&path)), as_node: is_installed, seconds: 10 };
+        if member.ask("look for the settings of Alertmanager", test).await?.status != 0 {
+            say(
+                "alerts",
+                Outcome::Fail,
+                format!("the monitor cannot read {path}: correct `alertmanager_config`"),
+            );
         }
     }
     if let Err(error) = render::companion::access(inventory, host) {

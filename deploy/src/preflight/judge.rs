@@ -205,7 +205,7 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     warn(format!("nothing can start the node when this host starts: {remedy}"))
 }
 
-fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
+pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
     let (mut held, mut fine) = (Vec::new(), Vec::new());
     if probe.lacks_listen_address {
         held.push(fail(format!(

@@ -92,7 +92,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ with $labels.node }}{{ . }} answers, but without Paxos metrics{{ else }}Prometheus scrapes no node{{ end }}"
-          description: "No other alert can fire for these nodes, even if clients get errors. Either another program uses the HTTP port of the node, or Prometheus has no target files. `paxosctl monitor render` writes these files again."
+          description: "No other alert can fire for these nodes, even if clients get errors. Either `scrape_from` lacks the machine of Prometheus, or another program uses the HTTP port of the node, or Prometheus has no target files. `paxosctl monitor render` writes these files again."
           runbook_url: "monitoring/RUNBOOK.md#paxosmetricsabsent"
 
   - name: paxos-leadership

@@ -47,6 +47,7 @@ pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
     ));
     if let Access::Refused(own) = access {
         let mut list = inventory.security.scrape_from.clone();
+        list.retain(|it| inventory.monitor_host().is_none_or(|host| host.advertise != *it));
         list.push(own.to_string());
         context.ui.hint(format!(
             "to open {page} without a tunnel, write this line under [security] in the inventory, \

@@ -142,7 +142,7 @@ impl Reading {
         match &self.report {
             Ok(Report::Running(status)) if status.problem.is_none() => "ready",
             Ok(Report::Running(_)) => "not ready",
-            Ok(Report::Silent) => "frozen",
+            Ok(Report::Silent) => "no answer",
             Ok(Report::Stopped) => "down",
             Err(Failure::Unreachable(_)) => "unreachable",
             Err(_) => "unknown",
@@ -179,11 +179,15 @@ impl Reading {
         let status = match &self.report {
             Ok(Report::Running(status)) => status,
             Ok(Report::Silent) => {
-                return vec![format!("`paxosctl restart -n {name}` restarts a frozen {kind}")];
+                return vec![format!(
+                    "`paxosctl logs -n {name}` may show why a {kind} does not answer, and `paxosctl restart -n \
+                     {name}` starts it again"
+                )];
             }
             Ok(Report::Stopped) => {
                 return vec![format!(
-                    "`paxosctl start -n {name}` starts a {kind} that is down; a new one needs `up`"
+                    "`paxosctl logs -n {name}` shows why a {kind} is down, and `paxosctl start -n {name}` \
+                     starts it. A new one needs `up`"
                 )];
             }
             Err(_) => {
@@ -196,6 +200,12 @@ impl Reading {
         if let Some(problem) = &status.problem {
             hints.push(format!(
                 "{name} is not ready: {problem:.200}; `paxosctl logs -n {name}` has the details"
+            ));
+        }
+        if status.problem.is_none() && status.unread_count > 0 {
+            hints.push(format!(
+                "Prometheus needs some seconds for a new target. If it never reads one that runs, `paxosctl \
+                 check -n {name}` looks for a firewall"
             ));
         }
         // Without a leader, it is not known which hosts are members.

@@ -512,7 +512,7 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n3, host: h-n3, job: paxos}
             exp_annotations:
               summary: 'n3 answers, but without Paxos metrics'
-              description: 'No other alert can fire for these nodes, even if clients get errors. Either another program uses the HTTP port of the node, or Prometheus has no target files. `paxosctl monitor render` writes these files again.'
+              description: 'No other alert can fire for these nodes, even if clients get errors. Either `scrape_from` lacks the machine of Prometheus, or another program uses the HTTP port of the node, or Prometheus has no target files. `paxosctl monitor render` writes these files again.'
               runbook_url: 'monitoring/RUNBOOK.md#paxosmetricsabsent'
 
   - name: 'PaxosMetricsAbsent fires when nothing is scraped at all'
@@ -526,7 +526,7 @@ tests:
           - exp_labels: {severity: warning, job: paxos}
             exp_annotations:
               summary: 'Prometheus scrapes no node'
-              description: 'No other alert can fire for these nodes, even if clients get errors. Either another program uses the HTTP port of the node, or Prometheus has no target files. `paxosctl monitor render` writes these files again.'
+              description: 'No other alert can fire for these nodes, even if clients get errors. Either `scrape_from` lacks the machine of Prometheus, or another program uses the HTTP port of the node, or Prometheus has no target files. `paxosctl monitor render` writes these files again.'
               runbook_url: 'monitoring/RUNBOOK.md#paxosmetricsabsent'
 
   - name: 'PaxosMetricsAbsent stays silent for a node that is down, because PaxosNodeDown fires'
