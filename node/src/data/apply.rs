@@ -6,7 +6,9 @@ use paxos::{NodeId, Now, Slot};
 use rand::RngCore;
 use rules::rule;
 use store::activity::CallLog;
-use store::apply::{Applied, EntryFacts, LogCommand, Origin, Output, PREFETCHED, Run};
+use store::apply::{
+    Applied, ChunkKind, EntryFacts, LogCommand, Origin, Output, PREFETCHED, Run, TrialRun,
+};
 use store::commands::{Answered, Transaction};
 use store::resp::gateway::{ChunkId, Frame};
 use store::resp::{Command, Reply};
@@ -156,7 +158,11 @@ impl Data {
 
     fn apply_command(&mut self, current: &mut Current, command: Command<'_>) {
         let command = LogCommand::decode(command);
+        let mut steps = 0;
         if let LogCommand::Chunk(chunk) = &command {
+            if let ChunkKind::Tried(trial) = chunk.head.kind {
+                steps = trial.steps;
+            }
             current.chunk = Some(self.kept_replies.begin(chunk.head, &self.clients.table.memory));
         }
         let (id, mut run) = (current.id(), Run::new(current.origin, command));
@@ -175,7 +181,7 @@ impl Data {
             self.react(current, applied, log);
         }
         if let Some((command, seed)) = run.postponed() {
-            self.trials.suspect(command, (id != NOBODY).then_some(seed));
+            self.trials.suspect(command, (id != NOBODY).then_some(TrialRun { steps, seed }));
         }
     }
 

@@ -66,6 +66,7 @@ struct Round {
     id: RequestId,
     candidate: Candidate,
     steps_max: usize,
+    steps_min: u64,
     seed: u64,
 }
 
@@ -73,8 +74,8 @@ struct Round {
 pub(super) struct Trials {
     known: FxHashSet<ScriptKey>,
     /// The length and the hash of each request that has run out of steps in the log. The values are the
-    /// seeds of its postponed calls at this node.
-    suspects: BTreeMap<(usize, u64), Vec<u64>>,
+    /// seeds of its postponed calls at this node, and the least steps for their next attempt.
+    suspects: BTreeMap<(usize, u64), Vec<TrialRun>>,
     /// The last tried request of each connection.
     verdicts: BTreeMap<ClientId, (RequestId, Verdict)>,
     waiting: Vec<Round>,
@@ -148,8 +149,15 @@ impl Trials {
     pub(super) fn begin(&mut self, store: &Store, id: RequestId, candidate: Candidate) -> Verdict {
         let fingerprint = fingerprint(&[candidate.command.as_command().encoded()]);
         let kept = self.suspects.get_mut(&fingerprint).and_then(Vec::pop);
-        let seed = rule!(PostponedWriteKeepsItsSeed, kept).unwrap_or_else(|| new_seed(store, id));
-        let round = Round { id, candidate, steps_max: FIRST_STEPS, seed };
+        let seed = rule!(PostponedWriteKeepsItsSeed, kept.map(|it| it.seed))
+            .unwrap_or_else(|| new_seed(store, id));
+        let round = Round {
+            id,
+            candidate,
+            steps_max: FIRST_STEPS,
+            steps_min: kept.map_or(0, |it| it.steps),
+            seed,
+        };
         let finished = round.run(store);
         if finished.tried == Tried::Succeeded
             && self.suspects.get(&fingerprint).is_some_and(Vec::is_empty)
@@ -177,7 +185,10 @@ impl Trials {
 
     fn note(&mut self, FinishedTrial { round, tried, steps }: FinishedTrial) -> Verdict {
         let id = round.id;
-        let ended = Verdict::Ended(TrialRun { steps: steps as u64, seed: round.seed });
+        // A request that stops at another limit may have reserved more steps than it has used.
+        let steps = if tried == Tried::Failed { round.steps_max / 2 } else { steps };
+        let ended =
+            Verdict::Ended(TrialRun { steps: round.steps_min.max(steps as u64), seed: round.seed });
         let verdict = match tried {
             Tried::Succeeded => {
                 if self.known.len() >= KNOWN_MAX {
@@ -200,13 +211,16 @@ impl Trials {
     }
 
     /// Call this if a request has run out of steps in the log. Its library may send it again, to any node.
-    pub(super) fn suspect(&mut self, request: Command<'_>, own_seed: Option<u64>) {
+    /// `own` is its attempt, if it has come from this node.
+    pub(super) fn suspect(&mut self, request: Command<'_>, own: Option<TrialRun>) {
         if self.suspects.len() >= KNOWN_MAX {
             self.suspects.clear();
         }
         let seeds = self.suspects.entry(fingerprint(&[request.encoded()])).or_default();
         seeds.truncate(SEEDS_MAX - 1);
-        seeds.extend(own_seed);
+        // The log may need more steps than each trial. Growing limits end these attempts.
+        let next = |steps: u64| steps.max(FIRST_STEPS as u64).saturating_mul(STEPS_FACTOR as u64);
+        seeds.extend(own.map(|it| TrialRun { steps: next(it.steps), ..it }));
     }
 
     pub(super) fn forget_known(&mut self) {
