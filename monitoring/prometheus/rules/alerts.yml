@@ -73,6 +73,14 @@ groups:
           description: "A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired."
           runbook_url: "monitoring/RUNBOOK.md#paxosdiskdamaged"
 
+      - alert: PaxosScrubOverdue
+        expr: paxos_scrub_age_seconds > 3 * 24 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} has not checked its files for three days"
+          description: "Damage to its files would stay unnoticed until its next start. `paxosctl check` runs a scrub now."
+          runbook_url: "monitoring/RUNBOOK.md#paxosscruboverdue"
+
       - alert: PaxosQuorumAtRisk
         # With one or two voters, this is always so. Do not report it.
         expr: cluster:paxos_quorum_headroom:min == 0 and on (cluster) cluster:paxos_voters:max > 2

@@ -196,3 +196,20 @@ tests:
               summary: 'demo: the disk of n2 has damaged data'
               description: 'A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired.'
               runbook_url: 'monitoring/RUNBOOK.md#paxosdiskdamaged'
+
+  - name: 'PaxosScrubOverdue fires after three days'
+    interval: 1m
+    input_series:
+      - {series: 'paxos_scrub_age_seconds{cluster="demo",node="n2"}', values: '259100+60x3'}
+    alert_rule_test:
+      - alertname: PaxosScrubOverdue
+        eval_time: 1m
+        exp_alerts: []
+      - alertname: PaxosScrubOverdue
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n2}
+            exp_annotations:
+              summary: 'demo: n2 has not checked its files for three days'
+              description: 'Damage to its files would stay unnoticed until its next start. `paxosctl check` runs a scrub now.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosscruboverdue'
