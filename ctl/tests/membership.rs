@@ -264,8 +264,11 @@ async fn cluster_settings_change_under_load() {
     cannot(&mut cluster, &["settings", "--lease-ms", "80"], "these settings are already in effect")
         .await;
     cannot(&mut cluster, &["settings", "--store-version", "0"], "cannot be lowered").await;
-    let beyond = ["settings", "--store-version", "2"];
-    cannot(&mut cluster, &beyond, "supports store versions up to 1, not 2").await;
+    let newest = crate::node_program::store_version();
+    let next = (newest + 1).to_string();
+    let beyond = ["settings", "--store-version", &next];
+    cannot(&mut cluster, &beyond, &format!("supports store versions up to {newest}, not {next}"))
+        .await;
     show(&format!("no write for: a shorter L {shorter:?}, L and ρ {both:?}"));
     verify(&mut cluster, load).await;
 }

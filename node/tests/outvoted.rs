@@ -145,7 +145,7 @@ fn removed_node_and_empty_directory_do_not_start() {
     node::disk::retired::mark_removed(&removed.data_dir, 7).unwrap();
     std::fs::remove_dir_all(&wiped.data_dir).unwrap();
     std::fs::create_dir(&wiped.data_dir).unwrap();
-    for (id, words) in [(2, "removed by configuration 7"), (3, "paxosctl member replace")] {
+    for (id, words) in [(2, "removed by configuration 7"), (3, "paxosctl member rebuild")] {
         let (code, said) = site.start(id, &[]).ended();
         assert_eq!(code, Some(EXIT_NO_NODE), "{said}");
         assert!(said.contains(words), "{said}");

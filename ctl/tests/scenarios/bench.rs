@@ -137,7 +137,7 @@ fn paxos_is_compared_with_a_baseline_without_other_servers() {
     assert!(said.contains("skipped redis: redis-server is not installed (Debian"), "{said}");
     let report = json(&output);
     let servers = report["comparison"].as_array().unwrap().iter().map(|row| &row["server"]);
-    assert_eq!(Vec::from_iter(servers), ["baseline", "paxos", "paxos-spread"]);
+    assert_eq!(Vec::from_iter(servers), ["baseline", "paxos", "paxos-gateway", "paxos-spread"]);
 }
 
 /// An error reply fails a measurement, so this also shows that the servers execute the commands.

@@ -45,6 +45,9 @@ fn rebuild_needs_a_quorum_and_finishes_after_each_interruption() {
     ctl("member rebuild n1 --yes").expect(0).says("No changes");
 
     ctl("stop -n n2 --yes").expect(0);
+    let identity = |host| site.disk(host).join("var/lib/paxos/identity");
+    fs::write(identity("n2"), fs::read(identity("n3")).unwrap()).unwrap();
+    ctl("member rebuild n2 --yes").expect(7).says("belong to another node");
     site.lab.output("n2", "rm /var/lib/paxos/identity").unwrap();
     ctl("status").expect(12).says("member rebuild n2").never_says("start -n n2");
     site.break_at_each_step(

@@ -73,7 +73,8 @@ impl Ours {
         let now = Now { mono_us: 1, wall_ms: wall_ms() };
         let mut output = Output::default();
         let nothing = OnDisk::default();
-        let settings = Settings::new(only, 1, 1);
+        let settings =
+            Settings { store_version_newest: STORE_VERSION_NEWEST, ..Settings::new(only, 1, 1) };
         let loaded = RestoredState::nothing(configuration.clone());
         let replica = Replica::start(settings, configuration, nothing, now, &mut output);
         let behaviour = config::Behaviour::default();
