@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use deploy::companions::{connect, reword_error};
+use deploy::companions::connect;
 use deploy::execute::under_lock;
 use deploy::fleet::{Fleet, in_parallel};
-use deploy::plan::companion::{self, Order};
+use deploy::plan::companion::{self, Order, reword_error};
 use deploy::plan::{self, Plan, Risk, RiskKind, Step};
 use deploy::progress::{Event, Progress};
 use deploy::run::Run;

@@ -61,6 +61,6 @@ mod tests {
             };
             assert!(is_shown, "`{name}` is in no group:\n{help}");
         }
-        assert!(help.lines().count() <= 42 && help.lines().all(|line| line.len() <= 80), "{help}");
+        assert!(help.lines().count() <= 43 && help.lines().all(|line| line.len() <= 80), "{help}");
     }
 }

@@ -10,7 +10,6 @@ use paxos_host::protocol::{Page, ReadStatus};
 
 use crate::error::{Error, Result};
 use crate::fleet::{self, Fleet, Member};
-use crate::plan::Step;
 use crate::ssh::Destination;
 
 const PAGE_WITHIN: Duration = Duration::from_secs(1);
@@ -53,7 +52,7 @@ pub async fn read_directly(inventory: &Inventory, host: &Host) -> Option<Report>
 
 /// Steps, checks and `paxos-host` call each process "the node". Returns their text for a companion.
 pub fn reword(text: &str, host: &Host) -> String {
-    let mut text = text.replace(Step::WaitHealthy.words().title, "wait until the node works");
+    let mut text = text.to_owned();
     for article in ["the", "this"] {
         let parts = text
             .split(&format!("{article} nodes"))
@@ -64,16 +63,4 @@ pub fn reword(text: &str, host: &Host) -> String {
         text = parts.join(&format!("{article} nodes"));
     }
     text
-}
-
-/// Like [`reword`], and names the host.
-pub fn reword_error(error: Error, host: &Host) -> Error {
-    Error {
-        host: Some(host.name.as_str().into()),
-        doing: reword(&error.doing, host),
-        causes: error.causes.iter().map(|cause| reword(cause, host)).collect(),
-        hint: error.hint.map(|hint| reword(&hint, host)),
-        others: error.others.into_iter().map(|other| reword_error(other, host)).collect(),
-        ..error
-    }
 }

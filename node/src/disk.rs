@@ -8,7 +8,6 @@ pub mod log_writer;
 pub mod longest_lease;
 pub mod recent_starts;
 pub mod retired;
-pub mod scrub;
 pub mod skipped;
 pub mod small_file;
 

@@ -16,6 +16,7 @@ pub mod mailboxes;
 
 // The start of a node, and the reading of a stopped one.
 pub mod loading;
+pub mod scrub;
 pub mod settings;
 pub mod startup;
 pub mod survivor;

@@ -75,7 +75,7 @@ enum Change {
         #[command(flatten)]
         new: NewMember,
     },
-    /// Give a voter its data back from the other nodes, after its disk was lost or damaged.
+    /// Refill a lost or damaged disk from the other nodes.
     ///
     /// The host keeps its name and its address. The command writes a new id for it into the inventory, and
     /// moves the old data into a folder `replaced-TIME`. After an interruption, run it again.

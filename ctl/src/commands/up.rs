@@ -22,7 +22,7 @@ use crate::error::{Error, Kind, Result};
 use crate::passes::{self, UpOptions};
 use saved::Saved;
 
-/// Install, start and update the nodes, gateways and monitor.
+/// Install, start and update all that the inventory has.
 ///
 /// The command executes only the steps that are missing, so a second run changes nothing. If
 /// running nodes must be restarted, this happens one node at a time, the leader last, and the

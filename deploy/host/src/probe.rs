@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -25,7 +25,10 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
     let node_pid = node::running(site)?.map(|node| node.pid);
     let mut probe = Probe {
         machine_id: system_text("/etc/machine-id").trim().to_owned(),
-        ports: ports.iter().map(|port| (*port, use_of(*port, node_pid))).collect(),
+        ports: ports
+            .iter()
+            .map(|port| (*port, use_of(SocketAddr::new(*listen, *port), node_pid)))
+            .collect(),
         lowest_port: lowest_port.trim().parse().unwrap_or(1024),
         lacks_listen_address: TcpListener::bind((*listen, 0))
             .is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable),
@@ -77,9 +80,14 @@ fn measure_syncs(file: &File, count: usize) -> io::Result<Vec<u64>> {
     Ok(syncs_us)
 }
 
-fn use_of(port: u16, node_pid: Option<u32>) -> PortUse {
+fn use_of(wanted: SocketAddr, node_pid: Option<u32>) -> PortUse {
+    let clashes = |other: &SocketAddr| {
+        let [own, theirs] = [wanted.ip(), other.ip().to_canonical()];
+        other.port() == wanted.port()
+            && (own == theirs || own.is_unspecified() || theirs.is_unspecified())
+    };
     let mut listeners = network::listeners().into_iter();
-    let Some((_, inode)) = listeners.find(|(address, _)| address.port() == port) else {
+    let Some((_, inode)) = listeners.find(|(address, _)| clashes(address)) else {
         return PortUse::Free;
     };
     let socket = PathBuf::from(format!("socket:[{inode}]"));

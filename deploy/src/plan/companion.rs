@@ -220,3 +220,18 @@ impl Plan {
         lines
     }
 }
+
+/// Like [`reword`], and names the host.
+pub fn reword_error(error: Error, host: &Host) -> Error {
+    Error {
+        host: Some(host.name.as_str().into()),
+        doing: reword(
+            &error.doing.replace(Step::WaitHealthy.words().title, "wait until the node works"),
+            host,
+        ),
+        causes: error.causes.iter().map(|cause| reword(cause, host)).collect(),
+        hint: error.hint.map(|hint| reword(&hint, host)),
+        others: error.others.into_iter().map(|other| reword_error(other, host)).collect(),
+        ..error
+    }
+}

@@ -35,9 +35,9 @@ use crate::settings::store_versions;
 use crate::tls::NodeKey;
 
 const SCHEMA: u32 = 1;
-pub(super) const IDENTITY: &str = "identity";
+pub(crate) const IDENTITY: &str = "identity";
 const PARTIAL: &str = "identity.partial";
-pub(super) const STARTS: &str = "starts";
+pub(crate) const STARTS: &str = "starts";
 /// The node reads at most this much of the identity file. A valid file has about 400 bytes.
 const IDENTITY_LEN_MAX: u64 = 4096;
 

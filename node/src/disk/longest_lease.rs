@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 
 use super::small_file::SmallFile;
 
-pub(super) const LONGEST_LEASE: SmallFile = SmallFile { name: "longest_lease_us", version: 2 };
+pub(crate) const LONGEST_LEASE: SmallFile = SmallFile { name: "longest_lease_us", version: 2 };
 
 /// Returns the length of the longest lease that a process on this disk may have granted, or may
 /// grant now. Also stores this length on the disk. `lease_us` is the current lease length.

@@ -8,7 +8,7 @@ use monitoring::crash::Position;
 
 use super::small_file::SmallFile;
 
-pub(super) const SKIPPED: SmallFile = SmallFile { name: "skipped", version: 1 };
+pub(crate) const SKIPPED: SmallFile = SmallFile { name: "skipped", version: 1 };
 
 pub fn read(data_dir: &Path) -> Result<Vec<Position>> {
     let text = SKIPPED.read(data_dir)?.unwrap_or_default();

@@ -51,9 +51,12 @@ impl SmallFile {
 
     /// Writes the file durably.
     pub(crate) fn write(&self, data_dir: &Path, content: &str) -> io::Result<()> {
+        write_durably(&self.path(data_dir), self.text(content))
+    }
+
+    pub(crate) fn text(&self, content: &str) -> String {
         assert!(!content.contains('\n'), "`{content}` has more than one line");
-        let text = format!("{content}\n{VERSION_LINE}{}\n", self.version);
-        write_durably(&self.path(data_dir), &text)
+        format!("{content}\n{VERSION_LINE}{}\n", self.version)
     }
 }
 

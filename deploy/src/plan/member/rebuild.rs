@@ -8,10 +8,12 @@ use super::{MembershipPlanner, replacement};
 use crate::cluster_state::NodeState;
 use crate::error::{Kind, Result};
 use crate::facts::{AllFacts, Data, Facts, SETTINGS};
-use crate::plan::preconditions::{OTHER_FOLDER, TRY_LATER, free_id};
+use crate::plan::preconditions::{OTHER_FOLDER, TRY_LATER, free_id, has_data_dir_of};
 use crate::plan::{DesiredState, Plan, Step};
 use crate::{guard, layout};
 
+/// The node program says this about a whole identity that its settings do not name.
+const OF_OTHER_NODE: &str = "belongs to node";
 const WITHOUT_QUORUM: &str = "start the other nodes first. If a majority of the disks is lost, run `paxosctl recover`, \
                               which may need the old data of this node";
 
@@ -60,7 +62,11 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
     let mut plan = replacement(&MembershipPlanner { facts: &afterwards, ..planner }, name, name)?;
     let own = plan.hosts.iter_mut().find(|it| it.id == host.id).expect("the plan has the new node");
     own.steps.extend(found.process.as_ref().map(|process| Step::StopFormer { pid: process.pid }));
-    own.steps.push(Step::SetAsideFormer);
+    // In a new data_dir, files belong to another program. `format` refuses them.
+    own.steps.extend(
+        (has_data_dir_of(host, found) || found.identity().is_some())
+            .then_some(Step::SetAsideFormer),
+    );
     Ok(plan)
 }
 
@@ -90,6 +96,7 @@ fn refuse_other_data(
     let differs = |key, own: &str| found.values.setting(key).is_some_and(|value| value != own);
     let is_foreign = differs("cluster_uuid", uuid)
         || differs("name", &host.name)
+        || matches!(&found.data, Data::Broken { said } if said.contains(OF_OTHER_NODE))
         || found.identity().is_some_and(|it| it.id != former || it.cluster_uuid != *uuid);
     let (cause, hint) = match &found.data {
         _ if is_foreign => ("the folders on this host belong to another node", OTHER_FOLDER),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -44,6 +44,7 @@ pub(super) struct Files {
     snapshots: Arc<dyn Disk>,
     /// The right content of each small file.
     small: Mutex<BTreeMap<&'static str, Vec<u8>>>,
+    longest_lease_us: AtomicU64,
     /// True while an operator waits. The scrub then makes no pauses.
     pub(super) is_awaited: AtomicBool,
 }
@@ -62,6 +63,7 @@ impl Files {
             journal,
             snapshots,
             small: Mutex::new(small),
+            longest_lease_us: longest_lease_us(data_dir, 0)?.into(),
             is_awaited: AtomicBool::new(false),
         })
     }
@@ -70,10 +72,17 @@ impl Files {
         self.small.lock().expect("a panic ends the process")
     }
 
+    /// The file may be damaged by now, so the former length comes from memory.
     pub(super) fn store_lease(&self, lease_us: u64) -> Result<()> {
         let mut small = self.small();
-        longest_lease_us(&self.data_dir, lease_us)?;
-        small.insert(LONGEST_LEASE.name, read(&LONGEST_LEASE.path(&self.data_dir))?);
+        let former_us = self.longest_lease_us.fetch_max(lease_us, Relaxed);
+        let content = LONGEST_LEASE.text(&former_us.max(lease_us).to_string()).into_bytes();
+        small.insert(LONGEST_LEASE.name, content.clone());
+        let path = LONGEST_LEASE.path(&self.data_dir);
+        if !read(&path).is_ok_and(|found| found == content) {
+            write_durably(&path, content)
+                .with_context(|| format!("cannot write {}", path.display()))?;
+        }
         Ok(())
     }
 

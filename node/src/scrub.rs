@@ -1,7 +1,7 @@
 //! A *scrub* reads all files that the next start needs, while the node can still repair them from its memory.
 //!
 //! This file decides when a scrub runs, and `scrub/files.rs` does it on its own thread. A file counts as repaired
-//! only when a later scrub finds no damage in its place.
+//! only when a later scrub finds no damage at all.
 
 mod files;
 
@@ -121,7 +121,7 @@ impl Scrubber {
             );
             self.damaged.insert(name);
         }
-        for name in former.difference(&self.damaged) {
+        for name in former.iter().filter(|_| self.damaged.is_empty()) {
             tracing::warn!(file = name, "repaired a damaged file; check this disk");
             self.repaired_count += 1;
             self.repaired_us = Some(now.mono_us);
@@ -135,7 +135,9 @@ impl Scrubber {
         };
         self.due_us =
             now.mono_us + if self.damaged.is_empty() { EVERY_US } else { self.recheck_us };
-        if self.damaged.is_empty() && self.finished_count >= self.awaited_count {
+        // An operator waits for the check of a repair too, but not for endless attempts.
+        let has_outcome = self.damaged.is_empty() || self.recheck_us > MINUTE_US;
+        if has_outcome && self.finished_count >= self.awaited_count {
             self.files.is_awaited.store(false, Relaxed);
         }
     }
