@@ -9,6 +9,7 @@ pub(crate) mod change;
 pub(crate) mod companion;
 mod connect_members;
 pub(crate) mod data;
+mod exit;
 pub(crate) mod install;
 pub(crate) mod members_toml;
 pub(crate) mod reboot;

@@ -8,7 +8,7 @@ use crate::cluster_state::{self, NodeReport, NodeState, judge};
 use crate::error::{Error, Kind, Result};
 use crate::plan::{HostPlan, Step};
 use crate::run::Run;
-use crate::steps::wait_healthy;
+use crate::steps::exit::exited;
 
 /// Time between two progress lines if the output is not a terminal.
 const SAY_EVERY: Duration = Duration::from_secs(5);
@@ -31,7 +31,7 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
             Some((member, NodeReport::Stopped)) => {
                 // The host may start the node again after a crash.
                 if stopped_at.get_or_insert_with(Instant::now).elapsed() > DOWN_MAX {
-                    return Err(wait_healthy::exited(member).await);
+                    return Err(exited(member).await);
                 }
                 "the node does not run".to_owned()
             }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use paxos_host::protocol::TextFile;
 
-use super::wait_healthy;
+use super::exit::exited;
 use crate::companions::{self, Report};
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Member;
@@ -32,7 +32,7 @@ pub(super) async fn wait(
     loop {
         run.pause(&format!("wait until the {kind} works"))?;
         let problem = match companions::read_through_ssh(member).await? {
-            Report::Stopped => return Err(wait_healthy::exited(member).await),
+            Report::Stopped => return Err(exited(member).await),
             Report::Silent => Some("it does not answer".to_owned()),
             Report::Running(status)
                 if status.missing_programs.iter().any(|it| it == "prometheus") =>

@@ -14,6 +14,7 @@ use crate::fleet::Member;
 use crate::plan::{HostPlan, Step};
 use crate::run::Run;
 use crate::ssh::Absence;
+use crate::steps::exit::exited;
 use crate::steps::wait_healthy;
 use crate::{facts, lock, machine};
 
@@ -129,7 +130,7 @@ async fn await_node(run: &Run<'_>, member: &Member, began: Instant) -> Result<()
         run.pause("wait until the host has started its node")?;
         if began.elapsed() > run.boots_within {
             let doing = "the host has booted, but has not started its node".to_owned();
-            return Err(Error { doing, ..wait_healthy::exited(member).await });
+            return Err(Error { doing, ..exited(member).await });
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }

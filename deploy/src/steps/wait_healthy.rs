@@ -4,14 +4,13 @@
 use std::time::{Duration, Instant};
 
 use monitoring::status::NodeStatus;
-use paxos_host::protocol::ReadLogs;
 
+use super::exit::exited;
 use crate::cluster_state::{self, NodeReport, NodeState, judge};
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Member;
 use crate::plan::{HostPlan, Step};
 use crate::run::Run;
-use crate::ssh::last_lines;
 use crate::steps::connect_members;
 
 /// A new release or new settings must stay healthy for this time before they are confirmed. It is the
@@ -20,7 +19,6 @@ pub(crate) const TRIAL_WATCHED_FOR: Duration = Duration::from_secs(2);
 /// Time between two calls of `connect_lost`, which helps nodes that know no current member.
 const CONNECT_EVERY: Duration = Duration::from_secs(2);
 const SAY_EVERY: Duration = Duration::from_millis(500);
-const LAST_LINES: usize = 12;
 
 /// Says what happens to a trial that this run leaves behind.
 pub(crate) fn open_trial(run: &Run<'_>, plan: &HostPlan) -> String {
@@ -111,16 +109,6 @@ async fn read(
     }
     Error::merge(errors)?;
     Ok(now.hosts)
-}
-
-pub(crate) async fn exited(member: &Member) -> Error {
-    let request = ReadLogs { lines: LAST_LINES, grep: None, follows: false };
-    let said = member.session.collect("read the end of the node's log", request).await;
-    let said = last_lines(&said.unwrap_or_default(), 2 * LAST_LINES);
-    Error::new(Kind::Remote, "the node has stopped unexpectedly")
-        .on(&*member.host.name)
-        .because(format!("the node has exited; the end of its log:\n{said}"))
-        .hint(format!("`paxosctl logs -n {}` shows the full log", member.host.name))
 }
 
 /// Returns the reasons why the cluster is not healthy yet. `goal` is the chosen slot of the previous

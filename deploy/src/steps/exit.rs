@@ -1,0 +1,19 @@
+//! The error for a process that has ended while a step waited for it.
+
+use paxos_host::protocol::ReadLogs;
+
+use crate::error::{Error, Kind};
+use crate::fleet::Member;
+use crate::ssh::last_lines;
+
+const LAST_LINES: usize = 12;
+
+pub(crate) async fn exited(member: &Member) -> Error {
+    let request = ReadLogs { lines: LAST_LINES, grep: None, follows: false };
+    let said = member.session.collect("read the end of the node's log", request).await;
+    let said = last_lines(&said.unwrap_or_default(), 2 * LAST_LINES);
+    Error::new(Kind::Remote, "the node has stopped unexpectedly")
+        .on(&*member.host.name)
+        .because(format!("the node has exited; the end of its log:\n{said}"))
+        .hint(format!("`paxosctl logs -n {}` shows the full log", member.host.name))
+}
