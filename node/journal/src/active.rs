@@ -21,7 +21,12 @@ pub(crate) struct Active {
     /// True if a group was added after the last seal. A seal is a note that all earlier groups are
     /// synced.
     pub(crate) needs_seal: bool,
+    /// The synced offset in the last seal, until [`Active::echo_seal`] has repeated it.
+    unechoed: Option<u64>,
 }
+
+/// A disk loses or damages whole sectors of up to this size.
+const SECTOR_BYTES: u64 = 4096;
 
 /// Number of bytes at the end of a segment that records must not use. This space is kept for four
 /// short notes of the journal: a trim (the removal of old segments), a seal before and after it,
@@ -77,7 +82,8 @@ impl Active {
     /// of the file must be synced.
     pub(crate) fn resume(segment: Segment, file: Box<dyn DiskFile>, needs_seal: bool) -> Active {
         let name = file_name(SEGMENT, segment.header.number);
-        Active { segment, name, file, buffer: Vec::new(), synced: segment.end, needs_seal }
+        let (buffer, synced) = (Vec::new(), segment.end);
+        Active { segment, name, file, buffer, synced, needs_seal, unechoed: None }
     }
 
     pub(crate) fn end(&self) -> u64 {
@@ -117,6 +123,26 @@ impl Active {
         let place = self.segment.header.place(self.end());
         frame::encode(&mut self.buffer, place, self.synced, (kind, record_count), put_body);
         self.needs_seal = kind != Kind::Seal;
+        self.unechoed = (kind == Kind::Seal).then_some(self.synced);
+    }
+
+    /// Writes a copy of the last seal into the next sector, where later groups overwrite it. Returns false
+    /// if there was nothing to do.
+    pub(crate) fn echo_seal(&mut self, disk: &dyn Disk) -> Result<bool> {
+        let offset = (self.end() + 1).next_multiple_of(SECTOR_BYTES);
+        let fits = offset + GROUP_HEADER_BYTES <= self.segment.header.file_bytes;
+        let Some(synced) = self.unechoed.take().filter(|_| fits) else { return Ok(false) };
+        let mut bytes = Vec::new();
+        frame::encode(
+            &mut bytes,
+            self.segment.header.place(offset),
+            synced,
+            (Kind::Seal, 0),
+            |_| (),
+        );
+        disk.write((&self.name, &*self.file), offset, &bytes)?;
+        self.file.sync_data().map_err(disk.error("sync", &self.name))?;
+        Ok(true)
     }
 
     /// Writes the buffer to the file. If this fails, the buffer keeps its content, and the next

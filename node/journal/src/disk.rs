@@ -14,7 +14,7 @@ use std::fs::{self, File, OpenOptions};
 use std::hash::{BuildHasher, Hasher};
 use std::io::{self, Write};
 use std::num::NonZeroU64;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, fadvise, fallocate, flock, statvfs};
@@ -227,7 +227,12 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
-        self.directory_file.sync_all()
+        // The owner may have created a removed directory again.
+        let opened = self.directory_file.metadata()?.ino();
+        match fs::metadata(&self.directory) {
+            Ok(now) if now.ino() != opened => File::open(&self.directory)?.sync_all(),
+            _ => self.directory_file.sync_all(),
+        }
     }
 
     fn free_bytes(&self) -> io::Result<u64> {

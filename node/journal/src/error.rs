@@ -57,8 +57,26 @@ impl Error {
         move |source| Error::Io { doing: doing.to_owned(), path: path.to_owned(), source }
     }
 
+    /// True if synced data is changed, missing, or on a sector that the disk cannot read.
+    pub fn is_damage(&self) -> bool {
+        self.damaged_file().is_some()
+    }
+
+    /// Returns the file of an error for which [`Error::is_damage`] is true.
+    pub fn damaged_file(&self) -> Option<&Path> {
+        match self {
+            Error::Corrupt { file, .. } | Error::Missing { file, .. } => Some(file),
+            Error::Io { path, source, .. } if is_unreadable(source) => Some(path),
+            _ => None,
+        }
+    }
+
     /// True if the disk is full. The same call may then succeed later, without a restart.
     pub fn is_full(&self) -> bool {
         matches!(self, Error::Full { .. })
     }
+}
+
+fn is_unreadable(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }

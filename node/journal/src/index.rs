@@ -17,7 +17,7 @@ pub(crate) struct Index {
     segments: VecDeque<SegmentIndex>,
     /// The number of each segment that a replay needs, and the offset up to which it is synced.
     pub(crate) synced_ends: BTreeMap<u64, u64>,
-    /// The newest segment in which [`Reader::verify`](crate::Reader::verify) has found damage, or 0.
+    /// The newest segment in which replay or [`Reader::verify`](crate::Reader::verify) has found damage, or 0.
     pub(crate) damaged: u64,
 }
 
@@ -56,6 +56,10 @@ impl Index {
             Some(run) => *run = *run.start()..=label,
             None => span.runs.push(label..=label),
         }
+    }
+
+    pub(crate) fn forget_records(&mut self) {
+        self.segments.clear();
     }
 
     pub(crate) fn trim(&mut self, first_number: u64) {

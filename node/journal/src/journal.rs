@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::frame::{GROUP_HEADER_BYTES, Kind, TRIM_BODY_BYTES, group_bytes, records_body_bytes};
 use crate::pool::{Options, Pool, Purpose};
 use crate::reader::Reader;
-use crate::replay::{self, ReplaySummary, Visit};
+use crate::replay::{self, ReplaySummary, Replayer, Strict, Visit};
 use crate::segment::{SEGMENT, Segment, file_name};
 
 /// Records that are written together. After a crash, replay returns all of them or none.
@@ -77,7 +77,7 @@ impl Journal {
     /// Creates a journal whose first segment starts with `checkpoint`. Fails if a journal with
     /// records exists. Replaces the result of an interrupted creation.
     pub fn create(disk: Arc<dyn Disk>, options: Options, checkpoint: &[u8]) -> Result<Journal> {
-        match replay::survey(&*disk, &mut |_| Ok(())) {
+        match replay::survey(&*disk, &mut Strict(&mut |_| Ok(()))) {
             Err(Error::NotCreated { .. }) => {}
             Err(error) => return Err(error),
             Ok(found) => {
@@ -103,7 +103,16 @@ impl Journal {
         options: Options,
         visit: &mut Visit<'_>,
     ) -> Result<(Journal, ReplaySummary)> {
-        let found = replay::survey(&*disk, visit)?;
+        Journal::open_for(disk, options, &mut Strict(visit))
+    }
+
+    /// Like [`Journal::open`], but `replayer` decides whether the journal opens although it is damaged.
+    pub fn open_for(
+        disk: Arc<dyn Disk>,
+        options: Options,
+        replayer: &mut dyn Replayer,
+    ) -> Result<(Journal, ReplaySummary)> {
+        let found = replay::survey(&*disk, replayer)?;
         let file = found.repair(&*disk)?;
         let reader = Reader::new(Arc::clone(&disk), found.index);
         let mut pool = Pool::open(disk, options)?;
@@ -166,6 +175,12 @@ impl Journal {
             journal.sync_active()?;
             Ok(true)
         })
+    }
+
+    /// Repeats the last seal in another sector, unless records have followed it. Otherwise the loss of one
+    /// sector could take the seal together with the groups before it. Returns whether it wrote something.
+    pub fn echo_seal(&mut self) -> Result<bool> {
+        self.guarded(|journal| journal.active.echo_seal(&*journal.pool.disk))
     }
 
     /// Removes the oldest segments whose labels are all below `below_label`, but never the active

@@ -17,7 +17,7 @@
 //!
 //! The journal guarantees:
 //! * Opening replays every group that a successful `sync` covered, in order. If it cannot, it fails
-//!   and reports file and offset.
+//!   and reports file and offset. Only a [`Replayer`] can let it continue behind the damage.
 //! * Groups that were not synced may be lost in a crash. If one of them is lost, replay leaves out
 //!   all later groups too. It never returns a part of a group, old bytes of a recycled file, or
 //!   groups that an earlier replay has cut off.
@@ -32,7 +32,7 @@
 //!
 //! Known limitation: nothing on disk says that the newest groups were synced. If the disk loses
 //! exactly these groups, replay takes them for an unfinished write and reports no error.
-//! [`Journal::seal`] reduces this risk, so an idle caller should always call it.
+//! [`Journal::seal`] and [`Journal::echo_seal`] reduce this risk, so an idle caller should call them.
 
 #![forbid(unsafe_code)]
 
@@ -55,6 +55,6 @@ pub use frame::Entry;
 pub use journal::{Group, Journal, Leeway, Stats};
 pub use pool::Options;
 pub use reader::Reader;
-pub use replay::{Refusal, ReplaySummary, Visit, read, salvage};
+pub use replay::{Refusal, ReplaySummary, Replayer, Visit, read, salvage};
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};

@@ -21,6 +21,9 @@
 //! If a sync failed before the restart, the last groups may be only in the kernel's cache. So
 //! replay writes and syncs them again before the caller may rely on them.
 //!
+//! A [`Replayer`] may accept corruption. Replay then continues with the next whole group. The end of
+//! the journal must still be certain, so the newest segment must exist, with its header and its length.
+//!
 //! Nothing on disk changes until the caller has accepted every record.
 
 use std::ops::Range;
@@ -40,6 +43,36 @@ use crate::segment::{
 pub type Refusal = Box<dyn std::error::Error + Send + Sync>;
 
 pub type Visit<'a> = dyn FnMut(Entry<'_>) -> std::result::Result<(), Refusal> + 'a;
+
+/// A caller that can get lost records back from somewhere else.
+pub trait Replayer {
+    fn visit(&mut self, entry: Entry<'_>) -> std::result::Result<(), Refusal>;
+
+    /// Synced records are lost at this place. Return the error to end the replay. Otherwise a
+    /// [`Reader`](crate::Reader) finds only later records, because a lost one may have replaced an earlier one.
+    fn damaged(&mut self, error: Error) -> Result<()>;
+
+    /// Called after the last entry. Returns the highest label that a lost record may have. The damaged
+    /// segments stay on the disk until this label is trimmed.
+    fn finish(&mut self) -> Result<u64>;
+}
+
+/// A replayer that accepts no damage.
+pub(crate) struct Strict<'a, 'b>(pub(crate) &'a mut Visit<'b>);
+
+impl Replayer for Strict<'_, '_> {
+    fn visit(&mut self, entry: Entry<'_>) -> std::result::Result<(), Refusal> {
+        (self.0)(entry)
+    }
+
+    fn damaged(&mut self, error: Error) -> Result<()> {
+        Err(error)
+    }
+
+    fn finish(&mut self) -> Result<u64> {
+        Ok(0)
+    }
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplaySummary {
@@ -79,7 +112,7 @@ pub(crate) struct Tail {
 
 /// Reads a journal without changing it. Tools use this function while no process owns the journal.
 pub fn read(disk: &dyn Disk, visit: &mut Visit<'_>) -> Result<ReplaySummary> {
-    Ok(survey(disk, visit)?.summary)
+    Ok(survey(disk, &mut Strict(visit))?.summary)
 }
 
 /// Reads every group that is whole, even if other groups are damaged or missing. A node must never
@@ -158,36 +191,45 @@ fn segment_numbers(disk: &dyn Disk) -> Result<Vec<u64>> {
     Ok(numbers)
 }
 
-pub(crate) fn survey(disk: &dyn Disk, visit: &mut Visit<'_>) -> Result<Survey> {
+pub(crate) fn survey(disk: &dyn Disk, replayer: &mut dyn Replayer) -> Result<Survey> {
     let numbers = segment_numbers(disk)?;
     let Some(newest) = numbers.last().copied() else {
         return Err(Error::NotCreated { directory: disk.path("") });
     };
     let mut reader = SegmentReader::open(disk, newest)?;
     let tail = find_tail(disk, &mut reader)?;
-
-    // Read the headers from the newest segment to the oldest, because each header stores the end of
-    // the previous segment. Close each file again: a process may open only a limited number of
-    // files.
     let cut = format!("{} at byte {}", reader.path.display(), tail.end);
-    let mut ends = vec![(newest, tail.end)];
-    for number in (tail.first..newest).rev() {
-        if numbers.binary_search(&number).is_err() {
-            return Err(missing(disk, number, newest));
-        }
-        ends.push((number, reader.header.previous_end));
-        reader = SegmentReader::open(disk, number)?;
-    }
     let cut = (!tail.stale.is_empty()).then_some(cut);
     let mut survey = Survey {
         segments: Vec::new(),
         index: Index::default(),
-        leftovers: numbers.into_iter().filter(|number| *number < tail.first).collect(),
+        leftovers: numbers.iter().copied().filter(|number| *number < tail.first).collect(),
         summary: ReplaySummary { cut, ..ReplaySummary::default() },
         tail,
     };
-    for (number, end) in ends.into_iter().rev() {
-        survey.replay(SegmentReader::open(disk, number)?, end, visit)?;
+    let open = |number| match numbers.binary_search(&number) {
+        Ok(_) => SegmentReader::open(disk, number),
+        Err(_) => Err(missing(disk, number, newest)),
+    };
+    for number in survey.tail.first..newest {
+        let replayed = open(number).and_then(|closed| {
+            let end = open(number + 1)?.header.previous_end;
+            survey.replay(closed, end, replayer)
+        });
+        match replayed {
+            Err(error) if error.is_damage() => {
+                survey.skip_damage(number, error, replayer)?;
+                survey.add(Segment::unreadable(number));
+            }
+            replayed => replayed?,
+        }
+    }
+    survey.replay(reader, survey.tail.end, replayer)?;
+    let lost_label = replayer.finish()?;
+    for segment in &mut survey.segments {
+        if rule!(DamagedSegmentWaitsForItsLabels, segment.header.number <= survey.index.damaged) {
+            segment.max_label = segment.max_label.max(lost_label);
+        }
     }
     Ok(survey)
 }
@@ -201,8 +243,30 @@ impl Survey {
         self.segments.last().expect("a journal has at least one segment")
     }
 
-    /// Calls `visit` with the content of a segment, up to the offset `end`.
-    fn replay(&mut self, mut reader: SegmentReader, end: u64, visit: &mut Visit<'_>) -> Result<()> {
+    fn add(&mut self, segment: Segment) {
+        self.index.synced_ends.insert(segment.header.number, segment.end);
+        self.segments.push(segment);
+    }
+
+    fn skip_damage(
+        &mut self,
+        number: u64,
+        error: Error,
+        replayer: &mut dyn Replayer,
+    ) -> Result<()> {
+        replayer.damaged(error)?;
+        rule!(RecordsBeforeDamageAreNotRead, self.index.forget_records());
+        self.index.damaged = number;
+        Ok(())
+    }
+
+    /// Passes the content of a segment to `replayer`, up to the offset `end`.
+    fn replay(
+        &mut self,
+        mut reader: SegmentReader,
+        end: u64,
+        replayer: &mut dyn Replayer,
+    ) -> Result<()> {
         let file = reader.path.clone();
         let mut segment = Segment { header: reader.header, end, max_label: 0 };
         let mut offset = SEGMENT_HEADER_BYTES;
@@ -210,18 +274,21 @@ impl Survey {
             let group =
                 reader.group_at(offset)?.filter(|group| offset + group.group_bytes() <= end);
             let Some(group) = group else {
-                rule!(
+                let error = rule!(
                     ClosedSegmentIsWhole,
-                    return Err(reader.corrupt(offset, "synced data is damaged")),
+                    reader.corrupt(offset, "synced data is damaged"),
                     instead_of = break
-                )
+                );
+                self.skip_damage(segment.header.number, error, replayer)?;
+                offset = reader.next_header(offset + ALIGNMENT)?.map_or(end, |(next, _)| next);
+                continue;
             };
             let Some(entries) = entries(&group, reader.body(offset, &group)?) else {
                 return Err(reader.corrupt(offset, MALFORMED));
             };
             let refused = |source| Error::Refused { file: file.clone(), offset, source };
             for entry in entries {
-                visit(entry).map_err(refused)?;
+                replayer.visit(entry).map_err(refused)?;
                 let bytes = match entry {
                     Entry::Checkpoint(bytes) => bytes,
                     Entry::Record { label, bytes } => {
@@ -237,8 +304,7 @@ impl Survey {
             self.summary.groups += u64::from(group.kind == Kind::Records);
             offset += group.group_bytes();
         }
-        self.index.synced_ends.insert(segment.header.number, end);
-        self.segments.push(segment);
+        self.add(segment);
         Ok(())
     }
 
@@ -269,50 +335,73 @@ impl Survey {
 }
 
 fn find_tail(disk: &dyn Disk, reader: &mut SegmentReader) -> Result<Tail> {
-    let header = reader.header;
-    let (end, first) = (SEGMENT_HEADER_BYTES, header.first);
+    let (end, first) = (SEGMENT_HEADER_BYTES, reader.header.first);
     let mut tail = Tail { end, claimed: 0, data_end: 0, first, stale: Vec::new() };
-    while let Some(group) = reader.group_at(tail.end)? {
-        let opens = tail.end == SEGMENT_HEADER_BYTES;
-        if opens != (group.kind == Kind::Checkpoint) {
-            return Err(reader.corrupt(tail.end, "unexpected kind of group"));
+    tail.follow_groups(disk, reader)?;
+    let mut later = reader.headers_from(tail.end)?;
+    let mut last_damage = None;
+    loop {
+        let damage = tail.end;
+        let shows_sync = |(_, group): &(u64, GroupHeader)| {
+            required!(UnfinishedWriteIsCutOff, group.synced > damage)
+        };
+        let is_checkpoint = damage == SEGMENT_HEADER_BYTES;
+        if !is_checkpoint && !rule!(DamagedSyncedGroupIsError, later.iter().any(shows_sync)) {
+            break;
         }
-        if group.kind == Kind::Followed {
-            return Err(missing(disk, header.number + 1, header.number));
-        }
-        if group.kind == Kind::Trim {
-            let body = reader.body(tail.end, &group)?;
-            let first = body.try_into().map(u64::from_le_bytes).unwrap_or(0);
-            if first < tail.first || first > header.number {
-                return Err(reader.corrupt(tail.end, "invalid trim record"));
-            }
-            tail.first = first;
-        }
-        tail.end += group.group_bytes();
-        tail.claimed = if opens { tail.end } else { tail.claimed.max(group.synced) };
-        if group.kind != Kind::Seal {
-            tail.data_end = tail.end;
-        }
+        last_damage = Some(damage);
+        let Some((next, _)) = later.iter().find(|(offset, _)| *offset > damage) else { break };
+        tail.end = *next;
+        tail.follow_groups(disk, reader)?;
+        later.retain(|(offset, _)| *offset >= tail.end);
     }
-    if tail.end == SEGMENT_HEADER_BYTES {
-        return Err(reader.corrupt(tail.end, "the synced checkpoint is damaged"));
+    // The stale headers are erased. If only they show that the damaged group was synced, the next replay
+    // would take it for an unfinished write.
+    if let Some(damage) = last_damage
+        && rule!(DamageStaysKnown, tail.claimed <= damage)
+    {
+        return Err(reader.corrupt(damage, "the newest synced data is damaged"));
     }
-    for (offset, group) in reader.headers_from(tail.end)? {
-        let was_synced = required!(UnfinishedWriteIsCutOff, group.synced > tail.end);
-        if rule!(DamagedSyncedGroupIsError, was_synced) {
-            let what = format!(
-                "the group at byte {offset} shows that all earlier data was synced, but there is \
-                 damage"
-            );
-            return Err(reader.corrupt(tail.end, &what));
-        }
-        tail.stale.push(offset);
-    }
+    // A seal has no records, and what it says stays true. It may be the echo of the last seal.
+    later.retain(|(_, group)| required!(EchoOfSealStays, group.kind != Kind::Seal));
+    tail.stale = later.into_iter().map(|(offset, _)| offset).collect();
     Ok(tail)
+}
+
+impl Tail {
+    /// Moves the end behind the whole groups that follow it.
+    fn follow_groups(&mut self, disk: &dyn Disk, reader: &mut SegmentReader) -> Result<()> {
+        let header = reader.header;
+        while let Some(group) = reader.group_at(self.end)? {
+            let opens = self.end == SEGMENT_HEADER_BYTES;
+            if opens != (group.kind == Kind::Checkpoint) {
+                return Err(reader.corrupt(self.end, "unexpected kind of group"));
+            }
+            if group.kind == Kind::Followed {
+                return Err(missing(disk, header.number + 1, header.number));
+            }
+            if group.kind == Kind::Trim {
+                let body = reader.body(self.end, &group)?;
+                let first = body.try_into().map(u64::from_le_bytes).unwrap_or(0);
+                if first < self.first || first > header.number {
+                    return Err(reader.corrupt(self.end, "invalid trim record"));
+                }
+                self.first = first;
+            }
+            self.end += group.group_bytes();
+            self.claimed = if opens { self.end } else { self.claimed.max(group.synced) };
+            if group.kind != Kind::Seal {
+                self.data_end = self.end;
+            }
+        }
+        Ok(())
+    }
 }
 
 const MALFORMED: &str = "malformed records in a group with a correct checksum";
 const WINDOW_BYTES: u64 = 1 << 20;
+/// A search for headers takes pieces of this size, so that most of them are in the window already.
+const SEARCH_BYTES: u64 = 4096;
 
 /// Reads one segment through a buffer in memory. The buffer grows only for larger records, and only
 /// after their header was checked.
@@ -386,24 +475,31 @@ impl SegmentReader {
     }
 
     /// Returns all valid headers from offset `from` on, even if the records after them are damaged.
-    fn headers_from(&mut self, from: u64) -> Result<Vec<(u64, GroupHeader)>> {
+    fn headers_from(&mut self, mut from: u64) -> Result<Vec<(u64, GroupHeader)>> {
         let mut found = Vec::new();
-        let mut start = from;
-        while start + GROUP_HEADER_BYTES <= self.header.file_bytes {
-            let count = (self.header.file_bytes - start).min(WINDOW_BYTES);
-            let window = self.bytes(start, count)?;
-            let candidates: Vec<u64> = (window.chunks_exact(ALIGNMENT as usize).enumerate())
-                .filter(|(_, bytes)| bytes[..4] == MAGIC_BYTES)
-                .map(|(index, _)| start + index as u64 * ALIGNMENT)
-                .collect();
-            for offset in candidates {
-                if let Some(group) = self.header_at(offset)? {
-                    found.push((offset, group));
-                }
-            }
-            start += count.next_multiple_of(ALIGNMENT);
+        while let Some((offset, group)) = self.next_header(from)? {
+            found.push((offset, group));
+            from = offset + ALIGNMENT;
         }
         Ok(found)
+    }
+
+    /// Returns the first valid header from offset `from` on.
+    fn next_header(&mut self, mut from: u64) -> Result<Option<(u64, GroupHeader)>> {
+        while from + GROUP_HEADER_BYTES <= self.header.file_bytes {
+            let count = (self.header.file_bytes - from).min(SEARCH_BYTES);
+            let mut words = self.bytes(from, count)?.chunks_exact(ALIGNMENT as usize);
+            let Some(index) = words.position(|word| word[..4] == MAGIC_BYTES) else {
+                from += count.next_multiple_of(ALIGNMENT);
+                continue;
+            };
+            let offset = from + index as u64 * ALIGNMENT;
+            if let Some(group) = self.header_at(offset)? {
+                return Ok(Some((offset, group)));
+            }
+            from = offset + ALIGNMENT;
+        }
+        Ok(None)
     }
 
     fn bytes(&mut self, offset: u64, count: u64) -> Result<&[u8]> {

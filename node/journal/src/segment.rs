@@ -43,6 +43,15 @@ pub(crate) struct Segment {
     pub(crate) max_label: u64,
 }
 
+impl Segment {
+    /// Stands for a segment that replay has skipped. It must be trimmed like any other.
+    pub(crate) fn unreadable(number: u64) -> Segment {
+        let header =
+            SegmentHeader { number, salt: 0, file_bytes: 0, previous_end: 0, first: number };
+        Segment { header, end: SEGMENT_HEADER_BYTES, max_label: 0 }
+    }
+}
+
 impl SegmentHeader {
     pub(crate) fn place(&self, offset: u64) -> Place {
         let (segment, salt) = rule!(GroupBelongsToItsSegment, (self.number, self.salt));

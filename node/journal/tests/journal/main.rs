@@ -10,5 +10,6 @@ mod mutants;
 mod reading;
 mod real_disk;
 mod seeds;
+mod skipping;
 mod support;
 mod unsynced;

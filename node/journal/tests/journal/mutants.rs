@@ -11,13 +11,18 @@ mod caught;
 
 use journal::{Rule, break_rules};
 
-use crate::{corruption, crashes, full, unsynced};
+use crate::{corruption, crashes, full, skipping, unsynced};
 
 const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     GroupBelongsToItsSegment: unsynced::old_groups_in_a_recycled_file_never_return,
     DamagedSyncedGroupIsError:
         corruption::damaged_synced_group_is_an_error_and_damaged_last_group_is_cut_off,
     ClosedSegmentIsWhole: corruption::damage_anywhere_in_a_closed_segment_is_an_error,
+    RecordsBeforeDamageAreNotRead: skipping::record_is_not_read_if_a_lost_one_may_have_replaced_it,
+    DamagedSegmentWaitsForItsLabels:
+        skipping::damaged_segment_stays_until_its_lost_labels_are_trimmed,
+    DamageStaysKnown: skipping::damage_directly_before_an_unfinished_write_is_refused,
+    EchoOfSealStays: skipping::lost_last_sector_is_noticed_after_the_echo_of_a_seal,
     UnfinishedWriteIsCutOff:
         unsynced::journal_opens_after_a_crash_with_any_subset_of_unsynced_blocks,
     ReadErrorsAreReported: corruption::unreadable_byte_is_an_error,

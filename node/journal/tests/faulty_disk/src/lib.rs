@@ -70,6 +70,9 @@ pub enum FailedSync {
     DropsDirty,
 }
 
+/// The error of Linux for a bad sector.
+const EIO: i32 = 5;
+
 impl FaultyDisk {
     /// Creates an empty disk with blocks of 4096 bytes. The seed affects only [`Disk::random_u64`].
     pub fn new(seed: u64) -> FaultyDisk {
@@ -197,6 +200,15 @@ impl FaultyDisk {
     /// Shortens a file, in the cache and on disk.
     pub fn truncate(&self, name: &str, len: u64) {
         self.rot(name, |bytes| bytes.truncate(len as usize));
+    }
+
+    /// Removes a file, in the cache and on disk.
+    pub fn lose(&self, name: &str) {
+        let state = &mut *self.state();
+        let lost = state.inode_of(name).expect("the test names an existing file");
+        state.names.remove(name);
+        state.durable_names.retain(|_, inode| *inode != lost);
+        state.name_changes.retain(|change| change.inode != lost);
     }
 
     /// Makes every later read of this byte fail.
@@ -377,7 +389,7 @@ impl DiskFile for FaultyFile {
         state.counts.largest_read_bytes = state.counts.largest_read_bytes.max(bytes.len() as u64);
         let read = (self.inode, offset)..(self.inode, end as u64);
         if state.unreadable.range(read).next().is_some() {
-            return Err(io::Error::other("simulated fault: this byte is unreadable"));
+            return Err(io::Error::from_raw_os_error(EIO));
         }
         let cached = &state.inodes[self.inode].cached;
         let short = || io::Error::from(io::ErrorKind::UnexpectedEof);
