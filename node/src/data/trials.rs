@@ -219,7 +219,8 @@ impl Trials {
         let seeds = self.suspects.entry(fingerprint(&[request.encoded()])).or_default();
         seeds.truncate(SEEDS_MAX - 1);
         // The log may need more steps than each trial. Growing limits end these attempts.
-        let next = |steps: u64| steps.max(FIRST_STEPS as u64).saturating_mul(STEPS_FACTOR as u64);
+        let factor = rule!(StepsGrowWithEachAttempt, STEPS_FACTOR as u64);
+        let next = |steps: u64| steps.max(FIRST_STEPS as u64).saturating_mul(factor);
         seeds.extend(own.map(|it| TrialRun { steps: next(it.steps), ..it }));
     }
 

@@ -1,6 +1,7 @@
 //! A request that turns long or endless does not stop the stores, and is executed at most once.
 
 use config::Behaviour;
+use paxos::Message;
 
 use super::cluster::Cluster;
 use super::moves::rig::{Rig, Way};
@@ -125,4 +126,28 @@ pub(crate) fn long_branch_of_a_script_keeps_its_chance() {
         let count = (0..100).filter(is_long).count();
         assert!((38..=62).contains(&count), "{count} of 100 calls were long");
     }
+}
+
+/// Another client sets a key directly behind each attempt. So each trial finds the key, but it has expired
+/// at the next attempt.
+#[test]
+pub(crate) fn write_that_is_long_only_in_the_log_is_executed_in_the_end() {
+    let mut rig = Rig::with(behaviour());
+    let script = "EVAL if\tredis.call('EXISTS','k')==0\tthen\tfor\ti=1,ARGV[1]+0\tdo\tend\tend\t\
+                  return\tredis.call('INCR','n') 0";
+    assert_eq!(rig.ask(&format!("{script} 1")), ":1");
+    let other = rig.cluster.client(rig.leader);
+    rig.cluster.lose(|envelope| matches!(envelope.message, Message::Accept { .. }));
+    rig.send(&format!("{script} {LONG}"));
+    let is_executed = (0..10).any(|_| {
+        rig.step();
+        rig.cluster.send(rig.leader, other, "SET k v PX 1");
+        rig.step();
+        for envelope in std::mem::take(&mut rig.cluster.lost) {
+            rig.cluster.deliver(envelope);
+        }
+        rig.step();
+        rig.received == b":2\r\n"
+    });
+    assert!(is_executed, "the write is still postponed");
 }
