@@ -32,6 +32,9 @@ pub struct CrashReport {
     pub uncertain_before_ms: u64,
     /// The requests that this node leaves out.
     pub skipped: Vec<Position>,
+    /// Why the last process has ended, and the remedy, if another start would end in the same way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,6 +11,7 @@ mod data_limit;
 pub mod divergence;
 mod leading;
 mod log_time;
+pub mod marker;
 mod own_batches;
 mod read_rounds;
 pub mod replay_check;
@@ -34,6 +35,7 @@ use self::data_limit::DataLimit;
 use self::divergence::DivergenceCheck;
 use self::leading::{Leading, WriteThrottle};
 use self::log_time::LogTimeTracker;
+use self::marker::Marker;
 use self::own_batches::OwnBatches;
 use self::read_rounds::ReadRounds;
 use self::replay_check::ReplayCheck;
@@ -52,6 +54,10 @@ pub struct Effects {
     pub position: Position,
     /// A confirmed state hash, which the journal gets after `records`.
     pub confirmed: Option<State>,
+    /// The records of a marker, which the journal gets last (`marker.rs`). Usually empty.
+    pub marker: Vec<Record>,
+    /// The slots that make `checkpoint` a marker.
+    pub marker_slots: Option<Marker>,
     /// The replica's state before the first of these `records`, stored as records (a checkpoint).
     /// If the journal begins a new segment for `records`, it writes this checkpoint first. It is encoded.
     pub checkpoint: Bytes,
@@ -70,7 +76,7 @@ pub struct Effects {
 impl Effects {
     /// Whether this iteration writes to the journal.
     pub fn has_records(&self) -> bool {
-        !self.records.is_empty() || self.confirmed.is_some()
+        !self.records.is_empty() || self.confirmed.is_some() || !self.marker.is_empty()
     }
 }
 
@@ -108,6 +114,8 @@ pub struct Consensus {
     /// records of its own, about the disks of peers. If such a record begins a new journal segment,
     /// this checkpoint is written first.
     pub checkpoint: Checkpoint,
+    /// When the next marker is due. `None` if the newest records have one.
+    marker_due_us: Option<u64>,
     pub to_data: ToData,
     /// See [`Effects::wakes_data`].
     wakes_data: bool,
@@ -156,6 +164,7 @@ impl Consensus {
             own: OwnBatches::new(BatchName { node: replica.id(), process, number: 0 }),
             replica,
             output,
+            marker_due_us: None,
             to_data: ToData::default(),
             wakes_data: false,
             report: Report::default(),
@@ -367,6 +376,7 @@ impl Consensus {
             }
         }
         self.record_confirmed(now, effects);
+        self.record_marker(now, effects);
         self.report_chosen(&mut effects.sends);
         self.update_service(now);
         let standing = self.standing(now);

@@ -2,6 +2,7 @@
 //! The journal and the snapshots have their own folders in it.
 
 pub mod identity;
+pub mod last_refusal;
 pub mod leader_changes;
 pub mod log_reader;
 pub mod log_writer;
@@ -27,6 +28,11 @@ pub const BACKUP_PREFIX: &str = "backup-";
 /// Prefix of the folders into which `paxosctl restore --set-aside` moves the data of earlier nodes.
 /// The operator can delete them.
 pub const SET_ASIDE_PREFIX: &str = "replaced-";
+
+/// The node cannot start, because it has lost a file that no peer can give back. The text names the remedy.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Damaged(pub String);
 
 /// Returns whether the identity or the journal was deleted. A running node still writes to its open
 /// files, but it cannot start again.

@@ -3,8 +3,12 @@
 //!
 //! The journal may be larger than the memory. So a first pass only checks it, and finds the chosen
 //! slots (`outline.rs`). A second pass reads the entries after the snapshot, and applies them in pieces.
+//!
+//! A node with damaged files starts if it has forgotten no vote (`repair.rs`). It then lacks some chosen
+//! slots, like a node that was away for a while.
 
 mod outline;
+mod repair;
 
 use std::sync::Arc;
 
@@ -14,9 +18,10 @@ use journal::{Disk, Error as JournalError, Journal, Options};
 use monitoring::crash::Position;
 use paxos::{Configuration, Now, OnDisk, Output, Replica, Settings, Slot};
 
-use self::outline::Outline;
+use self::outline::{FirstPass, Outline};
 use crate::consensus::replay_check::ReplayCheck;
 use crate::consensus::{RestoredState, UnsupportedStoreVersion};
+use crate::disk::Damaged;
 use crate::disk::log_reader::StoredLog;
 use crate::engine::Engine;
 use crate::log::order::ProcessId;
@@ -53,19 +58,21 @@ pub struct Start {
     pub uncovered_bytes: u64,
     /// For each peer: the durable promise and last slot, as recorded in this node's journal.
     pub peer_disks: Vec<PeerDisk>,
+    /// The names of the damaged files. The caller replaces them with [`snapshot::Snapshots::renew`].
+    pub damaged: Vec<String>,
 }
 
 /// Loads a node from its disk. Calls `watch` with the size of each record that a pass reads. An
-/// error about damaged data has a [`journal::Error`] or a [`snapshot::SnapshotError`] as its cause.
+/// error about damaged data is a [`Damaged`], with a [`journal::Error`] as its cause.
 pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<Start> {
-    let snapshot::Found { newest: loaded, files: snapshots } =
-        snapshot::load_newest(&*origin.snapshots)?;
+    let on_snapshot_disk = snapshot::load_newest(&*origin.snapshots)?;
+    let (oldest_below, mut damaged) =
+        (on_snapshot_disk.oldest_below(), on_snapshot_disk.unreadable_names());
+    let snapshot::Found { newest: loaded, files: snapshots, .. } = on_snapshot_disk;
     let covered_below = loaded.as_ref().map_or(Slot::FIRST, |loaded| loaded.below);
     let mut outline = Outline::new(covered_below, log_tail_bytes(&origin.behaviour));
-    let opened = Journal::open(Arc::clone(&origin.journal), origin.options, &mut |entry| {
-        watch(outline.read(entry)?);
-        Ok(())
-    });
+    let mut pass = FirstPass { outline: &mut outline, watch };
+    let opened = Journal::open_for(Arc::clone(&origin.journal), origin.options, &mut pass);
     let (journal, found) = match opened {
         Ok(opened) => opened,
         // The command `format` was interrupted. No process has run here, so this node has promised
@@ -83,11 +90,16 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
     tracing::info!(%snapshot_below, snapshot_version, found.records, found.bytes, "read the disk");
     let Origin { settings, granted_us, behaviour, process, .. } = origin;
     let log = StoredLog::new(journal.reader(), origin.skipped);
+    let is_restored = outline.trim_restored(oldest_below);
     let on_disk =
         outline.on_disk(&log, granted_us).map_err(|error| refusal(&origin.name, error))?;
     let mut engine =
         start_engine(settings, behaviour, process, loaded, on_disk, outline.replay, now)?;
     apply_evicted(&mut engine, &log, now, watch)?;
+    if is_restored {
+        engine.want_marker();
+    }
+    damaged.extend(outline.repair.files);
     Ok(Start {
         journal,
         log,
@@ -97,6 +109,7 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
         snapshots,
         uncovered_bytes: outline.uncovered_bytes,
         peer_disks: outline.peer_disks.into_values().collect(),
+        damaged,
     })
 }
 
@@ -157,11 +170,12 @@ fn apply_evicted(
 
 fn refusal(name: &str, error: JournalError) -> anyhow::Error {
     match error {
-        JournalError::Corrupt { .. } | JournalError::Missing { .. } => {
-            anyhow!(error).context(format!(
-                "the journal of {name} has lost data that was synced to disk. Nothing was changed. \
-                 Rebuild this node from its peers under a new id: paxosctl member rebuild {name}"
-            ))
+        _ if error.is_damage() || matches!(error, JournalError::NotCreated { .. }) => {
+            anyhow!(error).context(Damaged(format!(
+                "the journal of {name} has lost data that was synced to disk, so {name} may have \
+                 forgotten a vote. Nothing was changed. Rebuild this node from its peers under a new \
+                 id: paxosctl member rebuild {name}"
+            )))
         }
         // Another release has written this journal, so do not advise to rebuild the node.
         JournalError::Refused { .. } => anyhow!(error).context(format!(

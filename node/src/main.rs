@@ -9,15 +9,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
 use companion::Companion;
-use config::{Members, NodeConfig};
-use journal::Error::{Corrupt, Missing};
+use config::NodeConfig;
 use monitoring::crash::Position;
 use node::consensus::replay_check::ReplayDiffers;
 use node::consensus_thread::admin::{self, Refusal};
 use node::disk::identity::{self, Unformatted};
 use node::disk::retired::RetiredError::{Outvoted, Removed, RunsTwice};
-use node::disk::{longest_lease, skipped};
-use node::snapshot::{SnapshotError, backup};
+use node::disk::{Damaged, MEMBERS_COPY, last_refusal, skipped};
+use node::snapshot::backup;
 use node::{skipping, startup, survivor};
 use paxos::Slot;
 use tracing_appender::non_blocking::WorkerGuard;
@@ -136,6 +135,9 @@ fn main() -> ExitCode {
 }
 
 fn exit_code(error: &anyhow::Error) -> u8 {
+    if error.is::<Damaged>() {
+        return EXIT_DATA;
+    }
     for cause in error.chain() {
         if matches!(cause.downcast_ref(), Some(Refusal::Final(_))) {
             return EXIT_REFUSED;
@@ -146,8 +148,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
         if cause.is::<Unformatted>() || matches!(cause.downcast_ref(), Some(Removed { .. })) {
             return EXIT_NO_NODE;
         }
-        if matches!(cause.downcast_ref(), Some(Corrupt { .. } | Missing { .. }))
-            || matches!(cause.downcast_ref(), Some(SnapshotError::NoneGood { .. }))
+        if cause.downcast_ref().is_some_and(journal::Error::is_damage)
             || matches!(cause.downcast_ref(), Some(Outvoted { .. } | RunsTwice { .. }))
             || cause.is::<ReplayDiffers>()
         {
@@ -193,7 +194,12 @@ fn run(cli: Cli) -> Result<ExitCode> {
         None => {
             // Create no folder for a node that was never formatted.
             identity::load(&config)?;
-            live(&config, startup::run(config.clone(), &path))?;
+            last_refusal::remove(&config.data_dir);
+            live(&config, startup::run(config.clone(), &path)).inspect_err(|error| {
+                if exit_code(error) == EXIT_DATA {
+                    last_refusal::write(&config.data_dir, &error.to_string());
+                }
+            })?;
         }
         Some(Verb::Format) => say(&serde_json::to_string(&startup::format(&config)?)?),
         Some(Verb::Identity) => {
@@ -227,24 +233,15 @@ fn run(cli: Cli) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// `paxosctl` reads pages in this way if ssh does not allow port forwarding.
 /// Reads the files that only a start reads. `paxosctl` then finds their damage while the node still runs.
 fn check_small_files(data_dir: &Path) -> Result<()> {
-    let members = data_dir.join("members.toml");
-    if members.exists() {
-        Members::load(&members).context("cannot load the list of members")?;
-    }
-    // No stored length is below 0, so this writes nothing.
-    if longest_lease::longest_lease_us(data_dir, 0).is_err() {
-        bail!(
-            "cannot read {}/longest_lease_us, but this file holds no data. Stop the node, wait a \
-             minute until its leases have ended, and delete the file",
-            data_dir.display()
-        );
+    if data_dir.join(MEMBERS_COPY).exists() {
+        startup::members_copy(data_dir)?;
     }
     skipped::read(data_dir).map(drop)
 }
 
+/// `paxosctl` reads pages in this way if ssh does not allow port forwarding.
 fn get(config: &NodeConfig, page: &str) -> Result<monitoring::http::Answer> {
     if !page.starts_with('/') || page.contains(char::is_whitespace) {
         bail!("unknown page `{page}`; use /metrics, /status, /healthz or /readyz");

@@ -89,4 +89,12 @@ rules::names! {
     ReplayIsChecked,
     UncheckedStateIsNotUsed,
     UnconfirmedSnapshotIsSetAside,
+    MarkerCoversOpenVotes,
+    MarkerHasCheckpoint,
+    MarkerHasPeerDisks,
+    MarkerFollowsLastDamage,
+    RepairNeedsChosenSlots,
+    LostSlotsAreTrimmed,
+    RestoredSlotsAreTrimmed,
+    StepsGrowWithEachAttempt,
 }

@@ -65,12 +65,30 @@ impl Scrubber {
         })
     }
 
+    /// Replaces the files that the start has found damaged.
+    pub(crate) fn repair(
+        &mut self,
+        names: Vec<String>,
+        snapshots: &mut Snapshots,
+        replica: &Replica,
+    ) {
+        if !names.is_empty() {
+            self.damaged.extend(names);
+            snapshots.renew(replica);
+        }
+    }
+
     /// Asks for a scrub at full speed. Returns the [`ScrubStatus::finished_count`] after it.
     pub(crate) fn request(&mut self) -> u64 {
         self.files.is_awaited.store(true, Relaxed);
         self.recheck_us = RECHECK_US_MIN;
         self.awaited_count = self.finished_count + 1 + u64::from(self.running.is_some());
         self.awaited_count
+    }
+
+    /// Lets the daily scrub begin now.
+    pub(crate) fn advance(&mut self) {
+        self.due_us = 0;
     }
 
     /// Raises the longest lease on the disk. No scrub takes this change for damage.
@@ -86,6 +104,11 @@ impl Scrubber {
             found.retain(|it| {
                 it.kind != Kind::Snapshot || snapshots.needed_files().contains(&it.name)
             });
+            // A missing snapshot is no damaged file, but the node is not whole before it has new ones.
+            if found.is_empty() && snapshots.is_renewing() {
+                self.finished_count += 1;
+                return;
+            }
             if found.iter().any(|it| it.kind != Kind::Small) {
                 snapshots.renew(replica);
             }

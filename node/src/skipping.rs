@@ -5,13 +5,14 @@ use config::NodeConfig;
 use journal::RealDisk;
 use monitoring::crash::{CrashReport, Position};
 
-use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, skipped};
+use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, last_refusal, skipped};
 use crate::os::crash;
 use crate::snapshot;
 
 pub fn report(config: &NodeConfig) -> Result<CrashReport> {
     identity::load(config)?;
     let mut report = crash::report(&config.data_dir, skipped::read(&config.data_dir)?);
+    report.refusal = last_refusal::read(&config.data_dir);
     // A snapshot proves applied slots even if a power cut has taken the other record of them.
     let folder = config.data_dir.join(SNAPSHOT_DIR);
     if folder.exists() {

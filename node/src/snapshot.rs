@@ -42,9 +42,9 @@ use crate::status::metrics::{Metrics, SnapshotKind};
 use crate::wire::{FileId, TransferMessage};
 use store::StoreFigures;
 
-pub(crate) use self::file::verify_checksums;
 pub use self::file::{
     Found, SnapshotError, load_newest, newest_on, set_aside_after, store_versions_on,
+    verify_checksums,
 };
 pub use self::worker::{Done, Files, Job, Jobs, NewSnapshot};
 
@@ -465,8 +465,8 @@ impl Snapshots {
             && consensus.replica.log_bytes(first_available) >= FREED_BYTES_MIN
             && now.mono_us >= self.schedule.full_again_us;
         let store_version = consensus.configuration_in_effect().store_version;
-        let is_outdated =
-            self.store_version_on_disk(consensus) < store_version || self.is_renewing();
+        let can_renew = self.is_renewing() && !consensus.replica.lacks_trimmed();
+        let is_outdated = self.store_version_on_disk(consensus) < store_version || can_renew;
         let is_due = match self.schedule.retry_us {
             Some(retry_us) => now.mono_us >= retry_us,
             None => {

@@ -20,10 +20,12 @@ use crate::data_thread;
 use crate::disk::identity::{self, Process};
 use crate::disk::log_reader::LogReader;
 use crate::disk::log_writer::LogWriter;
-use crate::disk::longest_lease::longest_lease_us;
+use crate::disk::longest_lease::{LONGEST_LEASE, longest_lease_us, repaired_longest_lease_us};
 use crate::disk::recent_starts::Restarts;
 use crate::disk::small_file::write_durably;
-use crate::disk::{JOURNAL_DIR, MEMBERS_COPY, SNAPSHOT_DIR, leader_changes, retired, skipped};
+use crate::disk::{
+    Damaged, JOURNAL_DIR, MEMBERS_COPY, SNAPSHOT_DIR, leader_changes, retired, skipped,
+};
 use crate::engine::Engine;
 use crate::loading::{self, Origin, Start};
 use crate::log::order::ProcessId;
@@ -73,6 +75,13 @@ fn journal_options(config: &NodeConfig) -> Options {
 fn journal_disk(config: &NodeConfig) -> Result<RealDisk> {
     let path = config.data_dir.join(JOURNAL_DIR);
     let has_begun = identity::next_process(&config.data_dir)?.starts > 1;
+    if has_begun && matches!(path.try_exists(), Ok(false)) {
+        bail!(Damaged(format!(
+            "the journal's folder {} is gone. If you cannot put it back, replace the node under a new id \
+             with `paxosctl member rebuild`",
+            path.display()
+        )));
+    }
     let disk = if has_begun { RealDisk::open(path) } else { RealDisk::create(path) };
     disk.context("cannot open the journal's folder")
 }
@@ -153,15 +162,18 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
             }
         }
     };
-    let Start { journal, log, engine, snapshots, uncovered_bytes, peer_disks, .. } =
+    let Start { journal, log, engine, snapshots, uncovered_bytes, peer_disks, mut damaged, .. } =
         start.context("the thread that reads the data from disk ended unexpectedly")??;
     if let Some(outvoted) = outvoted {
         outvoted.remove(&config.data_dir)?;
+    } else if damaged.is_empty() && engine.replica.lacks_trimmed() {
+        tracing::error!("the start has found damage: a snapshot is missing");
+        damaged.push(SNAPSHOT_DIR.to_owned());
     }
     identity::count_process(&config.data_dir, &process)?;
     let restarts = Restarts::note_start(&config.data_dir, clock::now().wall_ms);
 
-    let scrubber =
+    let mut scrubber =
         Scrubber::new(&config, journal.reader(), Arc::clone(&snapshot_disk), clock::now())?;
     let wake = Arc::new(Notify::new());
     let syncs = Arc::clone(&metrics);
@@ -174,8 +186,9 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let (snapshots, jobs) =
         Snapshots::new(Arc::clone(&snapshot_disk), every_bytes, snapshots, metrics);
     jobs.start_thread(snapshot_disk, Arc::clone(&wake))?;
-    let snapshots =
+    let mut snapshots =
         snapshots.behind(uncovered_bytes).within(log_bytes_max).founded_with(members.store_version);
+    scrubber.repair(damaged, &mut snapshots, &engine.replica);
     let link_settings = LinkSettings {
         listen: config.listen.peer,
         security: config.security.peers,
@@ -230,7 +243,7 @@ pub(crate) fn members(config: &NodeConfig, config_path: &Path) -> Result<Configu
     let copy = config.data_dir.join(MEMBERS_COPY);
     let path = config_path.with_file_name("members.toml");
     if copy.exists() {
-        let members = Members::load(&copy).context("cannot load the list of members")?;
+        let members = members_copy(&config.data_dir)?;
         // Do not compare the cluster settings, because `members.toml` may lack them.
         let same = |rendered: &Members| {
             rendered.cluster_uuid == members.cluster_uuid && rendered.members == members.members
@@ -264,6 +277,15 @@ pub(crate) fn members(config: &NodeConfig, config_path: &Path) -> Result<Configu
     Ok(configuration)
 }
 
+/// Reads the copy of the initial configuration that the first start has made.
+pub fn members_copy(data_dir: &Path) -> Result<Members> {
+    Members::load(data_dir.join(MEMBERS_COPY)).context(Damaged(format!(
+        "cannot load the list of members in {}. If the file is damaged, replace the node under a new \
+         id with `paxosctl member rebuild`",
+        data_dir.display()
+    )))
+}
+
 /// Returns the store versions at which a start may begin its replay. The journal may raise the newest one.
 /// `None` before the first start. Changes nothing.
 pub fn stored_versions(config: &NodeConfig) -> Result<Option<StoreVersions>> {
@@ -273,7 +295,7 @@ pub fn stored_versions(config: &NodeConfig) -> Result<Option<StoreVersions>> {
     }
     let mut versions = snapshot::store_versions_on(&RealDisk::open_to_read(&folder)?)?;
     if versions.is_empty() {
-        let first = configuration(&Members::load(config.data_dir.join(MEMBERS_COPY))?);
+        let first = configuration(&members_copy(&config.data_dir)?);
         // A new member of an old cluster waits for a snapshot, and never needs the first version.
         versions.push(first.store_version.max(store_versions().oldest));
     }
@@ -294,7 +316,7 @@ fn load(
     let settings = settings(&config.behaviour, NodeId(config.id), process.nonce);
     let takes_part = settings.takes_part_in_leases;
     let by_file_us = if takes_part { settings.lease_terms.lease_us } else { 0 };
-    let granted_us = longest_lease_us(&config.data_dir, by_file_us)?;
+    let (granted_us, was_damaged) = repaired_longest_lease_us(&config.data_dir, by_file_us)?;
     backup::install(&config.data_dir, &journal, &snapshots, &initial)?;
     let skipped = skipped::read(&config.data_dir)?;
     crash::start(&config.data_dir, process.starts == 1, &skipped)?;
@@ -310,10 +332,11 @@ fn load(
         process: ProcessId { start: process.starts, nonce: process.nonce },
         skipped,
     };
-    let start = loading::load(origin, now, &mut |bytes| {
+    let mut start = loading::load(origin, now, &mut |bytes| {
         metrics.loading_records.inc();
         metrics.loading_bytes.inc_by(bytes as u64);
     })?;
+    start.damaged.extend(was_damaged.then(|| LONGEST_LEASE.name.to_owned()));
     let engine = &start.engine;
     // Store the lease length before the node grants leases, because it must respect them after a
     // restart.

@@ -36,7 +36,7 @@ use crate::log::order::ProcessId;
 use crate::log::skip;
 use crate::os::clock;
 use crate::settings::settings;
-use crate::snapshot::{self, SnapshotError, backup};
+use crate::snapshot::{self, backup};
 use crate::startup;
 use crate::wire::{self, JournalRecord};
 use evidence::{AcceptedIn, Evidence};
@@ -202,14 +202,10 @@ fn open_journal(config: &NodeConfig) -> Result<StoppedJournal> {
 fn load_snapshot(config: &NodeConfig, path: &Path) -> Result<(RestoredState, Option<String>)> {
     let snapshots = RealDisk::open(config.data_dir.join(SNAPSHOT_DIR))?;
     let initial = startup::members(config, path)?;
-    let (newest, unreadable) = match snapshot::load_newest(&snapshots) {
-        Ok(found) => (found.newest, None),
-        // Continue without a snapshot: the journal may still hold entries that no other disk has.
-        Err(SnapshotError::NoneGood { newest, .. }) => {
-            (None, Some(format!("no snapshot can be read: {newest}")))
-        }
-        Err(error) => return Err(error.into()),
-    };
+    let snapshot::Found { newest, unreadable, .. } = snapshot::load_newest(&snapshots)?;
+    // Continue without a snapshot: the journal may still hold entries that no other disk has.
+    let error = unreadable.first().filter(|_| newest.is_none());
+    let unreadable = error.map(|(_, error)| format!("no snapshot can be read: {error}"));
     Ok((newest.unwrap_or_else(|| RestoredState::nothing(initial)), unreadable))
 }
 

@@ -17,7 +17,7 @@ use crate::exactly_once::{
     resuming, sessions, time, tracking, users, waiting,
 };
 #[cfg(feature = "mutants")]
-use crate::{follower_reads, rules, rules::replay};
+use crate::{follower_reads, rules, rules::repair, rules::replay};
 #[cfg(feature = "mutants")]
 use gateway_core::Rule as GatewayRule;
 #[cfg(feature = "mutants")]
@@ -128,6 +128,14 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     UncheckedStateIsNotUsed: replay::node_that_needs_peers_for_its_replay_uses_no_unchecked_state,
     UncheckedStateIsNotUsed: exactly_once::node_serves_no_client_before_its_last_recorded_hash,
     UnconfirmedSnapshotIsSetAside: replay::wrong_snapshots_of_an_outvoted_release_are_not_loaded,
+    MarkerCoversOpenVotes: repair::node_that_lost_an_open_vote_needs_a_rebuild,
+    MarkerHasCheckpoint: repair::marker_keeps_the_promise_and_the_disks_of_peers,
+    MarkerHasPeerDisks: repair::marker_keeps_the_promise_and_the_disks_of_peers,
+    MarkerFollowsLastDamage: repair::damage_behind_the_last_marker_needs_a_rebuild,
+    RepairNeedsChosenSlots: repair::node_that_lost_an_open_vote_needs_a_rebuild,
+    LostSlotsAreTrimmed: repair::node_votes_no_more_in_lost_slots_and_fetches_them,
+    RestoredSlotsAreTrimmed: repair::restored_node_that_loses_its_snapshot_does_not_vote_in_its_slots,
+    StepsGrowWithEachAttempt: long_requests::write_that_is_long_only_in_the_log_is_executed_in_the_end,
 });
 
 #[cfg(feature = "mutants")]

@@ -35,6 +35,8 @@ pub enum Record {
     /// The range must not include slots that this process knows only from a snapshot. The journal
     /// may hold an older value of such a slot that was not chosen, and a restart would take this
     /// value for the chosen one.
+    ///
+    /// The replica never makes an empty range, and ignores one. The node uses it for its markers.
     ChosenRange { from: Slot, below: Slot },
     /// Slots below this one are covered by a synced snapshot, so their records may be missing. The
     /// node answers Prepares and Accepts for them with `Behind`.

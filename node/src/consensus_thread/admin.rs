@@ -267,6 +267,10 @@ impl ConsensusThread {
                 json!(self.snapshots.cover(below))
             }
             ["scrub"] => json!({ "finished_count": self.setup.scrubber.request() }),
+            ["scrub", "slowly"] => {
+                self.setup.scrubber.advance();
+                json!({ "scrubbing": true })
+            }
             ["stop"] => {
                 self.begin_shutdown(now);
                 json!({ "stopping": true })

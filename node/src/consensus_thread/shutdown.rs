@@ -209,6 +209,7 @@ impl ConsensusThread {
     /// Syncs the last records of a node that has not failed. Returns an error, unless the node was
     /// asked to stop or was removed from the cluster.
     pub(super) async fn finish(&mut self) -> Result<()> {
+        self.consensus.want_marker();
         self.turn(&mut Effects::default());
         self.log_writer.finish();
         let data_dir = &self.setup.config.data_dir;

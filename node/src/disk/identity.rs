@@ -31,6 +31,7 @@ use paxos::NodeId;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
+use super::Damaged;
 use crate::settings::store_versions;
 use crate::tls::NodeKey;
 
@@ -188,18 +189,24 @@ pub fn check_place(
 /// Call this function once per process, while holding the lock of the journal.
 pub fn next_process(data_dir: &Path) -> Result<Process> {
     let path = data_dir.join(STARTS);
-    let file = File::open(&path).with_context(cannot("open", &path))?;
+    let damaged = |what: &str| {
+        Damaged(format!(
+            "{} is damaged: {what}. Nothing was changed. Do not use an old copy of this file, \
+             because its numbers are outdated. Replace the node under a new id with `paxosctl \
+             member rebuild`",
+            path.display()
+        ))
+    };
     let mut entries = [0; 2 * ENTRY_LEN as usize];
-    file.read_exact_at(&mut entries, 0).with_context(cannot("read", &path))?;
+    match File::open(&path).and_then(|file| file.read_exact_at(&mut entries, 0)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => bail!(damaged("it is missing")),
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => bail!(damaged("it is too short")),
+        read => read.with_context(cannot("read", &path))?,
+    }
     let (first, second) = entries.split_at(ENTRY_LEN as usize);
     let entries = [decode_starts(&path, first)?, decode_starts(&path, second)?];
     let Some(last) = entries.into_iter().flatten().max_by_key(|process| process.starts) else {
-        bail!(
-            "{} is damaged: neither of its two entries has a valid checksum. Nothing was changed. \
-             Do not use an old copy of this file, because its numbers are outdated. Replace the \
-             node under a new id with `paxosctl member rebuild`",
-            path.display()
-        );
+        bail!(damaged("neither of its two entries has a valid checksum"));
     };
     let mut former = [0; FORMER_COUNT];
     former[0] = last.nonce;
@@ -264,12 +271,12 @@ fn with_checksum(line: &str) -> String {
 
 fn decode(path: &Path, text: &[u8]) -> Result<Identity> {
     let damaged = |what: &dyn fmt::Display| {
-        anyhow!(
+        Damaged(format!(
             "{} is damaged: {what}. Nothing was changed. The content of this file never changes, so \
              you can restore an exact copy of it. If you have no copy, replace the node under a \
              new id with `paxosctl member rebuild`",
             path.display()
-        )
+        ))
     };
     let text = String::from_utf8_lossy(text);
     let line = text.lines().next().unwrap_or_default();

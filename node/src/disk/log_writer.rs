@@ -368,7 +368,10 @@ fn write_received(writer: &mut Writer, appends: &Receiver<Append>) -> Result<(),
                 continue;
             }
             Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return writer.write(),
+            Err(RecvTimeoutError::Disconnected) => {
+                writer.write()?;
+                return writer.appender.close();
+            }
         }
         while writer.appender.waiting_count() < APPENDS_MAX
             && let Ok(append) = appends.try_recv()

@@ -5,9 +5,12 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
+use super::Damaged;
 use super::small_file::SmallFile;
 
 pub(crate) const LONGEST_LEASE: SmallFile = SmallFile { name: "longest_lease_us", version: 2 };
+/// The highest value of the setting `lease_ms`.
+const LEASE_US_MAX: u64 = 10_000_000;
 
 /// Returns the length of the longest lease that a process on this disk may have granted, or may
 /// grant now. Also stores this length on the disk. `lease_us` is the current lease length.
@@ -17,9 +20,7 @@ pub(crate) const LONGEST_LEASE: SmallFile = SmallFile { name: "longest_lease_us"
 pub fn longest_lease_us(data_dir: &Path, lease_us: u64) -> Result<u64> {
     let path = LONGEST_LEASE.path(data_dir);
     let former_us = match LONGEST_LEASE.read(data_dir)? {
-        Some(text) => text.parse().with_context(|| {
-            format!("{} holds `{text}` instead of a number of microseconds", path.display())
-        })?,
+        Some(text) => text.parse().map_err(|_| LONGEST_LEASE.damaged(data_dir, &text))?,
         None => 0,
     };
     if lease_us > former_us {
@@ -28,6 +29,22 @@ pub fn longest_lease_us(data_dir: &Path, lease_us: u64) -> Result<u64> {
             .with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(lease_us.max(former_us))
+}
+
+/// Like [`longest_lease_us`], but replaces a damaged file. Also returns whether it has done so. The node must
+/// then assume that it has granted the longest possible lease.
+pub(crate) fn repaired_longest_lease_us(data_dir: &Path, lease_us: u64) -> Result<(u64, bool)> {
+    match longest_lease_us(data_dir, lease_us) {
+        Err(error) if error.is::<Damaged>() => {
+            tracing::error!(
+                "the start has found damage in {}",
+                LONGEST_LEASE.path(data_dir).display()
+            );
+            LONGEST_LEASE.write(data_dir, &lease_us.to_string()).context(error.to_string())?;
+            Ok((LEASE_US_MAX, true))
+        }
+        found => Ok((found?, false)),
+    }
 }
 
 #[cfg(test)]
@@ -47,5 +64,7 @@ mod tests {
         std::fs::write(super::LONGEST_LEASE.path(dir.path()), "long\nversion 2\n").expect("a file");
         let error = longest_lease_us(dir.path(), 0).expect_err("no number").to_string();
         assert!(error.contains("holds `long`"), "{error}");
+        let repaired = || super::repaired_longest_lease_us(dir.path(), 100_000).expect("a number");
+        assert_eq!([repaired(), repaired()], [(10_000_000, true), (100_000, false)]);
     }
 }

@@ -100,11 +100,7 @@ impl Outvoted {
             let (release, contradiction) = (release.to_owned(), contradiction.to_owned());
             return Ok(Some(Outvoted { release, confirmed, contradiction }));
         }
-        bail!(
-            "{} is damaged; nothing was changed. Replace the node under a new id with `paxosctl \
-             member replace`",
-            OUTVOTED.path(data_dir).display()
-        )
+        bail!(OUTVOTED.damaged(data_dir, &text))
     }
 
     /// Removes the file, after another release has replayed the journal with success.

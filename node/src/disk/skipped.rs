@@ -13,7 +13,7 @@ pub(crate) const SKIPPED: SmallFile = SmallFile { name: "skipped", version: 1 };
 pub fn read(data_dir: &Path) -> Result<Vec<Position>> {
     let text = SKIPPED.read(data_dir)?.unwrap_or_default();
     let positions: Result<_, _> = text.split_whitespace().map(str::parse).collect();
-    positions.with_context(|| format!("{} is damaged", SKIPPED.path(data_dir).display()))
+    positions.with_context(|| SKIPPED.damaged(data_dir, &text))
 }
 
 pub fn add(data_dir: &Path, position: Position) -> Result<()> {

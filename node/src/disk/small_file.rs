@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
+use super::Damaged;
+
 pub(crate) struct SmallFile {
     pub(crate) name: &'static str,
     /// The format version that this release writes and reads.
@@ -23,10 +25,11 @@ impl SmallFile {
     /// Returns `None` if the file does not exist.
     pub(crate) fn read(&self, data_dir: &Path) -> Result<Option<String>> {
         let path = self.path(data_dir);
-        let text = match std::fs::read_to_string(&path) {
+        let bytes = match std::fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            text => text.with_context(|| format!("cannot read {}", path.display()))?,
+            bytes => bytes.with_context(|| format!("cannot read {}", path.display()))?,
         };
+        let text = String::from_utf8_lossy(&bytes);
         let text = text.trim_end();
         let (content, line) = text.rsplit_once('\n').unwrap_or(("", text));
         let (path, ours) = (path.display(), self.version);
@@ -36,11 +39,20 @@ impl SmallFile {
                 "{path} has version {found}, but this release reads only version {ours}; nothing \
                  was changed. Start the release that wrote it"
             ),
-            None => bail!(
+            None => bail!(Damaged(format!(
                 "{path} is damaged: it ends with `{line}` instead of a version; nothing was \
                  changed. Replace the node under a new id with `paxosctl member rebuild`"
-            ),
+            ))),
         }
+    }
+
+    /// Returns the error for a file whose content makes no sense.
+    pub(crate) fn damaged(&self, data_dir: &Path, content: &str) -> Damaged {
+        Damaged(format!(
+            "{} is damaged: it holds `{content}`; nothing was changed. Replace the node under a new \
+             id with `paxosctl member rebuild`",
+            self.path(data_dir).display()
+        ))
     }
 
     /// Removes the file durably.

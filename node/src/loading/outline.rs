@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use journal::{Entry, Refusal};
+use journal::{Entry, Refusal, Replayer};
 use paxos::{Ballot, Evicted, NodeId, OnDisk, Record, Slot};
+use rules::rule;
 
+use super::repair::Repair;
 use crate::consensus::replay_check::ReplayCheck;
 use crate::disk::log_reader::StoredLog;
 use crate::wire::{self, JournalRecord, PeerDisk};
@@ -18,12 +20,40 @@ pub(super) struct Outline {
     pub(super) uncovered_bytes: u64,
     promised: Ballot,
     trimmed_below: Slot,
+    /// The lowest slot with an entry.
+    first_entry: Option<Slot>,
     configurations: Vec<Record>,
     chosen: SlotSet,
     tail: Tail,
     /// The reports of the peers, by node id and incarnation (the random id of the data directory).
     pub(super) peer_disks: BTreeMap<(NodeId, u64), PeerDisk>,
     pub(super) replay: ReplayCheck,
+    pub(super) repair: Repair,
+}
+
+pub(super) struct FirstPass<'a> {
+    pub(super) outline: &'a mut Outline,
+    /// Gets the size of each record.
+    pub(super) watch: &'a mut dyn FnMut(usize),
+}
+
+impl Replayer for FirstPass<'_> {
+    fn visit(&mut self, entry: Entry<'_>) -> Result<(), Refusal> {
+        (self.watch)(self.outline.read(entry)?);
+        Ok(())
+    }
+
+    fn damaged(&mut self, error: journal::Error) -> Result<(), journal::Error> {
+        self.outline.repair.on_damage(error);
+        Ok(())
+    }
+
+    fn finish(&mut self) -> Result<u64, journal::Error> {
+        let Outline { repair, snapshot_below, trimmed_below, .. } = self.outline;
+        let lost_below = repair.lost_below(*snapshot_below)?;
+        *trimmed_below = rule!(LostSlotsAreTrimmed, lost_below).max(*trimmed_below);
+        Ok(lost_below.previous().0)
+    }
 }
 
 impl Outline {
@@ -33,7 +63,7 @@ impl Outline {
     }
 
     /// Reads a journal entry, and returns its size in bytes.
-    pub(super) fn read(&mut self, entry: Entry<'_>) -> Result<usize, Refusal> {
+    fn read(&mut self, entry: Entry<'_>) -> Result<usize, Refusal> {
         let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
         // The label of a record is its slot, or 0.
         if matches!(entry, Entry::Record { label, .. } if label >= self.snapshot_below.0) {
@@ -51,7 +81,23 @@ impl Outline {
         Ok(bytes.len())
     }
 
+    /// After `restore`, the log begins behind the first snapshot, but no record says so. If a majority lost
+    /// this snapshot, it would fill these slots with no-ops. Returns true if this function has trimmed them.
+    pub(super) fn trim_restored(&mut self, oldest_snapshot_below: Slot) -> bool {
+        let is_restored = self.trimmed_below == Slot::FIRST
+            && oldest_snapshot_below > Slot::FIRST
+            && self.first_entry.is_none_or(|first| first >= oldest_snapshot_below);
+        if rule!(RestoredSlotsAreTrimmed, is_restored) {
+            self.trimmed_below = oldest_snapshot_below;
+        }
+        is_restored
+    }
+
     fn add(&mut self, record: Record) {
+        self.repair.on_record(&record);
+        if let Some(slot) = record.slot() {
+            self.first_entry = Some(self.first_entry.map_or(slot, |first| first.min(slot)));
+        }
         match record {
             Record::Promised(ballot) => self.promised = self.promised.max(ballot),
             Record::Accepted { slot, ballot, value } => {

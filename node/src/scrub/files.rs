@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use journal::{Disk, Reader};
+use journal::{Disk, Reader, RealDisk};
 use rustix::fs::{Advice, fadvise};
 
 use crate::disk::identity::{IDENTITY, STARTS};
@@ -112,6 +112,12 @@ impl Files {
         // The files may come from an older copy. Peers notice this by the old `starts`, so it must stay
         // until the journal is right.
         let may_rewrite = found.is_empty();
+        let folder = self.snapshots.path("");
+        if !folder.exists()
+            && let Err(error) = RealDisk::create(&folder)
+        {
+            tracing::error!(%error, "cannot create {} again", folder.display());
+        }
         for name in snapshot_names {
             let verify = || Ok(verify_checksums(&*self.snapshots, &name, &mut pace)?);
             found.extend(check(Kind::Snapshot, &self.snapshots.path(&name), verify));

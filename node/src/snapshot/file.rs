@@ -44,19 +44,28 @@ pub enum SnapshotError {
     Corrupt { path: PathBuf, what: String },
     #[error("snapshot {path}: {version}; nothing was changed. Start the release that wrote it")]
     OtherVersion { path: PathBuf, version: WireError },
-    #[error(
-        "none of the {count} snapshots in {dir} can be read (newest: {newest}); nothing was \
-         deleted. Rebuild this node from its peers under a new id: paxosctl member rebuild"
-    )]
-    NoneGood { dir: PathBuf, count: usize, newest: String },
 }
 
 pub struct Found {
-    /// The state from the newest readable snapshot. `None` if there is no snapshot file.
+    /// The state from the newest readable snapshot. `None` if there is none.
     pub newest: Option<RestoredState>,
     /// The newest readable file and all older ones: the first slot that the file does not cover,
     /// and its size in bytes.
     pub files: Vec<(Slot, u64)>,
+    /// The newer files, newest first, each with the reason why it cannot be read.
+    pub unreadable: Vec<(Slot, SnapshotError)>,
+}
+
+impl Found {
+    /// Returns the first slot that the oldest file does not cover, also if it is unreadable.
+    pub(crate) fn oldest_below(&self) -> Slot {
+        let readable = self.files.first().map(|(below, _)| *below);
+        readable.or(self.unreadable.last().map(|(below, _)| *below)).unwrap_or(Slot::FIRST)
+    }
+
+    pub(crate) fn unreadable_names(&self) -> Vec<String> {
+        self.unreadable.iter().map(|(below, _)| name_of(*below)).collect()
+    }
 }
 
 pub(super) fn name_of(below: Slot) -> String {
@@ -126,28 +135,23 @@ fn list(disk: &dyn Disk) -> Result<Vec<(Slot, u64)>, SnapshotError> {
     Ok(found)
 }
 
-/// Loads the newest readable snapshot. If all files are damaged, returns an error, because the node
-/// must not start with an empty store.
+/// Loads the newest readable snapshot. The journal says which slots are trimmed, so a node without a
+/// snapshot knows that it must fetch them.
 pub fn load_newest(disk: &dyn Disk) -> Result<Found, SnapshotError> {
-    let mut found = list(disk)?;
-    let count = found.len();
-    let mut newest = None;
-    while let Some((below, _)) = found.last() {
-        match load(disk, *below) {
-            Ok(loaded) => return Ok(Found { newest: Some(loaded), files: found }),
+    let mut found = Found { newest: None, files: list(disk)?, unreadable: Vec::new() };
+    while let (None, Some(&(below, _))) = (&found.newest, found.files.last()) {
+        match load(disk, below) {
+            Ok(loaded) => found.newest = Some(loaded),
             // Only another release can read this file. Do not load an older snapshot instead.
             Err(error @ SnapshotError::OtherVersion { .. }) => return Err(error),
             Err(error) => {
-                tracing::error!(%error, "cannot read a snapshot; trying the previous one");
-                newest.get_or_insert(error.to_string());
-                found.pop();
+                tracing::error!(%error, "the start has found a damaged snapshot; trying the previous one");
+                found.unreadable.push((below, error));
+                found.files.pop();
             }
         }
     }
-    match newest {
-        None => Ok(Found { newest: None, files: found }),
-        Some(newest) => Err(SnapshotError::NoneGood { dir: disk.path(""), count, newest }),
-    }
+    Ok(found)
 }
 
 /// Loads the snapshot file whose name contains the slot `below`.
@@ -175,7 +179,7 @@ pub(super) fn verify(
 
 /// Checks only the checksums of a file that [`verify`] has accepted before. Calls `has_read` with the size of
 /// each frame.
-pub(crate) fn verify_checksums(
+pub fn verify_checksums(
     disk: &dyn Disk,
     name: &str,
     has_read: &mut dyn FnMut(u64),

@@ -1,5 +1,5 @@
-//! Replaces all large files of a running node, because one of them is damaged. The store in memory is still
-//! right. After two new snapshots, the ordinary trim removes the old snapshots and the old segments.
+//! Replaces all large files of a node with the data in its memory, because one of them is damaged. After two
+//! new snapshots, the ordinary trim removes the old snapshots and the old segments.
 
 use paxos::Replica;
 
@@ -8,18 +8,18 @@ use super::file::name_of;
 
 impl Snapshots {
     /// Returns the names of the files that a start would try to load.
-    pub(crate) fn needed_files(&self) -> Vec<String> {
+    pub fn needed_files(&self) -> Vec<String> {
         let newest = self.kept.keys().rev().take(2);
         newest.chain(&self.unreadable).map(|below| name_of(*below)).collect()
     }
 
     /// Writes snapshots until two new ones cover all slots that the journal has now.
-    pub(crate) fn renew(&mut self, replica: &Replica) {
-        let last = replica.last_slot().unwrap_or_default();
+    pub fn renew(&mut self, replica: &Replica) {
+        let last = replica.last_slot().unwrap_or_default().max(replica.first_kept());
         self.renewed_below = Some(last.max(self.newest_below()).next());
     }
 
-    pub(crate) fn is_renewing(&self) -> bool {
+    pub fn is_renewing(&self) -> bool {
         self.renewed_below.is_some_and(|below| self.kept.range(below..).count() < 2)
     }
 }

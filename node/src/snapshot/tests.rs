@@ -257,7 +257,9 @@ fn snapshot_with_the_name_of_another_is_not_loaded() {
     write_snapshot(&disk, 10, 1_000);
     disk.rename(&super::file::name_of(Slot(10)), &super::file::name_of(Slot(20)))
         .expect("it works");
-    let error = load_newest(&disk).map(drop).expect_err("the log from slot 10 is missing");
+    let found = load_newest(&disk).expect("the folder can be read");
+    assert!(found.newest.is_none(), "the log from slot 10 is missing");
+    let (_, error) = &found.unreadable[0];
     assert!(error.to_string().contains("below 10, but its name says 20"), "{error}");
 }
 
@@ -284,7 +286,8 @@ fn a_damaged_file_is_an_error() {
     for offset in 0..length {
         for mask in [0x01, 0x80] {
             disk.flip(&name, offset, mask);
-            let error = load_newest(&disk).err().expect("a flipped bit is noticed");
+            let (_, error) =
+                load_newest(&disk).unwrap().unreadable.pop().expect("a flipped bit is noticed");
             assert!(error.to_string().contains("byte"), "{error}");
             disk.flip(&name, offset, mask);
         }
@@ -292,9 +295,9 @@ fn a_damaged_file_is_an_error() {
     for cut in 0..length {
         let fork = disk.fork();
         fork.truncate(&name, cut);
-        assert!(load_newest(&fork).is_err(), "cut at byte {cut} of {length}");
+        assert!(load_newest(&fork).unwrap().newest.is_none(), "cut at byte {cut} of {length}");
     }
-    assert!(load_newest(&disk).is_ok());
+    assert!(load_newest(&disk).unwrap().newest.is_some());
 }
 
 fn configuration() -> Configuration {

@@ -19,7 +19,7 @@ use node::settings;
 use node::snapshot::{Files, Jobs, PartSender, Snapshots};
 use node::status::metrics::Metrics;
 use node::wire::{PeerDisks, TransferMessage};
-use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, Slot};
+use paxos::{Configuration, Envelope, Member, Message, NodeId, Now, Slot, Value};
 
 use crate::exactly_once::order::{entry, name};
 
@@ -60,6 +60,8 @@ pub struct Follower {
     pub jobs: Jobs,
     pub files: Files,
     pub journal_bytes: u64,
+    /// What the node knows about the disks of its peers.
+    pub disks: PeerDisks,
 }
 
 /// The minimum growth of the journal between two snapshots.
@@ -112,8 +114,11 @@ impl Follower {
         let start = load(origin, NOW, &mut |_| ())?;
         let metrics = Arc::new(Metrics::new("0", "0"));
         let shared: Arc<dyn Disk> = Arc::new(snapshot_disk.clone());
-        let (snapshots, jobs) =
+        let (mut snapshots, jobs) =
             Snapshots::new(Arc::clone(&shared), EVERY_BYTES, start.snapshots, metrics);
+        if !start.damaged.is_empty() {
+            snapshots.renew(&start.engine.replica);
+        }
         let (log_reader, reads) = LogReader::new(start.log);
         Ok(Follower {
             journal,
@@ -127,18 +132,23 @@ impl Follower {
             sent: Vec::new(),
             files: Files::new(shared),
             journal_bytes: 0,
+            disks: PeerDisks { news: Vec::new(), all: start.peer_disks },
         })
     }
 
-    /// Tells the node that these slots are chosen. Each slot increments a counter, and sets a
-    /// separate key to a long value.
+    /// Each slot increments a counter, and sets a separate key to a long value.
+    pub fn value(slot: u64) -> Value {
+        let lines = format!("SET k{slot} {}; INCR n", "v".repeat(3_000));
+        entry(Head { stamp_ms: 1, ..Head::default() }, name(3, 1, slot - 1), &lines)
+    }
+
+    /// Tells the node that these slots are chosen.
     pub fn learn(&mut self, slots: std::ops::Range<u64>) {
-        let value = |slot: u64| {
-            let lines = format!("SET k{slot} {}; INCR n", "v".repeat(3_000));
-            entry(Head { stamp_ms: 1, ..Head::default() }, name(3, 1, slot - 1), &lines)
-        };
         for slot in slots {
-            self.receive(Message::Chosen { first: Slot(slot), values: vec![value(slot)] });
+            self.receive(Message::Chosen {
+                first: Slot(slot),
+                values: vec![Follower::value(slot)],
+            });
             self.turn();
         }
     }
@@ -165,7 +175,8 @@ impl Follower {
         for peer in effects.snapshot_for.drain(..) {
             self.snapshots.wanted(NOW, peer, &self.node.replica, &Nowhere);
         }
-        if let Some(append) = Append::of(&mut effects, &PeerDisks::default()) {
+        if let Some(append) = Append::of(&mut effects, &self.disks) {
+            self.disks.news.clear();
             self.appender.take(append);
         }
         self.appender.append_waiting()?;

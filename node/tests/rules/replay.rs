@@ -37,11 +37,11 @@ impl Follower {
         started.err().expect("the node has started with other data").downcast().unwrap()
     }
 
-    /// Runs an iteration at a later time. Returns whether it writes to the journal.
+    /// Runs an iteration at a later time. Returns whether it writes a hash to the journal.
     fn writes_after(&mut self, later_us: u64) -> bool {
         let mut effects = Effects::default();
         self.node.turn(Now { mono_us: NOW.mono_us + later_us, ..NOW }, &mut effects);
-        effects.has_records()
+        effects.confirmed.is_some()
     }
 }
 

@@ -225,6 +225,12 @@ impl Replica {
         self.evicted.slots().start
     }
 
+    /// True if the store needs trimmed slots, because a snapshot or a part of the journal is lost. Only a
+    /// peer can supply them.
+    pub fn lacks_trimmed(&self) -> bool {
+        self.learner.first_unchosen < self.first_available()
+    }
+
     /// Returns the first slot that is neither trimmed nor evicted.
     pub fn first_kept(&self) -> Slot {
         self.acceptor.first_kept

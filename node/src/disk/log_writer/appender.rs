@@ -12,6 +12,7 @@ use paxos::{Position, Record};
 use rules::rule;
 
 use crate::consensus::Effects;
+use crate::consensus::marker::Marker;
 use crate::wire::{self, JournalRecord, PeerDisks};
 
 /// All records of one iteration of the event loop. They are written together.
@@ -66,13 +67,17 @@ impl Append {
         let trim_below = effects.records.iter().filter_map(trimmed_below).max();
         let promises = |record: &Record| matches!(record, Record::Promised(_));
         let must_write = trim_below.is_some() || effects.records.iter().any(promises);
-        let checkpoint =
-            [&effects.checkpoint[..], &wire::encode_records(&[], &disks.all)].concat().into();
+        let slots = effects.marker_slots.map(Marker::record);
+        let rest = wire::encode_records(slots.as_slice(), &disks.all);
+        let checkpoint = [&effects.checkpoint[..], &rest].concat().into();
         let confirmed =
             effects.confirmed.take().map(|(slot, hash)| JournalRecord::Confirmed { slot, hash });
-        let records = effects.records.drain(..).map(JournalRecord::Log).chain(confirmed);
-        let records =
-            records.chain(disks.news.iter().copied().map(JournalRecord::PeerDisk)).collect();
+        let has_marker = rule!(MarkerHasPeerDisks, !effects.marker.is_empty());
+        let reports = if has_marker { &disks.all } else { &disks.news };
+        let mut records = Vec::from_iter(effects.records.drain(..).map(JournalRecord::Log));
+        records.extend(confirmed);
+        records.extend(reports.iter().copied().map(JournalRecord::PeerDisk));
+        records.extend(effects.marker.drain(..).map(JournalRecord::Log));
         Some(Append { records, checkpoint, position: effects.position, must_write, trim_below })
     }
 
@@ -191,19 +196,19 @@ impl Appender {
         !self.journal.can_grow()
     }
 
-    /// Called when no records wait. Writes a seal (a mark that the last records are durable) and
-    /// prepares spare segments. Returns whether the thread should call this function again soon.
+    /// Called when no records wait. Writes a seal, and at the next call its echo. Prepares spare segments.
+    /// Returns whether the thread should call this function again soon.
     pub fn idle(&mut self) -> Result<bool, Error> {
-        let mut more = false;
-        for result in [self.journal.seal(), self.journal.prepare(PREPARE_BYTES)] {
-            match result {
-                Ok(has_more) => more |= has_more,
-                // Ignore a full disk here: no records are lost, and the next append reports it.
-                Err(error) if error.is_full() => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(more)
+        let has_written =
+            unless_full(self.journal.seal())? || unless_full(self.journal.echo_seal())?;
+        Ok(unless_full(self.journal.prepare(PREPARE_BYTES))? || has_written)
+    }
+
+    /// Notes that the last records are durable, so that the next start does not take their damage for an
+    /// unfinished write. Call this before the node stops.
+    pub fn close(&mut self) -> Result<(), Error> {
+        unless_full(self.journal.seal())?;
+        unless_full(self.journal.echo_seal()).map(drop)
     }
 
     fn append(&mut self, append: &Append) -> Result<(), Error> {
@@ -218,5 +223,13 @@ impl Appender {
             Err(error) if error.is_full() && must_write() => self.journal.append_reserved(group),
             result => result,
         }
+    }
+}
+
+/// Ignores a full disk for idle work: no records are lost, and the next append reports it.
+fn unless_full(result: Result<bool, Error>) -> Result<bool, Error> {
+    match result {
+        Err(error) if error.is_full() => Ok(false),
+        result => result,
     }
 }

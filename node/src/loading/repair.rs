@@ -1,0 +1,56 @@
+//! Decides whether a node may start although its journal is damaged (DESIGN §4, "Repair at the start").
+//!
+//! The first marker after the last damage has the promise, and a slot above all lost entries
+//! (`consensus/marker.rs`). If all lower slots are chosen, the node has forgotten no open vote. It then
+//! treats these slots as trimmed: it never votes on them again, and fetches their values from a peer.
+
+use std::collections::BTreeSet;
+
+use journal::Error;
+use paxos::{Record, Slot};
+use rules::{required, rule};
+
+use crate::consensus::marker::Marker;
+
+#[derive(Default)]
+pub(super) struct Repair {
+    /// The names of the damaged files.
+    pub(super) files: BTreeSet<String>,
+    last_damage: Option<Error>,
+    /// The first marker after the last damage.
+    marker: Option<Marker>,
+    /// A whole record proves that all slots below this one are chosen.
+    chosen_below: Slot,
+}
+
+impl Repair {
+    pub(super) fn on_damage(&mut self, error: Error) {
+        let name = error.damaged_file().and_then(|path| path.file_name()).unwrap_or_default();
+        if self.files.insert(name.display().to_string()) {
+            tracing::error!(%error, "the start has found damage in the journal");
+        }
+        self.last_damage = Some(error);
+        rule!(MarkerFollowsLastDamage, self.marker = None);
+    }
+
+    pub(super) fn on_record(&mut self, record: &Record) {
+        // Slots are chosen in order.
+        if let Record::ChosenRange { below, .. } | Record::TrimmedBelow(below) = record {
+            self.chosen_below = self.chosen_below.max(*below);
+        }
+        if self.last_damage.is_some() {
+            self.marker = self.marker.or(Marker::in_record(record));
+        }
+    }
+
+    /// Returns the slot below which entries may be lost. Returns the damage as an error if it may have hit
+    /// an open vote or the newest promise.
+    pub(super) fn lost_below(&mut self, snapshot_below: Slot) -> Result<Slot, Error> {
+        let Some(damage) = self.last_damage.take() else { return Ok(Slot::FIRST) };
+        let chosen_below = self.chosen_below.max(snapshot_below);
+        match self.marker.map(|marker| marker.entries_below) {
+            Some(below) if required!(RepairNeedsChosenSlots, below <= chosen_below) => Ok(below),
+            _ => Err(damage),
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! Scripts for a start with damaged files (DESIGN §4, "Repair at the start").
+
+use std::sync::Arc;
+
+use faulty_disk::FaultyDisk;
+use journal::{Disk, Journal};
+use node::consensus::marker::MARKER_WITHIN_US;
+use node::consensus::{Effects, RestoredState};
+use node::disk::Damaged;
+use node::log::entry::Head;
+use node::peers::Remembered;
+use node::snapshot::{Files, Job};
+use node::wire::PeerDisk;
+use paxos::{Ballot, Envelope, Message, NodeId, Now, Slot};
+
+use super::follower::{Follower, NOW, OPTIONS, members};
+use crate::exactly_once::order::{entry, name};
+
+/// After its start, a node waits for the end of the leases that it may have granted.
+const LATER: Now = Now { mono_us: NOW.mono_us + 60_000_000, ..NOW };
+
+fn ballot(round: u64) -> Ballot {
+    Ballot { configuration: 0, round, node: NodeId(3) }
+}
+
+fn accept(round: u64, slot: u64, text: &str) -> Message {
+    let value = entry(Head::default(), name(3, 1, slot - 1), &format!("SET k {text}"));
+    Message::Accept { ballot: ballot(round), slot: Slot(slot), value, chosen_below: Slot::FIRST }
+}
+
+fn prepare(round: u64, from_slot: u64) -> Message {
+    let from_slot = Slot(from_slot);
+    Message::Prepare { ballot: ballot(round), from_slot, holds: Vec::new(), release: None }
+}
+
+fn segments(disk: &FaultyDisk) -> Vec<String> {
+    let mut names = disk.list().unwrap();
+    names.retain(|name| name.starts_with("segment-"));
+    names.sort();
+    names
+}
+
+/// Returns the segment and the offset at which these bytes occur first.
+fn find(disk: &FaultyDisk, bytes: &[u8]) -> (String, u64) {
+    let in_segment = |name: String| {
+        let at = disk.contents(&name).windows(bytes.len()).position(|window| window == bytes)?;
+        Some((name, at as u64))
+    };
+    segments(disk).into_iter().find_map(in_segment).expect("the journal has these bytes")
+}
+
+impl Follower {
+    /// Returns the answers of the node to a message from n3.
+    fn answer(&mut self, message: Message) -> Vec<Message> {
+        self.sent.clear();
+        self.node.received(LATER, Envelope { from: NodeId(3), to: NodeId(2), message });
+        self.turn();
+        self.turn();
+        std::mem::take(&mut self.sent)
+    }
+
+    fn mark(&mut self) {
+        self.node.want_marker();
+        self.turn();
+    }
+
+    fn damage(&self, bytes: &[u8]) {
+        let (name, offset) = find(&self.journal, bytes);
+        self.journal.flip(&name, offset, 1);
+    }
+
+    fn assert_needs_rebuild(self) {
+        self.journal.kill();
+        let started = Follower::try_start(self.journal, self.snapshot_disk, Vec::new());
+        let error = started.err().expect("the node has started");
+        assert!(
+            error.is::<Damaged>() && error.to_string().contains("member rebuild n2"),
+            "{error}"
+        );
+    }
+
+    fn assert_no_vote_in(&mut self, slot: u64) {
+        for message in [prepare(50, slot), accept(51, slot, "other")] {
+            let answers = self.answer(message);
+            let is_vote =
+                |it: &Message| matches!(it, Message::Promise { .. } | Message::Accepted { .. });
+            assert!(!answers.iter().any(is_vote), "the node votes in slot {slot}: {answers:?}");
+            assert!(answers.iter().any(|it| matches!(it, Message::Behind { .. })), "{answers:?}");
+        }
+    }
+
+    /// Learns all slots below `end`, and lets the node write its snapshots. Returns false if a disk fails.
+    fn catch_up(&mut self, end: u64) -> bool {
+        for slot in self.node.first_unapplied().0..end {
+            let values = vec![Follower::value(slot)];
+            self.receive(Message::Chosen { first: Slot(slot), values });
+            if !(0..4).all(|_| self.go_on().unwrap_or(false)) {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+fn state_below(end: u64) -> (Slot, u128) {
+    let mut follower = Follower::new();
+    follower.learn(1..end);
+    follower.state()
+}
+
+#[test]
+pub(crate) fn node_votes_no_more_in_lost_slots_and_fetches_them() {
+    let harms: [fn(&FaultyDisk, &str, u64); 4] = [
+        |disk, name, offset| disk.flip(name, offset, 1),
+        |disk, name, offset| disk.truncate(name, offset),
+        |disk, name, offset| disk.fail_reads_at(name, offset),
+        |disk, name, _| disk.lose(name),
+    ];
+    for harm in harms {
+        let mut follower = Follower::new();
+        follower.learn(1..20);
+        let (name, offset) = find(&follower.journal, b"k10");
+        harm(&follower.journal, &name, offset);
+        let reported = Remembered::durable(&follower.node.replica);
+        let mut follower = follower.restart();
+        assert!(Remembered::of(&follower.node.replica).last_slot >= reported.last_slot);
+        follower.assert_no_vote_in(10);
+        assert!(follower.catch_up(24));
+        assert_eq!(follower.state(), state_below(24));
+        journal::read(&follower.journal, &mut |_| Ok(())).expect("the damaged file is gone");
+    }
+}
+
+/// Peers would refuse the node as an older copy if its `Hello` lacked the slot of the lost entry.
+#[test]
+fn node_that_lost_its_last_entry_still_names_its_slot() {
+    let mut follower = Follower::new();
+    follower.learn(1..3);
+    follower.mark();
+    follower.damage(b"k2");
+    assert_eq!(Remembered::of(&follower.restart().node.replica).last_slot, Slot(2));
+}
+
+/// Slots are accepted in any order, so an old group may hold an open vote.
+#[test]
+pub(crate) fn node_that_lost_an_open_vote_needs_a_rebuild() {
+    let mut follower = Follower::new();
+    follower.answer(accept(1, 30, "open"));
+    follower.learn(1..20);
+    follower.mark();
+    follower.damage(b"open");
+    follower.assert_needs_rebuild();
+}
+
+#[test]
+pub(crate) fn damage_behind_the_last_marker_needs_a_rebuild() {
+    let mut follower = Follower::new();
+    follower.learn(1..3);
+    follower.mark();
+    follower.answer(accept(1, 3, "open"));
+    follower.damage(b"k1");
+    follower.damage(b"open");
+    follower.assert_needs_rebuild();
+}
+
+#[test]
+pub(crate) fn marker_keeps_the_promise_and_the_disks_of_peers() {
+    const ROUND: u64 = 0x7777_7777;
+    let disk = PeerDisk { node: NodeId(3), process: 0x5555_5555, ..PeerDisk::default() };
+    let mut follower = Follower::new();
+    (follower.disks.news, follower.disks.all) = (vec![disk], vec![disk]);
+    follower.answer(prepare(ROUND, 1));
+    follower.mark();
+    follower.damage(&ROUND.to_le_bytes());
+    let follower = follower.restart();
+    assert_eq!(follower.node.replica.promised(), ballot(ROUND));
+    assert_eq!(follower.disks.all, [disk]);
+}
+
+#[test]
+fn older_vote_does_not_pass_for_the_lost_chosen_value() {
+    let mut follower = Follower::new();
+    follower.answer(accept(1, 1, "outvoted"));
+    follower.answer(accept(2, 1, "chosen"));
+    follower.answer(Message::ChosenBelow { ballot: ballot(2), below: Slot(2) });
+    let (replica, output) = follower.node.replica_mut();
+    replica.record_chosen(output);
+    follower.mark();
+    follower.damage(b"chosen");
+    let follower = follower.restart();
+    assert_eq!(follower.node.first_unapplied(), Slot::FIRST);
+    assert!(follower.node.replica.lacks_trimmed());
+}
+
+#[test]
+fn damage_in_slots_that_a_snapshot_covers_needs_no_peer() {
+    let mut follower = Follower::new();
+    follower.learn(1..20);
+    follower.take_snapshot();
+    follower.learn(20..25);
+    follower.damage(b"k10");
+    assert_eq!(follower.restart().state(), state_below(25));
+}
+
+#[test]
+fn node_without_a_readable_snapshot_fetches_the_trimmed_slots() {
+    let mut follower = Follower::new();
+    let mut names = Vec::new();
+    for slots in [1..11, 11..21] {
+        follower.learn(slots);
+        names.push(follower.take_snapshot());
+    }
+    for name in &names {
+        follower.snapshot_disk.flip(name, 100, 1);
+    }
+    let mut follower = follower.restart();
+    follower.assert_no_vote_in(5);
+    assert!(follower.catch_up(25));
+    assert_eq!(follower.state(), state_below(25));
+    assert!(!follower.snapshot_disk.list().unwrap().contains(&names[0]));
+}
+
+/// No node has ever voted in the slots of a backup. So a quorum that lost it would find them empty.
+#[test]
+pub(crate) fn restored_node_that_loses_its_snapshot_does_not_vote_in_its_slots() {
+    for has_started in [true, false] {
+        let (journal, snapshots) = (FaultyDisk::new(1), FaultyDisk::new(2));
+        drop(Journal::create(Arc::new(journal.clone()), OPTIONS, &[]).unwrap());
+        let restored = RestoredState { below: Slot(40), ..RestoredState::nothing(members()) };
+        Files::new(Arc::new(snapshots.clone())).work(Job::write(restored));
+        let name = snapshots.list().unwrap().remove(0);
+        journal.kill();
+        if has_started {
+            Follower::start(journal.clone(), snapshots.clone()).turn();
+            journal.kill();
+            snapshots.lose(&name);
+        } else {
+            snapshots.flip(&name, 20, 1);
+        }
+        Follower::start(journal, snapshots).assert_no_vote_in(1);
+    }
+}
+
+#[test]
+fn crash_at_any_step_of_a_repair_leaves_a_disk_that_is_repaired_again() {
+    let disk = FaultyDisk::new(1);
+    drop(Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).unwrap());
+    disk.kill();
+    let mut follower = Follower::start(disk.clone(), disk.clone());
+    follower.learn(1..7);
+    follower.mark();
+    follower.damage(b"k6");
+    let (damaged, _) = find(&disk, b"k5");
+    for count in 0..1_000 {
+        let disk = disk.fork();
+        disk.kill();
+        disk.stop_after(count);
+        let started = Follower::try_start(disk.clone(), disk.clone(), Vec::new());
+        let has_finished = started.is_ok_and(|mut follower| follower.catch_up(11));
+        disk.crash(count);
+        let mut follower = Follower::start(disk.clone(), disk.clone());
+        if follower.node.replica.lacks_trimmed() {
+            assert!(segments(&disk).contains(&damaged), "step {count}: deleted before the repair");
+        }
+        follower.assert_no_vote_in(6);
+        assert!(follower.catch_up(15));
+        assert_eq!(follower.state(), state_below(15), "step {count}");
+        journal::read(&disk, &mut |_| Ok(())).expect("the damaged file is gone");
+        if has_finished {
+            return assert!(count > 20, "the repair had only {count} steps");
+        }
+    }
+    panic!("the repair does not end");
+}
+
+#[test]
+fn one_marker_follows_the_last_record_unless_the_disk_is_full() {
+    let mut follower = Follower::new();
+    follower.learn(1..2);
+    let mut marks_after = |waits: u64, is_full: bool| {
+        let mut effects = Effects::default();
+        follower.node.set_can_accept(true, is_full);
+        follower
+            .node
+            .turn(Now { mono_us: NOW.mono_us + waits * MARKER_WITHIN_US, ..NOW }, &mut effects);
+        !effects.marker.is_empty()
+    };
+    assert!(!marks_after(0, false) && !marks_after(1, true));
+    assert!(marks_after(1, false));
+    assert!(!marks_after(2, false) && !marks_after(100, false));
+}
