@@ -21,7 +21,13 @@ const HEARD_WITHIN_US: u64 = SECOND / 5;
 impl Simulation {
     pub(super) fn come_to_rest(&mut self) {
         self.calm_down();
+        if !self.lost_slots_come_back() {
+            // The history has no last reads, so its check may have no result.
+            self.calm = false;
+            return;
+        }
         self.expect_progress();
+        self.expect_repairs();
         self.clients_work = false;
         self.expect("the nodes have not caught up", |simulation| simulation.is_level());
         self.calm_us = self.time_us.saturating_sub(self.plan.faults_us);

@@ -9,7 +9,7 @@ use journal::Entry;
 use node::disk::identity::Process;
 use node::peers::{DiskHistory, Remembered};
 use node::wire::{self, Hello, JournalRecord, Lane};
-use paxos::{Ballot, Configuration, Message, NodeId, Position, Record, Slot, Value};
+use paxos::{Ballot, Configuration, Message, NodeId, Position, Record, Replica, Slot, Value};
 
 /// Hash of the bytes of a value.
 type Digest = u128;
@@ -258,26 +258,45 @@ impl Checker {
     }
 
     /// Checks before a restart that the journal still holds everything that was ever reported as
-    /// durable. Returns the records of the journal.
-    pub fn check_journal(&mut self, node: NodeId, disk: &FaultyDisk) -> Vec<Record> {
+    /// durable. Returns the records of the journal, or `None` if it is damaged.
+    pub fn check_journal(&mut self, node: NodeId, disk: &FaultyDisk) -> Option<Vec<Record>> {
         let mut records = Vec::new();
         let read = journal::read(disk, &mut |entry| {
-            let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
-            records.extend(wire::decode_records(bytes)?.into_iter().filter_map(JournalRecord::log));
+            records.extend(log_records(entry));
             Ok(())
         });
-        // Do not report an unreadable journal here. Loading finds it too, and the node then
-        // refuses to start.
-        if read.is_err() {
-            return records;
-        }
+        read.ok()?;
         let mut replayed = Replayed::default();
         records.iter().for_each(|record| replayed.take(record));
+        self.compare(node, &replayed);
+        Some(records)
+    }
+
+    /// Checks a node that has started with a damaged journal. It must have its promise, and all its votes
+    /// except those in chosen slots that it treats as trimmed.
+    pub fn check_repair(&mut self, node: NodeId, disk: &FaultyDisk, replica: &Replica) {
+        let mut records = Vec::new();
+        journal::salvage(disk, &mut |entry| records.extend(log_records(entry)))
+            .expect("the disk is there");
+        let mut replayed = Replayed::default();
+        records.iter().for_each(|record| replayed.take(record));
+        (replayed.promised, replayed.trimmed_below) =
+            (replica.promised(), replica.recorded_trimmed_below());
+        if replayed.trimmed_below > self.first_unchosen {
+            self.fail(format!(
+                "{node} may have forgotten its vote in the open slot {}",
+                self.first_unchosen
+            ));
+        }
+        self.compare(node, &replayed);
+        self.replayed(node, records);
+    }
+
+    fn compare(&mut self, node: NodeId, replayed: &Replayed) {
         let durable = self.nodes.entry(node).or_default();
         if replayed.promised < durable.promised {
             let (promised, found) = (durable.promised, replayed.promised);
-            self.fail(format!("{node} promised {promised}, its journal knows of {found}"));
-            return records;
+            return self.fail(format!("{node} promised {promised}, its journal knows of {found}"));
         }
         let lost =
             durable.accepted.range(replayed.trimmed_below..).find(|(slot, ballot)| match replayed
@@ -292,7 +311,6 @@ impl Checker {
             let text = format!("{node} accepted slot {slot} under {ballot}, its journal lost it");
             self.fail(text);
         }
-        records
     }
 
     /// Returns true if the disk holds everything that was reported as durable.
@@ -327,6 +345,12 @@ impl Replayed {
             Record::TrimmedBelow(below) => self.trimmed_below = self.trimmed_below.max(*below),
         }
     }
+}
+
+fn log_records(entry: Entry<'_>) -> impl Iterator<Item = Record> + use<> {
+    let (Entry::Checkpoint(bytes) | Entry::Record { bytes, .. }) = entry;
+    let records = wire::decode_records(bytes).expect("a node has written these records");
+    records.into_iter().filter_map(JournalRecord::log)
 }
 
 /// Returns a hash of the slot and the value in a record. An `Accepted` and a `Chosen` record with

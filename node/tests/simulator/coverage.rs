@@ -31,7 +31,12 @@ rare! {
     HashRecorded: "a journal recorded a confirmed state hash",
     JournalTrimmed: "a journal was trimmed",
     RotRefused: "a node refused to start on a damaged journal",
-    RotHarmless: "a node started although its disk was damaged",
+    MajorityDamaged: "a majority of the voters had damaged files",
+    StartedWithDamage: "a node started with damaged files, and lacked nothing",
+    StartedWithLostSlots: "a node started with damaged files, and needed slots from a peer",
+    RepairInterrupted: "the power failed during a repair",
+    ScrubFoundDamage: "a running node had files to repair",
+    SlotsOnNoNode: "the cluster stopped, because no node could supply lost slots",
     DiskLost: "a disk was lost",
     FormattedAgain: "a node was formatted again",
     ForeignDisk: "a node got a copy of another node's disk",
@@ -138,6 +143,7 @@ rare! {
     TrialDeafLeader: "trial: another node led when the leader received no messages",
     TrialOlderCopy: "trial: the peers refused an older copy of a disk",
     TrialLostDisk: "trial: a node without its disk was replaced by a new node",
+    TrialDamagedMajority: "trial: all nodes but one were damaged, all crashed, and the cluster served",
     ClosedUnanswered: "a connection closed while requests had no reply",
     ClientGaveUp: "a client gave up waiting",
     Expired: "a key with a time to live had expired",
@@ -152,6 +158,9 @@ pub const LEFT_TO_PROTOCOL: &[Rare] = &[Rare::StaleTally];
 
 /// The events of blocked clients and subscribers. Even a quick run must reach them.
 pub const OF_ACTORS: RangeInclusive<Rare> = Rare::WokenBlpop..=Rare::SubscriberClosedForSnapshot;
+
+/// The events of damaged disks that a few runs must reach.
+pub const OF_DAMAGE: RangeInclusive<Rare> = Rare::RotRefused..=Rare::ScrubFoundDamage;
 
 /// The events of gateways that a few runs with one fault at a time must reach.
 pub const OF_GATEWAYS: RangeInclusive<Rare> = Rare::SingleFaultHidden..=Rare::MissedMessageResumed;

@@ -114,7 +114,7 @@ impl Simulation {
             self.coverage.count(Rare::CutInWrite);
             return self.power_cut(node);
         }
-        if !machine.sync_fails && !self.spoiled.contains(&node) {
+        if !machine.sync_fails && !self.spoiled.contains(&node) && !self.damaged.contains(&node) {
             return self.checker.fail(format!("a disk of {node} failed by itself: {error}"));
         }
         machine.sync_fails = false;
@@ -127,7 +127,7 @@ impl Simulation {
         }
     }
 
-    /// A read may fail only if its slots were trimmed meanwhile, or if the disk has stopped.
+    /// A read may fail only if its slots were trimmed meanwhile, or if the disk has stopped or is damaged.
     pub(super) fn read_journal(&mut self, node: NodeId) {
         let machine = &self.machines[&node];
         let Some(process) = &machine.process else { return };
@@ -135,6 +135,7 @@ impl Simulation {
             self.coverage.add(Rare::SentFromJournal, u64::from(is_ok && read.node != node));
             if !is_ok
                 && !machine.doomed
+                && !self.damaged.contains(&node)
                 && read.slots.start >= process.node.replica.first_available()
             {
                 self.checker.fail(format!("{node} cannot read evicted entries: {read:?}"));

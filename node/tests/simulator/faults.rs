@@ -79,7 +79,7 @@ impl Simulation {
                 self.machines.get_mut(&victim).expect("a member").slow_sync_us = Some(sync_us);
             }
             Fault::FailSync => self.fail_sync(victim),
-            Fault::RotJournal => self.rot_journal(victim),
+            Fault::Damage => self.damage_disks(victim),
             Fault::RotSnapshot => self.rot_snapshot(victim),
             Fault::LoseDisk => self.lose_disk(victim),
             Fault::FormatAgain => self.format_again(victim),
@@ -147,7 +147,7 @@ impl Simulation {
     }
 
     /// One of the disks stops after a few more writes. Then the power fails.
-    fn cut_in_write(&mut self, node: NodeId) {
+    pub(super) fn cut_in_write(&mut self, node: NodeId) {
         let count = self.chance.below(8);
         let of_journal = self.chance.below(4) > 0;
         let delay_us = self.chance.between(MS, 200 * MS);
@@ -299,34 +299,6 @@ impl Simulation {
         }
     }
 
-    /// Flips a bit in an old part of the journal, in a segment that is full.
-    fn rot_journal(&mut self, node: NodeId) {
-        if !self.can_be_spoiled(node) || self.process(node).is_none() {
-            return;
-        }
-        self.power_cut(node);
-        let disk = self.machines[&node].journal.clone();
-        let names = disk.list().expect("the disk is there");
-        let mut segments: Vec<String> =
-            names.into_iter().filter(|name| name.starts_with("segment-")).collect();
-        segments.sort_unstable();
-        segments.pop();
-        if segments.is_empty() {
-            return;
-        }
-        let name = self.chance.pick(&segments).clone();
-        let bytes = disk.contents(&name);
-        let used: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
-        if used.is_empty() {
-            return;
-        }
-        let offset = *self.chance.pick(&used);
-        let mask = 1 << self.chance.below(8);
-        disk.flip(&name, offset as u64, mask);
-        self.spoiled.insert(node);
-        self.trace(|| format!("{node}: bit flipped in {name} at byte {offset}"));
-    }
-
     /// Flips a bit in the newest snapshot, if the previous snapshot is not damaged.
     fn rot_snapshot(&mut self, node: NodeId) {
         if !self.can_be_spoiled(node) || self.process(node).is_none() {
@@ -361,7 +333,7 @@ impl Simulation {
         files.sort_unstable();
         let Some([before, newest]) = files.last_chunk::<2>() else { return };
         let is_spoiled = |name: &String| self.spoiled_files.contains(&(node, name.clone()));
-        if is_spoiled(before) || is_spoiled(newest) {
+        if is_spoiled(before) || is_spoiled(newest) || disk.contents(newest).is_empty() {
             return;
         }
         let offset = self.chance.below(disk.contents(newest).len() as u64);

@@ -193,6 +193,16 @@ impl Machine {
         self.longest_lease_us = backup.longest_lease_us;
     }
 
+    /// Returns a new machine that has only the synced data of this one.
+    pub(super) fn after_power_cut(&self) -> Machine {
+        let copy = self.copied(self.backup());
+        for disk in [&copy.journal, &copy.snapshots] {
+            disk.crash_keeping_nothing();
+            disk.set_capacity(None);
+        }
+        copy
+    }
+
     /// Returns a new machine with the settings and the clock of this one, and the data of `backup`.
     fn copied(&self, backup: Backup) -> Machine {
         let mut copy = Machine::formatted(

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use node::disk::Damaged;
 use node::peers::Remembered;
 use paxos::NodeId;
 
 use super::MS;
 use super::coverage::Rare;
-use super::machine::Connection;
+use super::machine::{Connection, Loaded};
 use super::setup::formatted;
 use super::simulation::{Event, Simulation, TICK_US};
 
@@ -37,14 +38,19 @@ impl Simulation {
         let is_copy = self.copies.contains(&node);
         let machine = self.machines.get_mut(&node).expect("a member");
         let replayed = match is_copy {
-            true => Vec::new(),
+            true => Some(Vec::new()),
             false => self.checker.check_journal(node, &machine.journal),
         };
         let initial = self.configuration.clone();
         let was_there = machine.newest_snapshot_file();
         match machine.start(self.time_us, nonce, initial, self.broken) {
-            Ok((found, snapshot_below)) => {
-                self.checker.replayed(node, replayed);
+            Ok(Loaded { found, snapshot_below, damaged }) => {
+                let machine = &self.machines[&node];
+                let replica = &machine.process.as_ref().expect("just started").node.replica;
+                match replayed {
+                    Some(records) => self.checker.replayed(node, records),
+                    None => self.checker.check_repair(node, &machine.journal, replica),
+                }
                 if found.cut.is_some() {
                     self.coverage.count(Rare::TailCut);
                 }
@@ -54,10 +60,12 @@ impl Simulation {
                 if was_there.is_some_and(|slot| slot > snapshot_below) {
                     self.coverage.count(Rare::OlderSnapshotUsed);
                 }
-                if self.spoiled.contains(&node) && !is_copy {
-                    self.coverage.count(Rare::RotHarmless);
+                if !damaged.is_empty() && !is_copy {
+                    self.repair_begins(node, nonce);
                 }
-                self.trace(|| format!("{node} starts from {snapshot_below}, {found:?}"));
+                self.trace(|| {
+                    format!("{node} starts from {snapshot_below}, {found:?} {damaged:?}")
+                });
                 let machine = &self.machines[&node];
                 let process = machine.process.as_ref().expect("just started");
                 let replica = &process.node.replica;
@@ -88,13 +96,12 @@ impl Simulation {
     }
 
     /// A node may refuse to start only if its disk has lost synced data. The error must name the
-    /// damaged file and the position in it.
+    /// damaged file.
     fn refused(&mut self, node: NodeId, error: &anyhow::Error) {
         let text = format!("{error:#}");
         self.trace(|| format!("{node} refuses to start: {text}"));
-        let corrupt =
-            matches!(error.downcast_ref::<journal::Error>(), Some(journal::Error::Corrupt { .. }));
-        if !corrupt || !self.spoiled.contains(&node) || !text.contains("at byte") {
+        let names_file = text.contains("segment-") || text.contains("no journal file");
+        if !error.is::<Damaged>() || !self.spoiled.contains(&node) || !names_file {
             return self.checker.fail(format!("{node} does not start: {text}"));
         }
         self.coverage.count(Rare::RotRefused);

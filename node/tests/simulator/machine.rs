@@ -139,6 +139,15 @@ pub struct Process {
     reads_without_lease: u64,
 }
 
+/// What a start has found on the disks.
+pub struct Loaded {
+    pub found: journal::ReplaySummary,
+    /// The first slot after the snapshot.
+    pub snapshot_below: Slot,
+    /// The names of the damaged files.
+    pub damaged: Vec<String>,
+}
+
 struct Client {
     session: ClientId,
     parser: RequestParser,
@@ -265,15 +274,14 @@ impl Machine {
         self.process.as_ref().map(|process| process.nonce)
     }
 
-    /// Starts a process, which loads the node from the disks. Returns the result of reading the
-    /// journal, and the first slot after the snapshot.
+    /// Starts a process, which loads the node from the disks.
     pub fn start(
         &mut self,
         time_us: u64,
         nonce: u64,
         initial: Configuration,
         broken: Option<Broken>,
-    ) -> anyhow::Result<(journal::ReplaySummary, Slot)> {
+    ) -> anyhow::Result<Loaded> {
         let mut former = [0; identity::FORMER_COUNT];
         former[0] = self.started.nonce;
         former[1..].copy_from_slice(&self.started.former[..identity::FORMER_COUNT - 1]);
@@ -314,7 +322,7 @@ impl Machine {
             uncovered_bytes,
             peer_disks,
             found,
-            ..
+            damaged,
         } = loading::load(origin, now, &mut |_| ())?;
         node.data.profile.node = self.id.0;
         node.data.profile.is_open = true;
@@ -338,7 +346,10 @@ impl Machine {
         let every_bytes = self.behaviour.snapshot_every_bytes;
         let metrics = Arc::clone(&METRICS);
         let (core, jobs) = Snapshots::new(Arc::clone(&snapshots), every_bytes, kept, metrics);
-        let core = core.behind(uncovered_bytes);
+        let mut core = core.behind(uncovered_bytes);
+        if !damaged.is_empty() {
+            core.renew(&node.replica);
+        }
         let (log_reader, reads) = LogReader::new(log);
         let appender = Appender::new(journal);
         let state = SyncState::default();
@@ -379,7 +390,7 @@ impl Machine {
             reads_without_lease: 0,
         });
         self.remember_lease();
-        Ok((found, snapshot_below))
+        Ok(Loaded { found, snapshot_below, damaged })
     }
 
     /// Updates the longest lease that this machine may have granted. A real node stores it on disk

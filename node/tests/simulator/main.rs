@@ -23,6 +23,7 @@ mod clients;
 #[path = "../../paxos/tests/harness/clock.rs"]
 mod clock;
 mod coverage;
+mod damage;
 mod disks;
 mod faults;
 mod feed;
@@ -47,7 +48,7 @@ use std::ops::RangeInclusive;
 use std::sync::Mutex;
 
 use broken::{Broken, SEEDS_MAX};
-use coverage::{LEFT_TO_PROTOCOL, OF_ACTORS, OF_GATEWAYS, Rare};
+use coverage::{LEFT_TO_PROTOCOL, OF_ACTORS, OF_DAMAGE, OF_GATEWAYS, Rare};
 use plan::TRAITS;
 use rare::Event;
 use seeds::{Less, Simulator, check, describe, shrink};
@@ -144,6 +145,14 @@ fn runs_with_single_faults() -> impl Iterator<Item = (u64, Outcome)> {
 #[test]
 fn clients_of_gateways_notice_no_single_fault() {
     expect_events(runs_with_single_faults(), &OF_GATEWAYS);
+}
+
+/// A few seeds are enough to reach each kind of repair.
+#[test]
+fn damaged_disks_are_repaired() {
+    let less = Less::parse("without=trial,gateways,actors,types").expect("it is valid");
+    let life = |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() }));
+    expect_events((0..SEEDS_MAX).map(life), &OF_DAMAGE);
 }
 
 #[test]

@@ -106,7 +106,8 @@ pub enum Fault {
     /// The next sync takes 25 ms to 5 s.
     SlowSync,
     FailSync,
-    RotJournal,
+    /// Files of one or several nodes are changed, cut or removed (`damage.rs`).
+    Damage,
     RotSnapshot,
     /// Everything on the node's disks is lost. With `FormatAgain`, the disks are then formatted
     /// again. With `ForeignDisk`, they hold the data of another node.
@@ -155,7 +156,7 @@ const FAULTS: [Fault; 35] = [
     Fault::SlowDiskLeader,
     Fault::SlowSync,
     Fault::FailSync,
-    Fault::RotJournal,
+    Fault::Damage,
     Fault::RotSnapshot,
     Fault::LoseDisk,
     Fault::FormatAgain,

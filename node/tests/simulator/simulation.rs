@@ -147,6 +147,15 @@ pub enum Event {
         node: NodeId,
         nonce: u64,
     },
+    /// A disk stops after a few more writes, and then the power fails.
+    CutInWrite {
+        node: NodeId,
+        nonce: u64,
+    },
+    Scrub {
+        node: NodeId,
+        nonce: u64,
+    },
     Start {
         node: NodeId,
     },
@@ -198,6 +207,8 @@ pub struct Simulation {
     pub(super) suspended: BTreeSet<NodeId>,
     /// Nodes that have lost synced data. The other voters are always a quorum without them.
     pub(super) spoiled: BTreeSet<NodeId>,
+    /// Nodes with files that were damaged at some time. They may be a majority.
+    pub(super) damaged: BTreeSet<NodeId>,
     /// Configuration changes that were requested from leaders. Each item has the new configuration,
     /// and the event that the statistics must count if this configuration is chosen.
     pub(super) asked: Vec<(Configuration, Option<Rare>)>,
@@ -308,6 +319,7 @@ impl Simulation {
             paused_until_us: BTreeMap::new(),
             suspended: BTreeSet::new(),
             spoiled: BTreeSet::new(),
+            damaged: BTreeSet::new(),
             asked: Vec::new(),
             copies: BTreeSet::new(),
             refused_until_us: BTreeMap::new(),
@@ -522,6 +534,9 @@ impl Simulation {
             Event::Change => self.change(),
             Event::Introduce => self.introduce(),
             Event::PowerCut { node, .. } => self.power_cut(node),
+            Event::CutInWrite { .. } if self.calm => {}
+            Event::CutInWrite { node, .. } => self.cut_in_write(node),
+            Event::Scrub { node, .. } => _ = self.scrub(node),
             Event::Start { node } => self.start(node),
             Event::SpaceAgain { node } => self.space_again(node),
             Event::PutBack { node } if self.calm => self.trace(|| format!("{node} keeps its disk")),
@@ -568,6 +583,8 @@ impl Event {
             | Event::Request { node, nonce, .. }
             | Event::HangUp { node, nonce, .. }
             | Event::Stop { node, nonce }
+            | Event::CutInWrite { node, nonce }
+            | Event::Scrub { node, nonce }
             | Event::PowerCut { node, nonce } => Some((*node, *nonce)),
             _ => None,
         }

@@ -12,12 +12,14 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use config::Election;
+use node::consensus::marker::MARKER_WITHIN_US;
 use paxos::{Change, Configuration, NodeId};
 use proof::history::{Action, Outcome};
 
 use super::chance::Chance;
 use super::changes::join;
 use super::coverage::Rare;
+use super::damage::{Harm, files};
 use super::plan::Fault;
 use super::simulation::Simulation;
 use super::{MS, SECOND};
@@ -46,9 +48,11 @@ enum Trial {
     OlderCopy,
     /// A follower loses its disk, and a new node is put in its place.
     LostDisk,
+    /// Old records of all voters but one are damaged. Then all nodes lose their power.
+    DamagedMajority,
 }
 
-const TRIALS: [Trial; 11] = [
+const TRIALS: [Trial; 12] = [
     Trial::SlowLeader,
     Trial::FullLeader,
     Trial::FullDisks,
@@ -60,6 +64,7 @@ const TRIALS: [Trial; 11] = [
     Trial::DeafLeader,
     Trial::OlderCopy,
     Trial::LostDisk,
+    Trial::DamagedMajority,
 ];
 
 /// Time to wait before a trial. In this time, every node learns from heartbeats that the other
@@ -86,6 +91,8 @@ const TOLD_WITHIN_US: u64 = 1_200 * MS;
 /// until the change is chosen or this time is over.
 const CHANGED_WITHIN_US: u64 = 10 * SECOND;
 const ASKED_EVERY_US: u64 = 50 * MS;
+/// The size of the header of a segment.
+const HEADER_BYTES: u64 = 4096;
 /// Maximum time until a leader that was told to stop has stopped.
 const STOPPED_WITHIN_US: u64 = 3 * SECOND;
 
@@ -124,6 +131,7 @@ impl Simulation {
             Trial::StopLeader => self.expect_stop(leader, &others),
             Trial::OlderCopy => self.expect_refusal(hub),
             Trial::LostDisk => self.expect_replacement(hub),
+            Trial::DamagedMajority => self.expect_other_leader(trial, &voters),
             Trial::QuorumLoss
             | Trial::ConstrainedElection
             | Trial::Chained
@@ -172,6 +180,7 @@ impl Simulation {
             Trial::StopLeader => self.stop(leader),
             Trial::OlderCopy => self.back_up(hub),
             Trial::LostDisk => self.lose_disk(hub),
+            Trial::DamagedMajority => self.damage_all_but(hub, &voters),
             Trial::QuorumLoss => self.links(Fault::QuorumLoss, hub),
             Trial::ConstrainedElection => {
                 self.cut.extend([(hub, leader), (leader, hub)]);
@@ -189,6 +198,24 @@ impl Simulation {
             }
             Trial::MuteLeader => self.cut.extend(links.filter(|(from, _)| *from == leader)),
             Trial::DeafLeader => self.cut.extend(links.filter(|(_, to)| *to == leader)),
+        }
+    }
+
+    /// Damages bytes that have been on the disks for a while. No node may refuse to start after this.
+    fn damage_all_but(&mut self, whole: NodeId, voters: &[NodeId]) {
+        let victims = voters.iter().filter(|voter| **voter != whole);
+        let older = Vec::from_iter(victims.map(|id| self.machines[id].after_power_cut()));
+        self.pass(2 * MARKER_WITHIN_US);
+        for node in voters {
+            self.power_cut(*node);
+        }
+        for copy in older {
+            let Some(damage) = self.draw_damage(copy.id, &copy) else { continue };
+            let is_in_newest = files(&self.machines[&copy.id].journal).last() == Some(&damage.file);
+            let is_in_group = damage.harm == Harm::FlippedBit && damage.offset >= HEADER_BYTES;
+            if !is_in_newest || is_in_group {
+                self.inflict(copy.id, &damage);
+            }
         }
     }
 
@@ -410,6 +437,7 @@ impl Trial {
             Trial::DeafLeader => Rare::TrialDeafLeader,
             Trial::OlderCopy => Rare::TrialOlderCopy,
             Trial::LostDisk => Rare::TrialLostDisk,
+            Trial::DamagedMajority => Rare::TrialDamagedMajority,
         }
     }
 }

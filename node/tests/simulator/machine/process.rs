@@ -1,11 +1,12 @@
 //! The running node of a machine: what it receives, does and sends in virtual time.
 
 use bytes::{Bytes, BytesMut};
+use journal::Disk;
 use node::data::{self, clients::ClientId};
 use node::disk::log_writer::Append;
 use node::exchange::Event;
 use node::peers::Remembered;
-use node::snapshot::{Done, Job};
+use node::snapshot::{Done, Job, verify_checksums};
 use node::wire::{Frame, PeerDisks};
 use paxos::{Envelope, Message, NodeId, Now, Position};
 use store::commands::ConnectionState;
@@ -277,6 +278,24 @@ impl Process {
     }
 
     // ---- disk work ----------------------------------------------------------------------------
+
+    /// Reads the large files, and begins their repair if one is damaged. Returns true if all are whole.
+    pub fn scrub(&mut self, snapshots: &dyn Disk) -> bool {
+        if self.snapshots.is_renewing() {
+            return false;
+        }
+        let (reader, mut is_whole) = (self.appender.journal.reader(), true);
+        for (number, _) in reader.segments() {
+            is_whole &= reader.verify(number, &mut drop).is_ok();
+        }
+        for name in self.snapshots.needed_files() {
+            is_whole &= verify_checksums(snapshots, &name, &mut drop).is_ok();
+        }
+        if !is_whole {
+            self.snapshots.renew(&self.node.replica);
+        }
+        is_whole
+    }
 
     /// Returns true if there is a job on a snapshot file.
     pub fn has_file_work(&mut self) -> bool {

@@ -1,0 +1,248 @@
+//! Damage to any file of any node, running or stopped, also of a majority. The nodes must repair it, unless
+//! the design says that they cannot (DESIGN §4, "Repair at the start").
+
+use faulty_disk::FaultyDisk;
+use journal::Disk;
+use paxos::{NodeId, Slot};
+
+use super::MS;
+use super::calm::CALM_US_MAX;
+use super::coverage::Rare;
+use super::machine::{Machine, Process};
+use super::simulation::{Event, Simulation};
+
+const SCRUB_EVERY_US: u64 = 200 * MS;
+
+#[derive(Clone, Debug)]
+pub(super) struct Damage {
+    pub(super) file: String,
+    pub(super) offset: u64,
+    pub(super) harm: Harm,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Harm {
+    FlippedBit,
+    /// 512 bytes become zero, like a write that the disk has lost.
+    Zeroed,
+    Cut,
+    Removed,
+}
+
+/// What a start would make of a damaged disk.
+enum Forecast {
+    Refuses,
+    /// The damage is in the last write, so it looks like the result of a crash. Only the peers notice it.
+    Overlooks,
+    /// The node needs the slots below this one from a peer.
+    Lacks(Slot),
+    Starts,
+}
+
+impl Damage {
+    fn is_in_journal(&self) -> bool {
+        self.file.starts_with("segment-")
+    }
+
+    pub(super) fn apply(&self, machine: &Machine) {
+        let disk = if self.is_in_journal() { &machine.journal } else { &machine.snapshots };
+        let Damage { file, offset, harm } = self;
+        match harm {
+            Harm::FlippedBit => disk.flip(file, *offset, 1 << (offset % 8)),
+            Harm::Zeroed => {
+                let rest = disk.contents(file).len() - *offset as usize;
+                disk.overwrite(file, *offset, &vec![0; rest.min(512)]);
+            }
+            Harm::Cut => disk.truncate(file, *offset),
+            Harm::Removed => disk.lose(file),
+        }
+    }
+}
+
+/// Returns the names of the segments and of the complete snapshots, oldest first.
+pub(super) fn files(disk: &FaultyDisk) -> Vec<String> {
+    let mut names = disk.list().unwrap_or_default();
+    names.retain(|name| {
+        name.starts_with("segment-") || name.starts_with("snapshot-") && !name.ends_with(".part")
+    });
+    names.sort_unstable();
+    names
+}
+
+impl Simulation {
+    /// Damages files of `victim`. In one of three cases, it damages most other nodes too.
+    pub(super) fn damage_disks(&mut self, victim: NodeId) {
+        let hits_more = self.chance.one_in(3);
+        for node in self.ids() {
+            if node == victim || hits_more && !self.chance.one_in(3) {
+                self.damage_disk(node);
+            }
+        }
+    }
+
+    fn damage_disk(&mut self, node: NodeId) {
+        let machine = &self.machines[&node];
+        if machine.process.is_none()
+            || machine.doomed
+            || machine.sync_fails
+            || !self.copies.is_empty()
+        {
+            return;
+        }
+        if !self.chance.one_in(3) {
+            self.power_cut(node);
+        }
+        for _ in 0..*self.chance.pick(&[1, 1, 2, 4]) {
+            self.damage_file(node);
+        }
+        if let Some(nonce) = self.machines[&node].nonce() {
+            let delay_us = self.chance.below(1_000 * MS);
+            self.after(delay_us, Event::Scrub { node, nonce });
+        }
+    }
+
+    fn damage_file(&mut self, node: NodeId) {
+        let copy = self.machines[&node].after_power_cut();
+        let Some(damage) = self.draw_damage(node, &copy) else { return };
+        let is_in_newest = files(&copy.journal).last() == Some(&damage.file);
+        damage.apply(&copy);
+        match self.forecast(copy) {
+            Forecast::Refuses if self.can_be_spoiled(node) => drop(self.spoiled.insert(node)),
+            Forecast::Refuses => return,
+            Forecast::Overlooks if is_in_newest => return,
+            // Most runs should go on, so that their other checks run too.
+            Forecast::Lacks(below) if !self.other_knows(node, below) && !self.chance.one_in(8) => {
+                return;
+            }
+            Forecast::Overlooks | Forecast::Lacks(_) | Forecast::Starts => {}
+        }
+        self.trace(|| format!("{node}: {damage:?}"));
+        self.inflict(node, &damage);
+    }
+
+    pub(super) fn inflict(&mut self, node: NodeId, damage: &Damage) {
+        damage.apply(&self.machines[&node]);
+        self.damaged.insert(node);
+        let configuration = self.checker.configuration();
+        let count = configuration.voters().filter(|id| self.damaged.contains(id)).count();
+        let is_majority = count > 1 && count >= configuration.quorum_size();
+        self.coverage.add(Rare::MajorityDamaged, u64::from(is_majority));
+    }
+
+    /// Chooses one of the synced bytes in `copy`, in a file that the node still has.
+    pub(super) fn draw_damage(&mut self, node: NodeId, copy: &Machine) -> Option<Damage> {
+        let own = &self.machines[&node];
+        let (disk, own) = match self.chance.one_in(3) {
+            true => (&copy.snapshots, &own.snapshots),
+            false => (&copy.journal, &own.journal),
+        };
+        let mut names = files(disk);
+        names.retain(|name| files(own).contains(name));
+        if names.is_empty() {
+            return None;
+        }
+        let file = self.chance.pick(&names).clone();
+        let (bytes, now) = (disk.contents(&file), own.contents(&file));
+        let used =
+            (0..bytes.len()).filter(|at| bytes[*at] != 0 && now.get(*at) == Some(&bytes[*at]));
+        let used = Vec::from_iter(used);
+        if used.is_empty() {
+            return None;
+        }
+        let harms = [Harm::FlippedBit, Harm::FlippedBit, Harm::Zeroed, Harm::Cut, Harm::Removed];
+        Some(Damage {
+            file,
+            offset: *self.chance.pick(&used) as u64,
+            harm: *self.chance.pick(&harms),
+        })
+    }
+
+    fn forecast(&mut self, mut copy: Machine) -> Forecast {
+        if !self.checker.holds_all(copy.id, &copy.journal) {
+            return Forecast::Overlooks;
+        }
+        if copy.start(self.time_us, 1, self.configuration.clone(), None).is_err() {
+            return Forecast::Refuses;
+        }
+        let replica = &copy.process.as_ref().expect("it was just started").node.replica;
+        if replica.lacks_trimmed() {
+            Forecast::Lacks(replica.first_available())
+        } else {
+            Forecast::Starts
+        }
+    }
+
+    fn other_knows(&self, node: NodeId, below: Slot) -> bool {
+        self.whole_members().any(|(id, it)| id != node && it.node.replica.first_unchosen() >= below)
+    }
+
+    fn members_up(&self) -> impl Iterator<Item = (NodeId, &Process)> {
+        self.up().filter(|(id, _)| self.checker.configuration().contains(*id))
+    }
+
+    fn whole_members(&self) -> impl Iterator<Item = (NodeId, &Process)> {
+        self.members_up().filter(|(_, process)| !process.node.replica.lacks_trimmed())
+    }
+
+    /// Counts a start with damaged files. Half of these repairs are interrupted.
+    pub(super) fn repair_begins(&mut self, node: NodeId, nonce: u64) {
+        let lacks = self.process(node).is_some_and(|it| it.node.replica.lacks_trimmed());
+        self.coverage.count(if lacks {
+            Rare::StartedWithLostSlots
+        } else {
+            Rare::StartedWithDamage
+        });
+        if !self.calm && self.chance.one_in(2) {
+            self.coverage.count(Rare::RepairInterrupted);
+            let delay_us = self.chance.below(400 * MS);
+            self.after(delay_us, Event::CutInWrite { node, nonce });
+        }
+    }
+
+    /// Returns true if the node has whole files.
+    pub(super) fn scrub(&mut self, node: NodeId) -> bool {
+        let machine = self.machines.get_mut(&node).expect("a node");
+        let Some(process) = &mut machine.process else { return true };
+        let is_whole = process.scrub(&machine.snapshots);
+        self.coverage.add(Rare::ScrubFoundDamage, u64::from(!is_whole));
+        is_whole
+    }
+
+    /// Waits until the nodes have fetched their lost slots. Returns false if they rightly cannot: too few
+    /// voters are whole, and none of them knows that these slots are chosen.
+    pub(super) fn lost_slots_come_back(&mut self) -> bool {
+        let lacking = |simulation: &Simulation| {
+            let replicas = simulation.members_up().map(|(_, process)| &process.node.replica);
+            replicas.filter(|it| it.lacks_trimmed()).map(|it| it.first_unchosen()).min()
+        };
+        let end_us = self.time_us + CALM_US_MAX;
+        self.run_while(|simulation| simulation.time_us < end_us && lacking(simulation).is_some());
+        let Some(first_lost) = lacking(self) else { return true };
+        let configuration = self.checker.configuration();
+        let voter_count =
+            self.whole_members().filter(|(id, _)| configuration.is_voter(*id)).count();
+        let is_known =
+            self.whole_members().any(|(_, it)| it.node.replica.first_unchosen() > first_lost);
+        if is_known || voter_count >= configuration.quorum_size() {
+            self.fail_with_stand("a node does not get its lost slots back");
+        }
+        self.coverage.count(Rare::SlotsOnNoNode);
+        false
+    }
+
+    /// Scrubs the damaged members until all their files are whole.
+    pub(super) fn expect_repairs(&mut self) {
+        let end_us = self.time_us + CALM_US_MAX;
+        for node in self.damaged.clone() {
+            while !self.is_broken()
+                && self.checker.configuration().contains(node)
+                && !self.scrub(node)
+            {
+                if self.time_us > end_us {
+                    return self.fail_with_stand(&format!("{node} does not repair its files"));
+                }
+                self.pass(SCRUB_EVERY_US);
+            }
+        }
+    }
+}
