@@ -154,6 +154,15 @@ pub enum State {
     Unexpected,
 }
 
+impl ClusterStatus {
+    /// Shows `hint` instead of the advice to start the node `name`, which cannot start.
+    pub fn replace_advice_to_start(&mut self, name: &str, hint: Hint) {
+        if let Some(own) = self.hints.iter_mut().find(|it| it.is_to_start(name)) {
+            *own = hint;
+        }
+    }
+}
+
 impl Health {
     /// Returns the exit code of `paxosctl status`.
     pub fn exit_code(self) -> u8 {

@@ -429,6 +429,12 @@ impl NodeStatus {
         self.users == Some(0) && !self.is_open()
     }
 
+    /// Returns the chosen slots that this node has lost with a damaged file, and must fetch from a peer.
+    pub fn lost_slots(&self) -> Option<std::ops::RangeInclusive<u64>> {
+        let slots = self.chosen_slot.saturating_add(1)..=self.first_kept_slot.saturating_sub(1);
+        (!slots.is_empty()).then_some(slots)
+    }
+
     /// Returns the version and the build, such as `0.1.0+eb9f2c31aabb`.
     pub fn version_and_build(&self) -> String {
         match self.build.as_str() {

@@ -310,6 +310,25 @@ fn risk(setting: &str) -> Option<&'static str> {
     }
 }
 
+const TOO_FEW_CAN_START: &str = "too few voters can start, so none of them can be rebuilt. If their data \
+    is lost or damaged, and you cannot put it back, run `paxosctl stop --all`. Then `paxosctl recover` starts a \
+    new cluster from the rest of all disks";
+
+/// Returns a hint if another start of this node would fail.
+fn cannot_start(name: &str, found: &facts::Facts) -> Option<Hint> {
+    if found.has_lost_data() {
+        return Some(Hint::with_up_or_start(
+            format!("{name} is down, and its data is gone or damaged"),
+            format!(
+                "check that its disk is mounted. Then `paxosctl member rebuild {name}` copies the data \
+                 from the other nodes"
+            ),
+        ));
+    }
+    let refusal = found.crashes.as_ref()?.refusal.as_ref()?;
+    Some(format!("{name} is down, because it has refused its data: {refusal}").into())
+}
+
 /// Reads all nodes at the same time, over HTTP, or through ssh if the HTTP port cannot be reached.
 /// The ssh sessions stay open between two readings.
 pub struct StatusReader {
@@ -354,10 +373,10 @@ impl StatusReader {
             timeout_at(end.into(), self.unfinished(&status.rows))
         );
         let lost = deploy::plan::lost_cluster::advice(self.hosts.len(), &facts);
-        let without_data = Vec::from_iter(
+        let cannot_start = Vec::from_iter(
             self.hosts
                 .iter()
-                .filter(|host| facts.get(&host.id).is_some_and(facts::Facts::has_lost_data)),
+                .filter_map(|host| Some((host, cannot_start(&host.name, facts.get(&host.id)?)?))),
         );
         if let Some(advice) = crashes::mark(&self.logins.inventory, &mut samples, facts) {
             status = health::judge(&samples, &self.expectations);
@@ -372,20 +391,14 @@ impl StatusReader {
             let what = "the inventory has [backup], but no host sends backups";
             status.hints.push(Hint::with_up_or_start(what, "`paxosctl up` sets them up"));
         }
-        for Host { name, .. } in without_data {
-            let own = status
-                .hints
-                .iter_mut()
-                .filter(|it| it.to_string().starts_with(&format!("{name} is down")));
-            for hint in own.filter(|_| status.leader.is_some()) {
-                *hint = Hint::with_up_or_start(
-                    format!("{name} is down, and its data is gone or damaged"),
-                    format!(
-                        "check that its disk is mounted. Then `paxosctl member rebuild {name}` copies the data from the other nodes"
-                    ),
-                );
-            }
+        let voter_count = self.expectations.voters.len();
+        let lacks_quorum = status.leader.is_none()
+            && 2 * cannot_start.iter().filter(|(host, _)| host.role == hosts::Role::Voter).count()
+                >= voter_count;
+        for (Host { name, .. }, hint) in cannot_start {
+            status.replace_advice_to_start(name, hint);
         }
+        let lost = lost.or(lacks_quorum.then(|| TOO_FEW_CAN_START.to_owned()));
         status.hints.extend(changed);
         if let Some(hint) = unfinished.ok().flatten().or(lost.filter(|_| status.leader.is_none())) {
             status.hints.iter_mut().for_each(Hint::remove_up_or_start);

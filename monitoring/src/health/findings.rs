@@ -100,6 +100,18 @@ fn lost_data(status: &NodeStatus) -> Option<Finding> {
 /// PaxosDiskDamaged.
 fn damage(status: &NodeStatus) -> Option<Finding> {
     let (name, scrub) = (&status.name, status.scrub.filter(|_| !status.has_lost_data)?);
+    if let Some(slots) = status.lost_slots() {
+        return Some(Finding {
+            severity: Severity::Unreliable,
+            what: format!(
+                "{name} has lost the slots {} to {} with a damaged file",
+                slots.start(),
+                slots.end()
+            ),
+            needs_up: false,
+            next_step: "it fetches them as soon as it reaches a node that has them".to_owned(),
+        });
+    }
     if scrub.damaged_count > 0 {
         let files = counted(scrub.damaged_count as usize, "damaged file");
         return Some(Finding {

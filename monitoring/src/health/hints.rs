@@ -1,6 +1,7 @@
 //! The hints below the status table: the problems of the cluster and what the operator can do.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use super::findings::{self, Finding, Severity};
 use super::hint::Hint;
@@ -115,9 +116,37 @@ impl View<'_> {
         if read < self.quorum {
             format!("only {read} of {voters} voters {answer}, but {} are needed", self.quorum)
                 .into()
+        } else if let Some(slots) = self.slots_on_no_node() {
+            let start = if read < voters {
+                "start the other nodes, which may have them. Otherwise "
+            } else {
+                ""
+            };
+            format!(
+                "damaged disks have lost the slots {} to {}, and no running node can supply them: \
+                 {start}run `paxosctl stop --all`. Then `paxosctl recover` combines the rest of all disks, \
+                 and says what is really lost. Only if a backup has more, use `paxosctl restore --set-aside FILE`",
+                slots.start(),
+                slots.end()
+            )
+            .into()
         } else {
             format!("{read} of {voters} voters {answer}, but no leader serves requests").into()
         }
+    }
+
+    /// Returns the slots without which no quorum can vote again. Returns `None` while a node can still
+    /// fetch slots from another one.
+    fn slots_on_no_node(&self) -> Option<RangeInclusive<u64>> {
+        let whole = Vec::from_iter(self.members().filter(|status| status.lost_slots().is_none()));
+        let known = whole.iter().map(|status| status.chosen_slot).max().unwrap_or(0);
+        let lost = Vec::from_iter(self.members().filter_map(NodeStatus::lost_slots));
+        let voter_count = whole.iter().filter(|it| self.configuration.is_voter(it.id)).count();
+        if voter_count >= self.quorum || lost.iter().any(|slots| *slots.start() <= known) {
+            return None;
+        }
+        let first = lost.iter().map(|slots| *slots.start()).min()?;
+        Some(first..=lost.iter().map(|slots| *slots.end()).max()?)
     }
 
     /// Returns one hint for each member that runs with an old copy of its data folder.
@@ -129,8 +158,8 @@ impl View<'_> {
             format!(
                 "the other nodes refuse {name}, because its data folder is an older copy: it lacks \
                  votes that {name} has given. If the newest data folder still exists, stop the node \
-                 (`paxosctl stop -n {name}`) and put that folder back. If it is lost, add a new host \
-                 to the inventory and run `paxosctl member replace {name} NEW`"
+                 (`paxosctl stop -n {name}`) and put that folder back. If it is lost or damaged, run \
+                 `paxosctl member rebuild {name}`"
             )
         };
         copies.into_iter().map(hint).collect()
@@ -257,12 +286,7 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
         (State::NonMember, _) => return None,
         // The finding has a hint of its own.
         (_, Ok(reading)) if findings::unreliable(&reading.status).is_some() => return None,
-        (State::Down, _) => Hint::with_up_or_start(
-            format!("{name} is down ({reason})"),
-            format!(
-                "`paxosctl logs -n {name}` shows why, `paxosctl start -n {name}` starts it again"
-            ),
-        ),
+        (State::Down, _) => Hint::down(name, reason),
         (State::Unreachable, _) => Hint::from(format!(
             "the host of {name} answers neither HTTP nor ssh ({reason}): check its power and its \
              network; `paxosctl check -n {name}` tries again"
