@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 
+/// The place of the first records in a segment of the journal. [`Fault::DamagedDisk`] changes this byte.
+pub const FIRST_GROUP_OFFSET: u64 = 4096;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     KillLeader,
@@ -27,6 +30,7 @@ pub enum Fault {
     FullAll,
     SlowLeader,
     SlowFollower,
+    DamagedDisk,
     Clock,
     Transfer,
     Grow,
@@ -36,7 +40,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    pub const ALL: [Fault; 24] = [
+    pub const ALL: [Fault; 25] = [
         Fault::KillLeader,
         Fault::KillFollower,
         Fault::KillAll,
@@ -55,6 +59,7 @@ impl Fault {
         Fault::FullAll,
         Fault::SlowLeader,
         Fault::SlowFollower,
+        Fault::DamagedDisk,
         Fault::Clock,
         Fault::Transfer,
         Fault::Grow,

@@ -47,7 +47,7 @@ use watch::Watch;
 /// The options of `run` for fault injection.
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// Kill, freeze and cut off nodes, and slow down their disks, while the clients write and read.
+    /// Kill, freeze and cut off nodes, and slow down or damage their disks, while the clients write and read.
     /// At the end, write a report. Needs no root.
     #[arg(long, conflicts_with_all = ["keep", "steady"])]
     pub chaos: bool,

@@ -11,7 +11,9 @@ use redis_client::{Client, Target};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Its first faults kill, freeze and cut off the leader, which the gateway uses. Then all nodes are killed.
-const SEED_FOR_GATEWAY: &str = "28336";
+const SEED_FOR_GATEWAY: &str = "29499";
+/// Its first faults damage disks, and freeze a follower.
+const SEED_FOR_FREEZE: &str = "216";
 
 /// Returns the report that the last line of the output names. Checks that it needs no other file.
 fn report(out: &str) -> String {
@@ -74,7 +76,7 @@ fn chaos_run_explains_the_harm_of_a_broken_rule() {
 #[tokio::test]
 async fn chaos_run_explains_a_lost_write() {
     let (dir, port) = (tempfile::tempdir().unwrap(), free_base_port());
-    let mut child = start(&args(dir.path(), port, &["--chaos", "--seed", "7"]));
+    let mut child = start(&args(dir.path(), port, &["--chaos", "--seed", SEED_FOR_FREEZE]));
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
     let mut out = lines_until(&mut stdout, "freezing ");
     let mut client = Client::new(Target::open(vec![format!("127.0.0.1:{port}")]), 0);
@@ -113,7 +115,8 @@ async fn chaos_run_fails_if_clients_behind_the_gateway_are_closed() {
 #[test]
 fn interrupted_chaos_run_leaves_a_report_and_no_frozen_node() {
     let dir = tempfile::tempdir().unwrap();
-    let mut child = start(&args(dir.path(), free_base_port(), &["--chaos", "--seed", "7"]));
+    let mut child =
+        start(&args(dir.path(), free_base_port(), &["--chaos", "--seed", SEED_FOR_FREEZE]));
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
     let mut out = lines_until(&mut stdout, "freezing ");
     kill_process(Pid::from_raw(child.id() as i32).unwrap(), Signal::INT).unwrap();

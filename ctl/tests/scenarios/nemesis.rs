@@ -17,7 +17,7 @@
 //! `NEMESIS_NODE` names another program for the nodes.
 //!
 //! Some faults are tested only in the simulators, because this test cannot cause them: power loss,
-//! damaged disks, and clocks that run at different rates. If this test kills all nodes, the kernel
+//! and clocks that run at different rates. If this test kills all nodes, the kernel
 //! still writes their files to disk; after a power loss it would not. The nodes shift their wall
 //! clock themselves (`admin chaos`), because a namespace has no wall clock of its own.
 

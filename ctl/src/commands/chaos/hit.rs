@@ -1,10 +1,14 @@
 //! Injects one fault into the nodes of a local cluster, and ends it.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::{fs, io};
 
-use ctl::faults::{Fault, topology};
+use ctl::faults::{FIRST_GROUP_OFFSET, Fault, topology};
 
 use super::report::Harm;
+use crate::common::file_error;
 use crate::error::Result;
 use crate::local::LocalCluster;
 
@@ -37,12 +41,14 @@ impl Hit {
             Fault::KillLeader | Fault::KillFollower | Fault::KillAll => Harm::Killed,
             Fault::PauseLeader | Fault::PauseFollower => Harm::Frozen,
             Fault::SlowLeader | Fault::SlowFollower => Harm::SlowDisk,
+            Fault::DamagedDisk => Harm::DamagedDisk,
             _ => Harm::CutOff,
         };
         let nodes = match fault {
             Fault::KillAll => all.to_vec(),
             Fault::KillLeader | Fault::PauseLeader | Fault::SlowLeader => vec![leader],
             Fault::KillFollower | Fault::PauseFollower | Fault::SlowFollower => vec![all[1]],
+            Fault::DamagedDisk => all[..=minority].to_vec(),
             Fault::LeaderInMinority => all[..minority].to_vec(),
             Fault::LeaderInMajority => all[all.len() - minority..].to_vec(),
             Fault::Bridge => all[..all.len() - 1].to_vec(),
@@ -68,6 +74,10 @@ impl Hit {
                     let disk = format!("admin chaos disk {SLOWER_MS} {SECONDS_MAX}");
                     cluster.node(*id).command(&disk)?;
                 }
+                Harm::DamagedDisk => {
+                    let folder = cluster.node(*id).data_dir().join("journal");
+                    damage_journal(&folder).map_err(file_error("damage a file in", &folder))?;
+                }
             }
         }
         for (to, from) in &self.deaf {
@@ -85,6 +95,7 @@ impl Hit {
                 Harm::Frozen => cluster.node(*id).resume(),
                 Harm::CutOff => {}
                 Harm::SlowDisk => drop(cluster.node(*id).command("admin chaos heal")?),
+                Harm::DamagedDisk => drop(cluster.node(*id).command("admin scrub")?),
             }
         }
         for id in self.deaf.keys() {
@@ -92,6 +103,21 @@ impl Hit {
         }
         Ok(())
     }
+}
+
+/// Changes a byte in the first group of the oldest segment. The next start would need this group.
+fn damage_journal(folder: &Path) -> io::Result<()> {
+    let names = fs::read_dir(folder)?.flatten().map(|entry| entry.file_name());
+    let oldest = names.filter(|name| name.to_string_lossy().starts_with("segment-")).min();
+    let path = folder.join(oldest.ok_or(io::ErrorKind::NotFound)?);
+    let file = match fs::File::options().read(true).write(true).open(path) {
+        // The node has just trimmed its log.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return damage_journal(folder),
+        file => file?,
+    };
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, FIRST_GROUP_OFFSET)?;
+    file.write_all_at(&[byte[0].wrapping_add(1)], FIRST_GROUP_OFFSET)
 }
 
 /// Returns what happens now, and the same in the past tense.
@@ -120,6 +146,10 @@ fn describe(fault: Fault, harm: Harm, leader: u32, nodes: &[u32]) -> (String, St
         (_, Harm::CutOff) => (
             format!("cutting off {who} from the other nodes"),
             format!("{who} {were} cut off from the other nodes"),
+        ),
+        (_, Harm::DamagedDisk) => (
+            format!("damaging the journals of {object}"),
+            format!("{who} ran with damaged journals"),
         ),
         (_, Harm::SlowDisk) => {
             (format!("slowing down the disk of {object}"), format!("{who} had a slow disk"))

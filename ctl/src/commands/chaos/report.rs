@@ -13,10 +13,12 @@ pub enum Harm {
     Frozen,
     CutOff,
     SlowDisk,
+    DamagedDisk,
 }
 
 impl Harm {
-    const ALL: [Harm; 4] = [Harm::Killed, Harm::Frozen, Harm::CutOff, Harm::SlowDisk];
+    const ALL: [Harm; 5] =
+        [Harm::Killed, Harm::Frozen, Harm::CutOff, Harm::SlowDisk, Harm::DamagedDisk];
 
     /// The words of the legend. They complete "this node was …".
     pub fn words(self) -> &'static str {
@@ -25,6 +27,7 @@ impl Harm {
             Harm::Frozen => "frozen",
             Harm::CutOff => "cut off",
             Harm::SlowDisk => "given a slow disk",
+            Harm::DamagedDisk => "given a damaged disk",
         }
     }
 
@@ -35,6 +38,7 @@ impl Harm {
             Harm::Frozen => "frozen",
             Harm::CutOff => "cut",
             Harm::SlowDisk => "slow",
+            Harm::DamagedDisk => "damaged",
         }
     }
 }

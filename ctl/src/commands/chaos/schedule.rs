@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 /// The faults that need neither root nor several hosts.
-const FAULTS: [Fault; 10] = [
+const FAULTS: [Fault; 11] = [
     Fault::KillLeader,
     Fault::KillFollower,
     Fault::KillAll,
@@ -18,6 +18,7 @@ const FAULTS: [Fault; 10] = [
     Fault::Bridge,
     Fault::SlowLeader,
     Fault::SlowFollower,
+    Fault::DamagedDisk,
 ];
 const FIRST_AFTER: Duration = Duration::from_millis(1_500);
 /// Time from the beginning of one fault to the beginning of the next one, in ms.

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use ctl::faults::{Fault, topology};
+use ctl::faults::{FIRST_GROUP_OFFSET, Fault, topology};
 use rand::Rng;
 use redis_client::{Client, CommandResult};
 use rustix::process::{Pid, Signal, kill_process};
@@ -126,6 +126,7 @@ impl Fleet {
     fn begin(&mut self, fault: Fault) -> (Vec<Fault>, Active, Vec<Evidence>) {
         match fault {
             Fault::Transfer => (vec![fault], Active::Over, self.transfer()),
+            Fault::DamagedDisk => (vec![fault], Active::Over, self.damage_journal()),
             Fault::Grow | Fault::Shrink | Fault::RemoveLeader | Fault::Replace => {
                 let (done, evidence) = self.change_members(fault);
                 (done, Active::Over, evidence)
@@ -202,6 +203,37 @@ impl Fleet {
         let evidence = format!("{nodes:?}: processes {processes:?} are gone, connections refused");
         self.running.retain(|node| !nodes.contains(node));
         (Active::Killed(nodes), vec![Evidence::of(acted, evidence)])
+    }
+
+    /// Kills a voter, changes a byte of its oldest segment, and starts it again. It must repair the file.
+    fn damage_journal(&mut self) -> Vec<Evidence> {
+        let (leader, others) = self.leader_and_voters();
+        let node = if self.rng.random_bool(0.5) { leader } else { others[0] };
+        // A node with only new records would rightly need an operator.
+        let (host, folder) = (self.all[&node].host.clone(), self.all[&node].data_dir());
+        let oldest = format!("ls {folder}/journal/segment-* | head -n 1");
+        self.eventually("a marker", || self.wait_for_marker(node));
+        let (killed, mut evidence) = self.kill(vec![node]);
+        let change =
+            format!("printf X | dd bs=1 seek={FIRST_GROUP_OFFSET} conv=notrunc of=$({oldest})");
+        self.shell(&host, &change);
+        evidence.extend(self.end(killed));
+        let repaired =
+            within(SOON, || self.statuses().get(&node)?.scrub.filter(|it| it.repaired_count > 0));
+        evidence
+            .push(Evidence::of(repaired.is_some(), format!("n{node} has repaired its journal")));
+        evidence
+    }
+
+    /// Waits until the node has written a marker, and has recorded that the slots before it are chosen.
+    fn wait_for_marker(&self, node: u32) -> Option<()> {
+        let chosen = || Some(self.statuses().get(&node)?.chosen_slot);
+        for pause_ms in [1_200, 400, 400] {
+            let before = chosen()?;
+            std::thread::sleep(Duration::from_millis(pause_ms));
+            within(SOON, || chosen().filter(|slot| *slot > before))?;
+        }
+        Some(())
     }
 
     fn pause(&mut self, node: u32) -> (Active, Vec<Evidence>) {
