@@ -22,6 +22,7 @@ mod plot;
 mod queues;
 mod report;
 mod rows;
+mod scrub;
 pub(crate) mod servers;
 mod session;
 mod summary;

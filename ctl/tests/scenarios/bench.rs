@@ -173,6 +173,15 @@ fn commands_on_collections_are_compared_with_redis() {
     }
 }
 
+/// This also runs the daily scrub, with its pauses.
+#[test]
+fn scrub_is_measured_beside_a_load_without_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let report = json(&bench(&path(), dir.path(), "scrub", &["--duration=20ms", "--rounds=1"]));
+    let rows = report["scrub"].as_array().unwrap();
+    assert!(rows.len() == 2 && number(&rows[1]["megabytes"]) > 10.0, "{report}");
+}
+
 #[test]
 fn queues_and_messages_are_measured() {
     let dir = tempfile::tempdir().unwrap();

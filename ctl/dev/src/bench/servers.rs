@@ -138,6 +138,39 @@ impl Running {
         }
     }
 
+    /// Lets the leader of a Paxos cluster begin its daily scrub, awaits `work`, and lets it finish the scrub
+    /// at full speed. Also returns the size of its journal and snapshots.
+    pub(super) async fn during_scrub<T>(
+        &self,
+        work: impl Future<Output = T>,
+    ) -> speed::Result<(T, u64)> {
+        let (cluster, leader) = self.paxos.as_ref().ok_or("only a Paxos cluster has a scrub")?;
+        let node = &cluster.nodes[*leader as usize - 1];
+        let ask = |words| node.command(words).map_err(|error| error.to_string());
+        ask("admin scrub slowly")?;
+        let result = work.await;
+        let answer: serde_json::Value = serde_json::from_str(&ask("admin scrub")?)?;
+        while node
+            .status()
+            .await
+            .and_then(|it| it.scrub)
+            .ok_or("the leader has ended")?
+            .finished_count
+            < answer["finished_count"].as_u64().unwrap_or(0)
+        {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        let mut file_bytes = 0;
+        for (folder, prefix) in [("journal", "segment-"), ("snapshots", "snapshot-")] {
+            for file in std::fs::read_dir(node.data_dir().join(folder))?.flatten() {
+                if file.file_name().to_string_lossy().starts_with(prefix) {
+                    file_bytes += file.metadata().map_or(0, |it| it.len());
+                }
+            }
+        }
+        Ok((result, file_bytes))
+    }
+
     /// Returns the number of disk syncs of the leader. Only a Paxos cluster says it.
     pub(super) async fn sync_count(&self) -> Option<f64> {
         let (cluster, leader) = self.paxos.as_ref()?;

@@ -40,6 +40,8 @@ pub(super) enum Work {
     Reset,
     /// Writes the keys with these numbers. etcd ignores this, because it would take too long.
     Fill(Range<u32>),
+    /// Writes each key of this workload once.
+    FillWith(Workload),
     /// See [`Running::set_distance`].
     Distance(Duration),
     Pause(Duration),
@@ -53,6 +55,12 @@ pub(super) enum Work {
     /// A load from the end of one snapshot to the end of another, for at least this time. So the result
     /// has the true share of snapshots.
     Cycles(Workload, Duration),
+    /// A load during the daily scrub of the leader. Its `x` is the size of the leader's files in bytes.
+    Scrubbing {
+        label: &'static str,
+        workload: Workload,
+        lasts: Duration,
+    },
     /// Measures each command on collections with this number of elements.
     Commands(usize),
     Queue(Scenario, Duration),
@@ -176,6 +184,9 @@ async fn run(
         Work::Fill(keys) => {
             on_own_thread(move || clients.fill(Workload::PIPELINED, keys, &false.into())).await?
         }
+        Work::FillWith(workload) => {
+            on_own_thread(move || clients.fill(workload, 0..workload.keys, &false.into())).await?
+        }
         Work::Distance(round_trip) => running.set_distance(round_trip),
         Work::Pause(time) => tokio::time::sleep(time).await,
         Work::Load { label, x, workload, lasts } => {
@@ -186,6 +197,11 @@ async fn run(
             measure_until_snapshot(name, server, running, workload, Duration::ZERO).await?;
             let load = measure_until_snapshot(name, server, running, workload, lasts).await?;
             results.loads.push(Load { x: workload.keys.into(), ..load });
+        }
+        Work::Scrubbing { label, workload, lasts } => {
+            let load = measure(name, server, running, None, workload, lasts.into());
+            let (load, file_bytes) = running.during_scrub(load).await?;
+            results.loads.push(Load { label, x: file_bytes as f64, ..load? });
         }
         Work::Commands(size) => {
             let owner = running.owner();

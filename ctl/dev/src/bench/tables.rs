@@ -13,7 +13,7 @@ use super::servers::Product::{Baseline, Paxos};
 use super::servers::{BASELINE, ETCD, GATEWAY, PAXOS, REDIS, REPLICATED, SYNCED, Server, VALKEY};
 use super::session::{Load, Results, Session, Step, Work, distinct};
 use super::summary::{Summary, ratio};
-use super::{gateway, large, queues};
+use super::{gateway, large, queues, scrub};
 
 /// The standard workloads, without their names.
 const STANDARD: &[Workload] = &{
@@ -91,6 +91,7 @@ pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
     sessions.extend(gateway::sessions(lasts, rounds));
     sessions.extend(queues::sessions(lasts));
     sessions.extend(large::sessions(lasts));
+    sessions.push(scrub::session(lasts, rounds));
     for server in [PAXOS, BASELINE, REDIS] {
         // A new node first creates its journal files, and slows down its heartbeats after five seconds.
         let idle =
@@ -121,6 +122,7 @@ pub(super) fn of(results: &Results) -> Vec<Table> {
         queues::table(results),
         large::collections(results),
         large::keys(results),
+        scrub::table(results),
         costs(results),
     ];
     tables.into_iter().filter(|table| !table.rows.is_empty()).collect()

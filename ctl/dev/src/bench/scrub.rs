@@ -1,0 +1,65 @@
+//! The table of `bench` that shows what the daily scrub costs the clients.
+
+use std::time::Duration;
+
+use monitoring::format::grouped;
+use proof::speed::Workload;
+use serde_json::json;
+
+use super::rows::{Row, Table};
+use super::servers::PAXOS;
+use super::session::{Results, Session, Step, Work};
+use super::summary::Summary;
+
+const NAME: &str = "scrub";
+const WITHOUT: &str = "no scrub";
+const WITH: &str = "daily scrub";
+const VALUE_BYTES: usize = 4_000;
+/// The journal and the snapshots of this many values have about 2 GB.
+const KEYS: f64 = 260_000.0;
+
+/// A short trial of the benchmark has less data.
+pub(super) fn session(lasts: Duration, rounds: u16) -> Session {
+    let keys = (KEYS * (lasts.as_secs_f64() / 2.0).clamp(0.01, 1.0)) as u32;
+    // The loads use the first keys, so they replace little of the data.
+    let filling = Workload { value_bytes: VALUE_BYTES, keys, ..Workload::PIPELINED };
+    let workload = Workload { keys: 1_000, ..Workload::MANY_CLIENTS };
+    let mut work = vec![Work::FillWith(filling), Work::Pause(5 * lasts)];
+    for _ in 0..rounds {
+        work.extend([
+            Work::Load { label: WITHOUT, x: 0.0, workload, lasts },
+            Work::Scrubbing { label: WITH, workload, lasts },
+        ]);
+    }
+    Session {
+        server: PAXOS,
+        steps: work.into_iter().map(|work| Step { name: NAME, work }).collect(),
+    }
+}
+
+pub(super) fn table(results: &Results) -> Table {
+    let mut rows = Vec::new();
+    let all = || results.loads.iter().filter(|it| it.name == NAME);
+    let megabytes = all().map(|it| it.x / 1e6).fold(0.0, f64::max);
+    for label in [WITHOUT, WITH] {
+        let loads = || all().filter(|it| it.label == label);
+        let thousands = Summary::of(loads().map(|it| it.per_second / 1e3));
+        let Some((thousands, p99_ms)) = thousands.zip(Summary::of(loads().map(|it| it.p99_ms)))
+        else {
+            continue;
+        };
+        rows.push(Row {
+            json: json!({ "name": label, "megabytes": megabytes, "thousands_per_second": thousands, "p99_ms": p99_ms }),
+            cells: vec![label.into(), grouped(megabytes as u64), thousands.with_range(), p99_ms.with_range()],
+        });
+    }
+    Table {
+        key: "scrub",
+        title: "A scrub at the leader",
+        head: &["leader", "MB of files", "1 000 writes/s", "p99 ms"],
+        legend: &[
+            "64 clients write, alternately without and during a scrub. Median and range of the rounds.",
+        ],
+        rows,
+    }
+}
