@@ -100,26 +100,19 @@ async fn failed_sync_ends_the_process_and_is_never_retried_pitfall_2() {
     assert_no_lost_writes(finished, &cluster.target()).await;
 }
 
-/// PITFALLS 3, 61: a byte of the journal changes after it was synced. The node must not start and
-/// must change no file. Its message must name the file, the position of the damage, and the command
+/// PITFALLS 3, 61: a byte of the journal changes after it was synced, and no whole marker follows. The
+/// node must not start and must change no file. Its message must name the file, the position of the damage, and the command
 /// that rebuilds the node from its peers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damaged_journal_is_refused_with_its_offset_and_a_solution() {
     let mut cluster = start(3, |_| ()).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let victim = leader % 3 + 1;
-    // Without the third node, the victim syncs each write. A slow victim could otherwise put them all
-    // into its last group, where damage looks like an unfinished write.
-    let third = victim % 3 + 1;
-    cluster.node(third).kill();
     let mut client = Client::new(cluster.target(), 0);
-    for number in 0..50_u32 {
-        let key = number.to_string();
-        call(&mut client, &[b"SET", key.as_bytes(), &[b'v'; 500]]).await;
-    }
-    cluster.node(third).start().unwrap();
+    call(&mut client, &[b"SET", b"k", b"v"]).await;
     cluster.wait_until_caught_up(SOON).await.unwrap();
-    cluster.node(victim).kill();
+    cluster.node(victim).terminate();
+    until("the stop of the node", async || cluster.node(victim).has_ended()).await;
     let (segment, offset) = rot(&cluster.node(victim).data_dir().join("journal"));
     let rotten = fs::read(&segment).unwrap();
 
@@ -178,7 +171,7 @@ async fn others_serve(cluster: &mut TestCluster, client: &mut Client) {
     .await;
 }
 
-/// Damages the journal: flips a bit in the middle of the data in its fullest file. Returns the path
+/// Damages the journal: flips a bit in the last marker of its fullest file. Returns the path
 /// of this file and the position of the bit.
 fn rot(journal: &Path) -> (PathBuf, u64) {
     let files = fs::read_dir(journal).unwrap().map(|entry| entry.unwrap().path());
@@ -188,7 +181,9 @@ fn rot(journal: &Path) -> (PathBuf, u64) {
     };
     let segment = files.filter(|path| path.is_file()).max_by_key(written).expect("a segment");
     let mut bytes = fs::read(&segment).unwrap();
-    let offset = written(&segment) / 2;
+    // A stopping node writes a marker, a seal, and an echo of this seal.
+    let mut groups = (0..written(&segment)).rev().filter(|at| bytes[*at..].starts_with(b"GRP1"));
+    let offset = groups.nth(2).expect("a marker") + 60;
     bytes[offset] ^= 1;
     fs::write(&segment, bytes).unwrap();
     (segment, offset as u64)

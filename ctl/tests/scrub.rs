@@ -1,11 +1,12 @@
-//! Running nodes find and repair damage to any of their files, while clients use a gateway.
+//! Nodes find and repair damage to any of their files, while clients use a gateway.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use ctl::local::LocalGateway;
+use ctl::local::{LocalGateway, last_lines};
 use proof::check::{Limits, Verdict};
 use proof::load::{Load, Spec};
 use rand::rngs::SmallRng;
@@ -34,11 +35,12 @@ fn files(data_dir: &Path, kind: &str) -> Vec<PathBuf> {
     all.filter(|path| is_of_kind(path.to_str().unwrap())).collect()
 }
 
-fn spoil(path: &Path, harm: &str, random: &mut SmallRng) {
+/// Harms a byte within the first `percent` of the content.
+fn spoil(path: &Path, harm: &str, percent: usize, random: &mut SmallRng) {
     let bytes = fs::read(path).unwrap();
-    // Zeroes may be padding. The end of a segment may be written right now.
-    let used = Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at] != 0));
-    let at = *used[..used.len() / 2].choose(random).unwrap();
+    // Zeroes may be padding. A reused segment has old bytes behind its content, which no start reads.
+    let used = Vec::from_iter((0..content_len(&bytes)).filter(|at| bytes[*at] != 0));
+    let at = *used[..(used.len() * percent).div_ceil(100)].choose(random).unwrap();
     let file = fs::File::options().write(true).open(path).unwrap();
     match harm {
         "changed" => file.write_all_at(&[!bytes[at]], at as u64).unwrap(),
@@ -47,68 +49,185 @@ fn spoil(path: &Path, harm: &str, random: &mut SmallRng) {
     }
 }
 
-/// Returns the number of files that the node has repaired.
-async fn scrub(cluster: &mut TestCluster, id: u32) -> u64 {
-    let before = status_of(cluster, id).await.scrub.unwrap();
-    cluster.node(id).command("admin scrub").unwrap();
-    let mut now = before;
-    until("the files are whole", async || {
-        now = status_of(cluster, id).await.scrub.unwrap();
-        now.finished_count > before.finished_count && now.damaged_count == 0
-    })
-    .await;
-    now.repaired_count - before.repaired_count
+/// For a segment, returns the end of the groups with its number (`journal/src/frame.rs`).
+fn content_len(file: &[u8]) -> usize {
+    if !file.starts_with(b"JOURNAL") {
+        return file.len();
+    }
+    let mut end = 4096;
+    while file.get(end + 16..end + 24) == Some(&file[16..24]) {
+        let body_bytes = u32::from_le_bytes(file[end + 8..end + 12].try_into().unwrap());
+        end += 48 + (body_bytes as usize).next_multiple_of(8);
+    }
+    end
 }
 
-/// Each round harms each kind of file of one node in each way. Then all nodes must start from their disks.
-async fn damages_are_repaired(round_count: u32) {
-    let mut random = SmallRng::seed_from_u64(round_count.into());
-    let mut cluster = start(3, |spec| spec.behaviour.segment_bytes = 4 << 20).await;
-    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
-    let options = gateway::Options::new(cluster.client_addresses(), ([127, 0, 0, 1], 0).into());
-    let gateway = LocalGateway::start(options).unwrap();
-    let load = Load::start(Spec::new(gateway.target(), 2));
-    wait_for_writes(&load, 50).await;
-    assert_eq!(scrub(&mut cluster, leader).await, 0);
-    let mut counts = BTreeMap::new();
-    for _ in 0..round_count {
-        for harm in HARMS {
-            let id = random.random_range(1..=3);
-            for kind in KINDS {
-                let path = files(&cluster.node(id).data_dir(), kind)
-                    .choose(&mut random)
-                    .expect(kind)
-                    .clone();
-                spoil(&path, harm, &mut random);
-                assert_eq!(scrub(&mut cluster, id).await, 1, "{} was {harm}", path.display());
-                *counts.entry(kind).or_insert(0) += 1;
-                wait_for_writes(&load, 20).await;
-            }
+fn copy_folder(from: &Path, to: &Path) {
+    let _ = fs::remove_dir_all(to);
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
+/// Three nodes under a checked load through a gateway.
+struct Trial {
+    cluster: TestCluster,
+    load: Load,
+    _gateway: LocalGateway,
+    random: SmallRng,
+    /// How often a kind of file had an outcome.
+    counts: BTreeMap<(&'static str, &'static str), u32>,
+}
+
+impl Trial {
+    async fn start(seed: u64) -> Trial {
+        let mut cluster = start(3, |spec| spec.behaviour.segment_bytes = 2 << 20).await;
+        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        let options = gateway::Options::new(cluster.client_addresses(), ([127, 0, 0, 1], 0).into());
+        let gateway = LocalGateway::start(gateway::Options { hold: SOON, ..options }).unwrap();
+        let load = Load::start(Spec::new(gateway.target(), 2));
+        wait_for_writes(&load, 50).await;
+        let random = SmallRng::seed_from_u64(seed);
+        let mut trial = Trial { cluster, load, _gateway: gateway, random, counts: BTreeMap::new() };
+        assert_eq!(trial.scrub(leader).await, 0);
+        trial
+    }
+
+    /// Returns the number of files that the node has repaired since its start.
+    async fn scrub(&mut self, id: u32) -> u64 {
+        let answer = self.cluster.node(id).command("admin scrub").unwrap();
+        let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
+        let mut repaired_count = 0;
+        until("the files are whole", async || {
+            let now = status_of(&self.cluster, id).await.scrub.unwrap();
+            repaired_count = now.repaired_count;
+            Some(now.finished_count) >= answer["finished_count"].as_u64() && now.damaged_count == 0
+        })
+        .await;
+        repaired_count
+    }
+
+    /// A node without a snapshot gets its journal damaged instead.
+    fn choose_file(&mut self, id: u32, kind: &'static str) -> (&'static str, PathBuf) {
+        match files(&self.cluster.node(id).data_dir(), kind).choose(&mut self.random) {
+            Some(path) => (kind, path.clone()),
+            None => self.choose_file(id, KINDS[0]),
         }
     }
-    let mut finished = load.stop().await;
-    let total = finished.stats.total();
-    assert_eq!((total.failed, total.unknown), (0, 0), "{:?}", total.words);
-    for id in 1..=3 {
-        cluster.node(id).kill();
+
+    async fn damage_running(&mut self, id: u32, kind: &'static str, harm: &str) {
+        let before = self.scrub(id).await;
+        let (kind, path) = self.choose_file(id, kind);
+        // The end of a segment may not be synced yet.
+        spoil(&path, harm, 50, &mut self.random);
+        assert_eq!(self.scrub(id).await, before + 1, "{} was {harm}", path.display());
+        *self.counts.entry(("running, repaired", kind)).or_default() += 1;
+        wait_for_writes(&self.load, 20).await;
     }
-    for id in 1..=3 {
-        cluster.node(id).start().unwrap();
+
+    /// If the node needs a rebuild, it gets its whole files back. `scenarios/damaged_disks.rs` rebuilds nodes.
+    async fn damage_stopped(&mut self, id: u32, kind: &'static str, harm: &str, is_killed: bool) {
+        let node = self.cluster.node(id);
+        if is_killed {
+            node.kill()
+        } else {
+            node.terminate()
+        }
+        until("the end of the node", async || self.cluster.node(id).has_ended()).await;
+        let data_dir = self.cluster.node(id).data_dir();
+        let copy = data_dir.with_extension("whole");
+        copy_folder(&data_dir, &copy);
+        let (kind, path) = self.choose_file(id, kind);
+        spoil(&path, harm, 100, &mut self.random);
+        let needs_rebuild = self.start_damaged(id).await;
+        if needs_rebuild {
+            self.cluster.node(id).kill();
+            copy_folder(&copy, &data_dir);
+            self.cluster.node(id).start().unwrap();
+        }
+        self.cluster.wait_until_close(SOON, 100).await.unwrap();
+        self.scrub(id).await;
+        let outcome = if needs_rebuild { "stopped, needs rebuild" } else { "stopped, repaired" };
+        *self.counts.entry((outcome, kind)).or_default() += 1;
+        wait_for_writes(&self.load, 20).await;
     }
-    cluster.wait_until_caught_up(SOON).await.unwrap();
-    let proof = finished.verify(&cluster.target(), SOON, Limits::default()).await;
-    assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
-    crate::show(&format!("repaired during {} writes: {counts:?}", total.writes_ok));
+
+    /// Returns false when the node serves, and true when it or its peers say that it needs a rebuild.
+    async fn start_damaged(&mut self, id: u32) -> bool {
+        let node = self.cluster.node(id);
+        node.start().unwrap();
+        let mut needs_rebuild = true;
+        until("a verdict on the disk", async || {
+            if node.has_ended() {
+                let said = last_lines(&node.log_path(), 6);
+                let code = node.exit_status().and_then(|status| status.code());
+                assert!(
+                    matches!(code, Some(4 | 74)) && said.contains("member rebuild"),
+                    "{code:?}: {said}"
+                );
+                return true;
+            }
+            let Some(status) = node.status().await else { return false };
+            needs_rebuild = status.refused.iter().any(|refused| refused.older_copy.is_some());
+            needs_rebuild || status.cannot_serve.is_none() && status.leader.is_some()
+        })
+        .await;
+        needs_rebuild
+    }
+
+    /// No client has noticed anything, and all nodes start from their disks.
+    async fn finish(self) {
+        let Trial { mut cluster, load, counts, .. } = self;
+        let mut finished = load.stop().await;
+        let total = finished.stats.total();
+        assert_eq!((total.failed, total.unknown), (0, 0), "{:?}", total.words);
+        for id in 1..=3 {
+            cluster.node(id).kill();
+        }
+        for id in 1..=3 {
+            cluster.node(id).start().unwrap();
+        }
+        cluster.wait_until_caught_up(SOON).await.unwrap();
+        let proof = finished.verify(&cluster.target(), SOON, Limits::default()).await;
+        assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
+        crate::show(&format!("during {} writes: {counts:#?}", total.writes_ok));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn running_node_repairs_each_file() {
-    damages_are_repaired(1).await;
+async fn each_file_is_repaired_or_needs_a_rebuild() {
+    let mut trial = Trial::start(1).await;
+    for (id, harm) in (1..).zip(HARMS) {
+        for kind in KINDS {
+            trial.damage_running(id, kind, harm).await;
+        }
+    }
+    let before = trial.scrub(1).await;
+    fs::remove_dir_all(trial.cluster.node(1).data_dir().join("snapshots")).unwrap();
+    assert_eq!(trial.scrub(1).await, before + 2, "the folder of the snapshots was removed");
+    for (number, kind) in (0..).zip(KINDS) {
+        trial
+            .damage_stopped(1 + number % 3, kind, HARMS[number as usize % 3], number % 2 == 1)
+            .await;
+    }
+    trial.finish().await;
 }
 
 mod long_runs {
+    use super::*;
+
+    /// Two of three damages hit the journal or a snapshot, because these have nearly all bytes.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn running_nodes_repair_a_hundred_damages() {
-        super::damages_are_repaired(6).await;
+    async fn two_hundred_random_damages_stay_unnoticed() {
+        let mut trial = Trial::start(2).await;
+        for number in 0..200 {
+            let random = &mut trial.random;
+            let kinds = if random.random_bool(0.5) { &KINDS[..2] } else { &KINDS[..] };
+            let (kind, harm) = (*kinds.choose(random).unwrap(), *HARMS.choose(random).unwrap());
+            let (id, is_killed) = (random.random_range(1..=3), random.random_bool(0.5));
+            match number % 2 {
+                0 => trial.damage_running(id, kind, harm).await,
+                _ => trial.damage_stopped(id, kind, harm, is_killed).await,
+            }
+        }
+        trial.finish().await;
     }
 }

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use wait::blocking::eventually;
+
 use crate::lab_site::{Break, HEALTHY, Site};
 
 /// Changes a byte in the checkpoint of the oldest segment.
@@ -21,6 +23,64 @@ fn check_and_restart_let_idle_nodes_repair_their_journals() {
     site.ctl(&inventory, &HEALTHY).expect(0).says("n1 has repaired 1 damaged file");
     ctl("restart --yes").expect(0).says("n3: the node has repaired 1 damaged file");
     ctl("call GET k").expect(0).says("kept");
+}
+
+#[test]
+fn start_repairs_a_majority_and_status_names_the_remedy_for_the_rest() {
+    let Some(site) = Site::new("repair", 3) else { return };
+    let inventory = site.open_inventory();
+    let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
+    // Damages the entry with this value while all nodes are stopped.
+    let write_and_spoil = |value: &str, hosts: &[&str]| {
+        ctl(&format!("call SET k {value}")).expect(0);
+        let journal = "/var/lib/paxos/journal/segment-*";
+        for host in hosts {
+            // A marker has the addresses of the members.
+            let last = format!("grep -aoh -e {value} -e :7380 {journal} | uniq | tail -n 2");
+            let marked = format!("{value}\n:7380");
+            eventually("a marker", || {
+                site.lab.output(host, &last).ok().filter(|it| it.trim() == marked)
+            });
+        }
+        ctl("stop --all --yes").expect(0);
+        let change = format!(
+            "grep -abHo {value} {journal} | while IFS=: read -r file at _; do \
+             printf X | dd bs=1 seek=$at conv=notrunc of=$file; done"
+        );
+        for host in hosts {
+            site.lab.output(host, &change).unwrap();
+        }
+    };
+    ctl("up").expect(0);
+    write_and_spoil("first-value", &["n1", "n2"]);
+    ctl("start").expect(0);
+    site.until_said(
+        &inventory,
+        0,
+        &["n1 has repaired 1 damaged file", "n2 has repaired 1 damaged file"],
+    );
+    ctl("call -n n1 GET k").expect(0).says("first-value");
+
+    // Only an operator can help if the newest segment is cut.
+    ctl("stop -n n2 --yes").expect(0);
+    let cut = "truncate -s 5000 $(ls /var/lib/paxos/journal/segment-* | tail -n 1)";
+    site.lab.output("n2", cut).unwrap();
+    ctl("start").says("member rebuild n2");
+    ctl("status").expect(12).says("member rebuild n2").never_says("start -n n2");
+    ctl("member rebuild n2 --yes").expect(0).says("redundancy restored");
+
+    // The cluster does not guess a value that is on no disk.
+    write_and_spoil("second-value", &["n1", "n2", "n3"]);
+    ctl("start --settle 3s");
+    site.until_said(&inventory, 5, &["no running node can supply them", "recover` combines"]);
+    ctl("stop --all --yes").expect(0);
+    for host in ["n1", "n2"] {
+        site.lab.output(host, "mv /var/lib/paxos/starts /var/lib/paxos/starts.out").unwrap();
+    }
+    ctl("start --settle 1s");
+    site.until_said(&inventory, 5, &["too few voters can start", "recover` starts"]);
+    ctl("stop --all --yes").expect(0);
+    ctl("recover --yes").expect(2).says("the writes in 1 earlier slots");
 }
 
 #[test]

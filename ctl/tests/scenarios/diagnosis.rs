@@ -274,9 +274,8 @@ fn damaged_file_of_the_next_start_prevents_a_restart_until_check_repairs_it() {
     let Some(site) = Site::new("small", 1) else { return };
     let inventory = &site.open_inventory();
     site.ctl(inventory, &["up"]).expect(0);
-    for file in ["longest_lease_us", "members.toml"] {
-        site.lab.output("n1", &format!("echo 'x[' > /var/lib/paxos/{file}")).unwrap();
-        site.ctl(inventory, &["restart", "--yes"]).expect(7).says(file).says("check -n n1");
-        site.ctl(inventory, &["check"]).says("has repaired 1 damaged file").never_says(file);
-    }
+    let file = "members.toml";
+    site.lab.output("n1", &format!("echo 'x[' > /var/lib/paxos/{file}")).unwrap();
+    site.ctl(inventory, &["restart", "--yes"]).expect(7).says(file).says("check -n n1");
+    site.ctl(inventory, &["check"]).says("has repaired 1 damaged file").never_says(file);
 }
