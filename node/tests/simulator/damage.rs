@@ -12,6 +12,8 @@ use super::machine::{Machine, Process};
 use super::simulation::{Event, Simulation};
 
 const SCRUB_EVERY_US: u64 = 200 * MS;
+/// The size of the header of a segment.
+pub(super) const HEADER_BYTES: u64 = 4096;
 
 #[derive(Clone, Debug)]
 pub(super) struct Damage {
@@ -32,8 +34,6 @@ pub(super) enum Harm {
 /// What a start would make of a damaged disk.
 enum Forecast {
     Refuses,
-    /// The damage is in the last write, so it looks like the result of a crash. Only the peers notice it.
-    Overlooks,
     /// The node needs the slots below this one from a peer.
     Lacks(Slot),
     Starts,
@@ -42,6 +42,21 @@ enum Forecast {
 impl Damage {
     fn is_in_journal(&self) -> bool {
         self.file.starts_with("segment-")
+    }
+
+    /// Whether no later group says that the damaged bytes were synced (`journal/src/frame.rs`). No start can
+    /// tell such damage from the result of a crash. Only the peers notice it.
+    fn looks_unfinished(&self, journal: &FaultyDisk) -> bool {
+        let is_in_newest = files(journal).last() == Some(&self.file);
+        if !is_in_newest || self.harm == Harm::Cut || self.offset < HEADER_BYTES {
+            return false;
+        }
+        let bytes = journal.contents(&self.file);
+        let shows_sync = |header: &[u8]| {
+            let synced = u64::from_le_bytes(header[32..40].try_into().expect("eight bytes"));
+            header.starts_with(b"GRP1") && header[16..24] == bytes[16..24] && synced > self.offset
+        };
+        !bytes[self.offset as usize..].windows(48).any(shows_sync)
     }
 
     pub(super) fn apply(&self, machine: &Machine) {
@@ -104,17 +119,18 @@ impl Simulation {
     fn damage_file(&mut self, node: NodeId) {
         let copy = self.machines[&node].after_power_cut();
         let Some(damage) = self.draw_damage(node, &copy) else { return };
-        let is_in_newest = files(&copy.journal).last() == Some(&damage.file);
         damage.apply(&copy);
+        if damage.looks_unfinished(&copy.journal) {
+            return;
+        }
         match self.forecast(copy) {
             Forecast::Refuses if self.can_be_spoiled(node) => drop(self.spoiled.insert(node)),
             Forecast::Refuses => return,
-            Forecast::Overlooks if is_in_newest => return,
             // Most runs should go on, so that their other checks run too.
             Forecast::Lacks(below) if !self.other_knows(node, below) && !self.chance.one_in(8) => {
                 return;
             }
-            Forecast::Overlooks | Forecast::Lacks(_) | Forecast::Starts => {}
+            Forecast::Lacks(_) | Forecast::Starts => {}
         }
         self.trace(|| format!("{node}: {damage:?}"));
         self.inflict(node, &damage);
@@ -157,10 +173,7 @@ impl Simulation {
         })
     }
 
-    fn forecast(&mut self, mut copy: Machine) -> Forecast {
-        if !self.checker.holds_all(copy.id, &copy.journal) {
-            return Forecast::Overlooks;
-        }
+    fn forecast(&self, mut copy: Machine) -> Forecast {
         if copy.start(self.time_us, 1, self.configuration.clone(), None).is_err() {
             return Forecast::Refuses;
         }

@@ -19,7 +19,7 @@ use proof::history::{Action, Outcome};
 use super::chance::Chance;
 use super::changes::join;
 use super::coverage::Rare;
-use super::damage::{Harm, files};
+use super::damage::{HEADER_BYTES, Harm, files};
 use super::plan::Fault;
 use super::simulation::Simulation;
 use super::{MS, SECOND};
@@ -91,8 +91,6 @@ const TOLD_WITHIN_US: u64 = 1_200 * MS;
 /// until the change is chosen or this time is over.
 const CHANGED_WITHIN_US: u64 = 10 * SECOND;
 const ASKED_EVERY_US: u64 = 50 * MS;
-/// The size of the header of a segment.
-const HEADER_BYTES: u64 = 4096;
 /// Maximum time until a leader that was told to stop has stopped.
 const STOPPED_WITHIN_US: u64 = 3 * SECOND;
 

@@ -138,5 +138,5 @@ pub(crate) fn lost_last_sector_is_noticed_after_the_echo_of_a_seal() {
     assert_eq!(open(&disk, 1).unwrap().1.labels, [1; 4]);
     disk.kill();
     disk.overwrite("segment-000000000001", 8_192, &[0; 4_096]);
-    assert!(open(&disk, 1).is_err_and(|error| error.is_damage()));
+    assert_eq!(open(&disk, 1).unwrap().1.damage_count, 1);
 }
