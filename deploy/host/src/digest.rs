@@ -2,11 +2,18 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Mutex;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ring::digest::{Context, SHA256, digest};
 
 const NAME_DIGITS: usize = 12;
+/// A program is read again after this time, because a failing disk changes a file without a trace.
+const KEPT_FOR: Duration = Duration::from_secs(30);
+/// Two changes of a file within this time may get the same timestamp.
+const FILE_CLOCK_STEP: Duration = Duration::from_millis(1_100);
 
 pub fn of_bytes(bytes: &[u8]) -> String {
     hex(digest(&SHA256, bytes).as_ref())
@@ -22,9 +29,32 @@ pub fn of_program_for(arch: &str, file: &File) -> std::io::Result<String> {
     config::label::program_digest(file, arch, |bytes| copy(bytes, &mut std::io::sink()))
 }
 
-/// Returns the digest of a program on this host.
+/// Returns the digest of a program on this host. A command asks for it several times, and reading a node
+/// takes 60 ms on processors without SHA instructions. So the digest of an unchanged file is kept for a while.
 pub(crate) fn of_program(file: &File) -> std::io::Result<String> {
-    of_program_for(std::env::consts::ARCH, file)
+    static KNOWN: Mutex<Vec<Known>> = Mutex::new(Vec::new());
+    let (now, metadata) = (SystemTime::now(), file.metadata()?);
+    // Unlike the time of the last write, no account can set this time.
+    let changed =
+        UNIX_EPOCH + Duration::new(metadata.ctime().max(0) as u64, metadata.ctime_nsec() as u32);
+    let version = (metadata.dev(), metadata.ino(), changed);
+    let mut known = KNOWN.lock().expect("a panic ends the process");
+    known.retain(|it| now.duration_since(it.read_at).is_ok_and(|age| age < KEPT_FOR));
+    if let Some(found) = known.iter().find(|it| it.version == version) {
+        return Ok(found.digest.clone());
+    }
+    let digest = of_program_for(std::env::consts::ARCH, file)?;
+    if now > changed + FILE_CLOCK_STEP {
+        known.push(Known { version, read_at: now, digest: digest.clone() });
+    }
+    Ok(digest)
+}
+
+struct Known {
+    /// The device and the inode of the file, and the time of its last change.
+    version: (u64, u64, SystemTime),
+    read_at: SystemTime,
+    digest: String,
 }
 
 /// Copies all bytes, and returns their digest.
@@ -63,4 +93,24 @@ pub fn random(bytes: usize) -> std::io::Result<String> {
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn program_is_read_again_after_each_change() {
+        use std::os::unix::fs::FileExt;
+        let file = tempfile::tempfile().unwrap();
+        for (text, is_old) in [("one", true), ("two", false), ("six", false)] {
+            file.write_all_at(text.as_bytes(), 0).unwrap();
+            if is_old {
+                std::thread::sleep(FILE_CLOCK_STEP + Duration::from_millis(100));
+            }
+            for _ in 0..2 {
+                assert_eq!(of_program(&file).unwrap(), of_bytes(text.as_bytes()));
+            }
+        }
+    }
 }
