@@ -131,7 +131,7 @@ async fn node_starts_from_the_older_snapshot_if_the_newest_is_damaged() {
     cluster.node(victim).start().unwrap();
     is_needed_and_there(&mut cluster, victim).await;
     let log = fs::read_to_string(cluster.node(victim).log_path()).unwrap();
-    assert!(log.contains("cannot read a snapshot; trying the previous one"), "{log}");
+    assert!(log.contains("a damaged snapshot; trying the previous one"), "{log}");
     let name = newest.file_name().unwrap().to_str().unwrap();
     assert!(log.contains(name), "the bad file is named: {log}");
 }
@@ -182,7 +182,7 @@ async fn node_with_a_damaged_received_snapshot_is_not_refused() {
     // No client writes now, so the node can catch up only if it asks for the missing data.
     let caught_up = cluster.wait_until_caught_up(SOON).await;
     let log = fs::read_to_string(cluster.node(victim).log_path()).unwrap();
-    assert!(log.contains("cannot read a snapshot; trying the previous one"), "{log}");
+    assert!(log.contains("a damaged snapshot; trying the previous one"), "{log}");
     if let Err(error) = caught_up {
         panic!("{error}\n{}", last_lines(&cluster.node(victim).log_path(), 20));
     }
