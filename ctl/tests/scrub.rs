@@ -157,7 +157,7 @@ impl Trial {
         let mut needs_rebuild = true;
         until("a verdict on the disk", async || {
             if node.has_ended() {
-                let said = last_lines(&node.log_path(), 6);
+                let said = last_lines(&node.log_path(), 20);
                 let code = node.exit_status().and_then(|status| status.code());
                 assert!(
                     matches!(code, Some(4 | 74)) && said.contains("member rebuild"),

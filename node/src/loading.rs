@@ -12,17 +12,18 @@ mod repair;
 
 use std::sync::Arc;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use config::Behaviour;
 use journal::{Disk, Error as JournalError, Journal, Options};
 use monitoring::crash::Position;
 use paxos::{Configuration, Now, OnDisk, Output, Replica, Settings, Slot};
+use rules::rule;
 
 use self::outline::{FirstPass, Outline};
 use crate::consensus::replay_check::ReplayCheck;
 use crate::consensus::{RestoredState, UnsupportedStoreVersion};
-use crate::disk::Damaged;
 use crate::disk::log_reader::StoredLog;
+use crate::disk::{Damaged, MEMBERS_COPY};
 use crate::engine::Engine;
 use crate::log::order::ProcessId;
 use crate::settings::log_tail_bytes;
@@ -84,6 +85,14 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
     };
     if let Some(cut) = &found.cut {
         tracing::info!(cut, "removed an unfinished write from the journal; normal after a crash");
+    }
+    // The list of members has no checksum. If it is cut, fewer voters could pass for a quorum.
+    if rule!(FirstVotersMatchJournal, loaded.is_none() && outline.contradicts(&origin.initial)) {
+        let name = &origin.name;
+        bail!(Damaged(format!(
+            "{MEMBERS_COPY} in the data folder of {name} is damaged: it has other voters than the journal. \
+             Rebuild this node from its peers under a new id: paxosctl member rebuild {name}"
+        )));
     }
     let loaded = loaded.unwrap_or_else(|| RestoredState::nothing(origin.initial));
     let (snapshot_below, snapshot_version) = (loaded.below, loaded.configuration.store_version);

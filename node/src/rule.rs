@@ -96,5 +96,6 @@ rules::names! {
     RepairNeedsChosenSlots,
     LostSlotsAreTrimmed,
     RestoredSlotsAreTrimmed,
+    FirstVotersMatchJournal,
     StepsGrowWithEachAttempt,
 }

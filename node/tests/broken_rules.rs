@@ -135,6 +135,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     RepairNeedsChosenSlots: repair::node_that_lost_an_open_vote_needs_a_rebuild,
     LostSlotsAreTrimmed: repair::node_votes_no_more_in_lost_slots_and_fetches_them,
     RestoredSlotsAreTrimmed: repair::restored_node_that_loses_its_snapshot_does_not_vote_in_its_slots,
+    FirstVotersMatchJournal: repair::node_with_a_cut_list_of_members_needs_a_rebuild,
     StepsGrowWithEachAttempt: long_requests::write_that_is_long_only_in_the_log_is_executed_in_the_end,
 });
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use journal::{Entry, Refusal, Replayer};
-use paxos::{Ballot, Evicted, NodeId, OnDisk, Record, Slot};
+use paxos::{Ballot, Configuration, Evicted, NodeId, OnDisk, Record, Slot};
 use rules::rule;
 
 use super::repair::Repair;
@@ -91,6 +91,16 @@ impl Outline {
             self.trimmed_below = oldest_snapshot_below;
         }
         is_restored
+    }
+
+    /// Whether the journal has recorded other voters for the first slot than `initial` has.
+    pub(super) fn contradicts(&self, initial: &Configuration) -> bool {
+        self.configurations.iter().any(|record| match record {
+            Record::Configuration(recorded) if recorded.number == initial.number => {
+                !recorded.voters().eq(initial.voters())
+            }
+            _ => false,
+        })
     }
 
     fn add(&mut self, record: Record) {

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use faulty_disk::FaultyDisk;
-use journal::{Disk, Journal};
+use journal::{Disk, Group, Journal};
 use node::consensus::marker::MARKER_WITHIN_US;
 use node::consensus::{Effects, RestoredState};
 use node::disk::Damaged;
 use node::log::entry::Head;
 use node::peers::Remembered;
 use node::snapshot::{Files, Job};
-use node::wire::PeerDisk;
-use paxos::{Ballot, Envelope, Message, NodeId, Now, Slot};
+use node::wire::{self, PeerDisk};
+use paxos::{Ballot, Envelope, Member, Message, NodeId, Now, Record, Slot};
 
 use super::follower::{Follower, NOW, OPTIONS, members};
 use crate::exactly_once::order::{entry, name};
@@ -175,6 +175,18 @@ pub(crate) fn marker_keeps_the_promise_and_the_disks_of_peers() {
     let follower = follower.restart();
     assert_eq!(follower.node.replica.promised(), ballot(ROUND));
     assert_eq!(follower.disks.all, [disk]);
+}
+
+/// The journal has recorded five voters, but the list in the data folder has only three of them.
+#[test]
+pub(crate) fn node_with_a_cut_list_of_members_needs_a_rebuild() {
+    let mut follower = Follower::new();
+    let mut whole = members();
+    whole.members.extend([4, 5].map(|id| (NodeId(id), Member::default())));
+    let bytes = wire::encode_records(&[Record::Configuration(whole)], &[]);
+    follower.appender.journal.append(Group { records: &[(0, &bytes)], checkpoint: &[] }).unwrap();
+    follower.appender.journal.sync().unwrap();
+    follower.assert_needs_rebuild();
 }
 
 #[test]

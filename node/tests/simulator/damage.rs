@@ -236,7 +236,8 @@ impl Simulation {
             self.whole_members().filter(|(id, _)| configuration.is_voter(*id)).count();
         let is_known =
             self.whole_members().any(|(_, it)| it.node.replica.first_unchosen() > first_lost);
-        if is_known || voter_count >= configuration.quorum_size() {
+        let has_cause = !self.damaged.is_empty() || !self.spoiled_files.is_empty();
+        if !has_cause || is_known || voter_count >= configuration.quorum_size() {
             self.fail_with_stand("a node does not get its lost slots back");
         }
         self.coverage.count(Rare::SlotsOnNoNode);
