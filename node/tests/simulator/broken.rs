@@ -56,7 +56,7 @@ impl Broken {
     /// of them no longer shows its defect, the test searches for another seed.
     pub const ALL: [(Broken, u64); 16] = [
         (Broken::JournalNotSynced, 2),
-        (Broken::SnapshotsNotSynced, 2),
+        (Broken::SnapshotsNotSynced, 17),
         (Broken::SpeaksBeforeSync, 1),
         (Broken::ForgetsLastSync, 5),
         (Broken::RepliesBeforeApply, 0),

@@ -69,7 +69,7 @@ const SEEDS_OF_FULL_COVERAGE: u64 = 20_000;
 /// With this seed, `log_time_mutant_is_detected` finds the broken rule immediately. Without it, the
 /// test would have to try many seeds.
 #[cfg(feature = "mutants")]
-const SEED_OF_LOG_TIME: u64 = 48;
+const SEED_OF_LOG_TIME: u64 = 27;
 /// Number of trace lines that a replay shows.
 const TRACE_LINES: usize = 300;
 
@@ -186,9 +186,9 @@ fn every_mutant_of_forwarding_is_detected() {
     for (rule, known) in [
         (BatchIsExecutedOnce, 9),
         (NoBatchIsSkipped, 7),
-        (ProcessBeginsWithFirstBatch, 51),
+        (ProcessBeginsWithFirstBatch, 41),
         (SnapshotContainsOrder, 0),
-        (BatchesAreSentAgain, 0),
+        (BatchesAreSentAgain, 5),
     ] {
         node::break_rules(&[rule]);
         let found = std::iter::once(known).chain(0..SEEDS_MAX).find_map(|seed| {
