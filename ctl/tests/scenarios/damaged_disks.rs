@@ -80,7 +80,7 @@ fn start_repairs_a_majority_and_status_names_the_remedy_for_the_rest() {
     ctl("start --settle 1s");
     site.until_said(&inventory, 5, &["too few voters can start", "recover` starts"]);
     ctl("stop --all --yes").expect(0);
-    ctl("recover --yes").expect(2).says("the writes in 1 earlier slots");
+    ctl("recover --yes").expect(2).says("lost permanently, because disks are damaged");
 }
 
 #[test]
