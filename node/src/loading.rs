@@ -4,7 +4,7 @@
 //! The journal may be larger than the memory. So a first pass only checks it, and finds the chosen
 //! slots (`outline.rs`). A second pass reads the entries after the snapshot, and applies them in pieces.
 //!
-//! A node with damaged files starts if it has forgotten no vote (`repair.rs`). It then lacks some chosen
+//! A node with damaged files starts if it has forgotten no open vote (`repair.rs`). It may then lack chosen
 //! slots, like a node that was away for a while.
 
 mod outline;
@@ -64,7 +64,7 @@ pub struct Start {
 }
 
 /// Loads a node from its disk. Calls `watch` with the size of each record that a pass reads. An
-/// error about damaged data is a [`Damaged`], with a [`journal::Error`] as its cause.
+/// error about damaged data is a [`Damaged`].
 pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<Start> {
     let on_snapshot_disk = snapshot::load_newest(&*origin.snapshots)?;
     let (oldest_below, mut damaged) =
