@@ -10,6 +10,7 @@
 //! which makes that sync slower. So an idle journal fills the file with zeroes. A busy one does not, because
 //! it would write everything twice.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use crate::disk::{Disk, is_full};
@@ -165,10 +166,14 @@ impl Pool {
 
     /// Writes up to `budget_bytes` of zeroes into a new spare file. Returns false if all are filled.
     pub(crate) fn fill(&mut self, budget_bytes: u64) -> Result<bool> {
-        let Some(spare) = self.ready.iter_mut().find(|spare| spare.filled < spare.file_bytes)
+        let Some(index) = self.ready.iter().position(|spare| spare.filled < spare.file_bytes)
         else {
             return Ok(false);
         };
+        if self.discard_if_damaged(index)? {
+            return Ok(true);
+        }
+        let spare = &mut self.ready[index];
         let (disk, name) = (&self.disk, file_name(SPARE, spare.number));
         let end = spare.file_bytes.min(spare.filled.saturating_add(budget_bytes.max(1)));
         let file = disk.open(&name).map_err(disk.error("open", &name))?;
@@ -215,11 +220,25 @@ impl Pool {
             // The content is larger than a normal spare file. So create a larger file for it now.
             return self.create(needed_bytes.next_multiple_of(4096));
         }
+        while !self.ready.is_empty() && self.discard_if_damaged(0)? {}
         let held_back = if purpose == Purpose::Ordinary { self.reserve } else { 0 };
         while self.ready.len() <= held_back && (self.ready.is_empty() || !self.disk_has_room()?) {
             self.add_missing()?;
         }
         Ok(self.ready.remove(0))
+    }
+
+    /// Takes a spare file out of the pool if someone has removed or cut it. Returns false if it is whole.
+    fn discard_if_damaged(&mut self, index: usize) -> Result<bool> {
+        let name = file_name(SPARE, self.ready[index].number);
+        match self.file_bytes(&name) {
+            Ok(bytes) if bytes == self.ready[index].file_bytes => return Ok(false),
+            Ok(_) => self.remove(&name)?,
+            Err(Error::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+        self.ready.remove(index);
+        Ok(true)
     }
 
     /// Puts a file from `take` back into the pool, because the caller could not use it.
@@ -265,7 +284,7 @@ impl Pool {
     /// A file that is missing already is no error.
     pub(crate) fn remove(&self, name: &str) -> Result<()> {
         match self.disk.remove(name) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             removed => removed.map_err(self.disk.error("remove", name)),
         }
     }

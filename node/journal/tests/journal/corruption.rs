@@ -3,7 +3,7 @@
 //! instead. (PITFALLS 3, 58 and 61)
 
 use faulty_disk::FaultyDisk;
-use journal::Error;
+use journal::{Disk, Error};
 
 use crate::support::{Replayed, append, create, everything, open, refusal};
 
@@ -300,5 +300,32 @@ fn damaged_length_reads_no_more_than_a_segment() {
             let largest = disk.counts().largest_read_bytes;
             assert!(largest <= segment_bytes, "read {largest} bytes at once for {length}");
         }
+    }
+}
+
+/// Spare files hold no data, so an operator who needs disk space may well remove them.
+#[test]
+fn open_journal_replaces_spare_files_that_were_removed_or_cut() {
+    let harms: [fn(&FaultyDisk, &str); 2] =
+        [|disk, name| disk.lose(name), |disk, name| disk.truncate(name, 100)];
+    for (harm, is_idle) in harms.into_iter().flat_map(|harm| [(harm, true), (harm, false)]) {
+        let disk = FaultyDisk::new(1);
+        let mut journal = create(&disk);
+        while journal.stats().spares == 0 {
+            journal.prepare(1).unwrap();
+        }
+        for name in disk.list().unwrap().iter().filter(|name| name.starts_with("spare-")) {
+            harm(&disk, name);
+        }
+        while is_idle && journal.prepare(1_000).unwrap() {}
+        let mut id = 1;
+        while journal.stats().segments < 2 {
+            append(&mut journal, id, 1, 500).unwrap();
+            journal.sync().unwrap();
+            id += 1;
+        }
+        drop(journal);
+        disk.crash_keeping_nothing();
+        assert_eq!(open(&disk).unwrap().1.next_id(), id);
     }
 }
