@@ -252,10 +252,14 @@ async fn log_is_trimmed_while_a_peer_is_dead() {
     let held = || dirs.iter().map(|dir| bytes_below(dir)).max().expect("two of them");
     let before = held();
     overwrite(&mut client, KEYS, 4 * WRITTEN_MIB, b'f').await;
-    // Clients may write faster than the nodes trim their logs. So allow `WRITTEN_MIB` more,
-    // although the clients have written four times as much.
+    // A node keeps the log after its second newest snapshot. If a snapshot was slow, this log is
+    // long, and only further writes cause the snapshots that trim it.
     let most = before + (WRITTEN_MIB * MIB) as u64;
-    until("disks that hold no more than before", async || held() <= most).await;
+    until("disks that hold no more than before", async || {
+        overwrite(&mut client, KEYS, 1, b'f').await;
+        held() <= most
+    })
+    .await;
 
     cluster.node(dead).start().unwrap();
     cluster.wait_until_caught_up(SOON).await.unwrap();
