@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use config::StoreVersions;
 use monitoring::companion;
-use monitoring::crash::CrashReport;
+use monitoring::crash::{CrashReport, DataRefusal};
 use monitoring::format::{harmless, harmless_text, parse_harmless};
 use monitoring::health::Finding;
 use monitoring::status::{self, NodeStatus};
@@ -129,6 +129,10 @@ impl Facts {
     /// Returns whether the folder of the inventory has nothing from which a node could start.
     pub fn has_lost_data(&self) -> bool {
         matches!(self.data, Data::Blank | Data::Broken { .. }) && self.data_left_in.is_none()
+    }
+
+    pub fn refusal(&self) -> Option<&DataRefusal> {
+        self.crashes.as_ref()?.refusal.as_ref()
     }
 
     /// Returns the release that the node runs, or that it would run after a start.

@@ -10,6 +10,7 @@ use deploy::plan::{self, DesiredState, Plan, RiskKind, Step, lost_cluster};
 use deploy::protocol::{Boot, Machine, Volatile};
 use deploy::render;
 use hosts::ConfigChoice;
+use monitoring::crash::{CrashReport, DataRefusal};
 
 fn reviewed(world: &World, mut plan: Plan) -> Plan {
     plan.review("ann", &world.facts);
@@ -225,4 +226,24 @@ fn restore_is_advised_only_if_most_hosts_were_read_and_none_has_data() {
     assert!(advice(&world).contains("repair the other hosts, and run `paxosctl recover`"));
     world.facts.remove(&2);
     assert_eq!(advice(&world), "");
+}
+
+#[test]
+fn recover_is_advised_only_if_a_majority_has_stopped_with_lost_data() {
+    let mut world = World::running();
+    let is_advised =
+        |world: &World| lost_cluster::advice_for_majority(&world.inventory, &world.facts).is_some();
+    let refuses = |is_damage| {
+        let refusal = Some(DataRefusal { reason: String::new(), is_damage });
+        Some(CrashReport { refusal, ..CrashReport::default() })
+    };
+    world.of(1).data = Data::Broken { said: "members.toml is damaged".to_owned() };
+    world.of(2).process = None;
+    world.of(2).crashes = refuses(true);
+    world.of(3).process = None;
+    assert!(!is_advised(&world), "n1 still runs, and a start of n3 gives it a quorum");
+    world.of(1).process = None;
+    assert!(is_advised(&world));
+    world.of(2).crashes = refuses(false);
+    assert!(!is_advised(&world), "the former release can start n2");
 }

@@ -32,9 +32,17 @@ pub struct CrashReport {
     pub uncertain_before_ms: u64,
     /// The requests that this node leaves out.
     pub skipped: Vec<Position>,
-    /// Why the last process has ended, and the remedy, if another start would end in the same way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refusal: Option<String>,
+    pub refusal: Option<DataRefusal>,
+}
+
+/// The last process has refused its data, and another start would end in the same way.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataRefusal {
+    /// The error of the process, with its remedy.
+    pub reason: String,
+    /// False if the files are whole. Then another release may be able to use them.
+    pub is_damage: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
 use companion::Companion;
 use config::NodeConfig;
-use monitoring::crash::Position;
+use monitoring::crash::{DataRefusal, Position};
 use node::consensus::replay_check::ReplayDiffers;
 use node::consensus_thread::admin::{self, Refusal};
 use node::disk::identity::{self, Unformatted};
@@ -134,8 +134,13 @@ fn main() -> ExitCode {
     })
 }
 
+fn is_damage(error: &anyhow::Error) -> bool {
+    error.is::<Damaged>()
+        || error.chain().any(|cause| cause.downcast_ref().is_some_and(journal::Error::is_damage))
+}
+
 fn exit_code(error: &anyhow::Error) -> u8 {
-    if error.is::<Damaged>() {
+    if is_damage(error) {
         return EXIT_DATA;
     }
     for cause in error.chain() {
@@ -148,8 +153,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
         if cause.is::<Unformatted>() || matches!(cause.downcast_ref(), Some(Removed { .. })) {
             return EXIT_NO_NODE;
         }
-        if cause.downcast_ref().is_some_and(journal::Error::is_damage)
-            || matches!(cause.downcast_ref(), Some(Outvoted { .. } | RunsTwice { .. }))
+        if matches!(cause.downcast_ref(), Some(Outvoted { .. } | RunsTwice { .. }))
             || cause.is::<ReplayDiffers>()
         {
             return EXIT_DATA;
@@ -197,7 +201,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
             last_refusal::remove(&config.data_dir);
             live(&config, startup::run(config.clone(), &path)).inspect_err(|error| {
                 if exit_code(error) == EXIT_DATA {
-                    last_refusal::write(&config.data_dir, &error.to_string());
+                    let refusal =
+                        DataRefusal { reason: error.to_string(), is_damage: is_damage(error) };
+                    last_refusal::write(&config.data_dir, &refusal);
                 }
             })?;
         }

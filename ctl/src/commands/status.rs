@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use deploy::facts::AllFacts;
 use deploy::fleet::Member;
+use deploy::plan::lost_cluster;
 use deploy::route::{Port, Routes};
 use deploy::ssh::{Destination, Session, sudo};
 use deploy::{cluster_state, diagnosis, facts, unfinished};
@@ -310,10 +311,6 @@ fn risk(setting: &str) -> Option<&'static str> {
     }
 }
 
-const TOO_FEW_CAN_START: &str = "too few voters can start, so none of them can be rebuilt. If their data \
-    is lost or damaged, and you cannot put it back, run `paxosctl stop --all`. Then `paxosctl recover` starts a \
-    new cluster from the rest of all disks";
-
 /// Returns a hint if another start of this node would fail.
 fn cannot_start(name: &str, found: &facts::Facts) -> Option<Hint> {
     if found.has_lost_data() {
@@ -325,8 +322,8 @@ fn cannot_start(name: &str, found: &facts::Facts) -> Option<Hint> {
             ),
         ));
     }
-    let refusal = found.crashes.as_ref()?.refusal.as_ref()?;
-    Some(format!("{name} is down, because it has refused its data: {refusal}").into())
+    let reason = &found.refusal()?.reason;
+    Some(format!("{name} is down, because it has refused its data: {reason}").into())
 }
 
 /// Reads all nodes at the same time, over HTTP, or through ssh if the HTTP port cannot be reached.
@@ -372,7 +369,8 @@ impl StatusReader {
             self.diagnose(&samples, status.verdict, end),
             timeout_at(end.into(), self.unfinished(&status.rows))
         );
-        let lost = deploy::plan::lost_cluster::advice(self.hosts.len(), &facts);
+        let lost = lost_cluster::advice(self.hosts.len(), &facts)
+            .or_else(|| lost_cluster::advice_for_majority(&self.logins.inventory, &facts));
         let cannot_start = Vec::from_iter(
             self.hosts
                 .iter()
@@ -391,14 +389,9 @@ impl StatusReader {
             let what = "the inventory has [backup], but no host sends backups";
             status.hints.push(Hint::with_up_or_start(what, "`paxosctl up` sets them up"));
         }
-        let voter_count = self.expectations.voters.len();
-        let lacks_quorum = status.leader.is_none()
-            && 2 * cannot_start.iter().filter(|(host, _)| host.role == hosts::Role::Voter).count()
-                >= voter_count;
         for (Host { name, .. }, hint) in cannot_start {
             status.replace_advice_to_start(name, hint);
         }
-        let lost = lost.or(lacks_quorum.then(|| TOO_FEW_CAN_START.to_owned()));
         status.hints.extend(changed);
         if let Some(hint) = unfinished.ok().flatten().or(lost.filter(|_| status.leader.is_none())) {
             status.hints.iter_mut().for_each(Hint::remove_up_or_start);

@@ -42,6 +42,24 @@ pub fn advice(host_count: usize, facts: &AllFacts) -> Option<String> {
     )
 }
 
+/// Returns the next step, if so many voters have lost data that the others are no quorum.
+///
+/// `recover` can lose acknowledged writes. So a node does not count while it runs, because it still has its data
+/// in memory. A node with whole files does not count either, because another release may start from them.
+pub fn advice_for_majority(inventory: &Inventory, facts: &AllFacts) -> Option<String> {
+    let is_lost = |found: &&Facts| {
+        let is_damaged = found.refusal().is_some_and(|refusal| refusal.is_damage);
+        found.process.is_none() && (found.has_lost_data() || is_damaged)
+    };
+    let lost = inventory.voters().filter_map(|host| facts.get(&host.id)).filter(is_lost);
+    (2 * lost.count() >= inventory.voters().count()).then(|| {
+        "too few voters can start, so none of them can be rebuilt. If their data is lost or damaged, and you \
+         cannot put it back, run `paxosctl stop --all`. Then `paxosctl recover` starts a new cluster from \
+         the rest of all disks"
+            .to_owned()
+    })
+}
+
 /// Replaces the hint of `error` by the [`advice`], if there is one.
 pub(super) fn explain(error: Error, inventory: &Inventory, facts: &AllFacts) -> Error {
     match advice(inventory.hosts.len(), facts) {

@@ -4,14 +4,17 @@
 use std::fs;
 use std::path::Path;
 
+use monitoring::crash::DataRefusal;
+
 const NAME: &str = "last_refusal.log";
 
-pub fn write(data_dir: &Path, reason: &str) {
-    let _ = fs::write(data_dir.join(NAME), reason);
+pub fn write(data_dir: &Path, refusal: &DataRefusal) {
+    let json = serde_json::to_vec(refusal).expect("a text and a flag have a JSON form");
+    let _ = fs::write(data_dir.join(NAME), json);
 }
 
-pub(crate) fn read(data_dir: &Path) -> Option<String> {
-    fs::read_to_string(data_dir.join(NAME)).ok().filter(|reason| !reason.is_empty())
+pub(crate) fn read(data_dir: &Path) -> Option<DataRefusal> {
+    serde_json::from_slice(&fs::read(data_dir.join(NAME)).ok()?).ok()
 }
 
 pub fn remove(data_dir: &Path) {
