@@ -8,7 +8,9 @@ use crate::reader::{Section, set, settings};
 use crate::words;
 
 const MINUTE_MS: i128 = 60_000;
-pub(crate) const LEASE_MS: RangeInclusive<i128> = 10..=10_000;
+/// The highest value of the setting `lease_ms`.
+pub const LEASE_MS_MAX: u64 = 10_000;
+pub(crate) const LEASE_MS: RangeInclusive<i128> = 10..=LEASE_MS_MAX as i128;
 pub(crate) const DRIFT_PERCENT: RangeInclusive<i128> = 1..=50;
 pub const STEPS_MAX_DEFAULT: u64 = 400_000_000;
 

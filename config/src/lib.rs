@@ -26,7 +26,7 @@ mod store_versions;
 mod tls;
 pub mod validate;
 
-pub use behaviour::{Behaviour, Election, Reads, STEPS_MAX_DEFAULT};
+pub use behaviour::{Behaviour, Election, LEASE_MS_MAX, Reads, STEPS_MAX_DEFAULT};
 pub use check::VOTERS_MAX;
 pub use node::*;
 pub use presets::{PRESETS, is_path, preset, preset_names, unknown_preset};

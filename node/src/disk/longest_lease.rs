@@ -9,8 +9,6 @@ use super::Damaged;
 use super::small_file::SmallFile;
 
 pub(crate) const LONGEST_LEASE: SmallFile = SmallFile { name: "longest_lease_us", version: 2 };
-/// The highest value of the setting `lease_ms`.
-const LEASE_US_MAX: u64 = 10_000_000;
 
 /// Returns the length of the longest lease that a process on this disk may have granted, or may
 /// grant now. Also stores this length on the disk. `lease_us` is the current lease length.
@@ -41,7 +39,7 @@ pub(crate) fn repaired_longest_lease_us(data_dir: &Path, lease_us: u64) -> Resul
                 LONGEST_LEASE.path(data_dir).display()
             );
             LONGEST_LEASE.write(data_dir, &lease_us.to_string()).context(error.to_string())?;
-            Ok((LEASE_US_MAX, true))
+            Ok((config::LEASE_MS_MAX * 1_000, true))
         }
         found => Ok((found?, false)),
     }
