@@ -92,6 +92,7 @@ rules::names! {
     MarkerCoversOpenVotes,
     MarkerHasCheckpoint,
     MarkerHasPeerDisks,
+    CheckpointIsMarker,
     MarkerFollowsLastDamage,
     RepairNeedsChosenSlots,
     LostSlotsAreTrimmed,

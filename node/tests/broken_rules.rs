@@ -131,6 +131,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     MarkerCoversOpenVotes: repair::node_that_lost_an_open_vote_needs_a_rebuild,
     MarkerHasCheckpoint: repair::marker_keeps_the_promise_and_the_disks_of_peers,
     MarkerHasPeerDisks: repair::marker_keeps_the_promise_and_the_disks_of_peers,
+    CheckpointIsMarker: repair::node_votes_no_more_in_lost_slots_and_fetches_them,
     MarkerFollowsLastDamage: repair::damage_behind_the_last_marker_needs_a_rebuild,
     RepairNeedsChosenSlots: repair::node_that_lost_an_open_vote_needs_a_rebuild,
     LostSlotsAreTrimmed: repair::node_votes_no_more_in_lost_slots_and_fetches_them,

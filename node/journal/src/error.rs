@@ -77,6 +77,15 @@ impl Error {
     }
 }
 
+/// Treats the error of a full disk as a success. Use this function only for work that is repeated
+/// later, or for a note that replay does not need.
+pub fn unless_full<T: Default>(result: Result<T>) -> Result<T> {
+    match result {
+        Err(Error::Full { .. }) => Ok(T::default()),
+        result => result,
+    }
+}
+
 fn is_unreadable(error: &io::Error) -> bool {
     error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }

@@ -8,7 +8,7 @@ use rules::rule;
 
 use crate::active::Active;
 use crate::disk::Disk;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, unless_full};
 use crate::frame::{GROUP_HEADER_BYTES, Kind, TRIM_BODY_BYTES, group_bytes, records_body_bytes};
 use crate::pool::{Options, Pool, Purpose};
 use crate::reader::Reader;
@@ -365,14 +365,5 @@ impl Journal {
         let disk = &self.pool.disk;
         disk.sync_dir().map_err(disk.error("sync the directory", ""))?;
         Ok(true)
-    }
-}
-
-/// Treats the error of a full disk as a success. Use this function only for work that is repeated
-/// later, or for a note that replay does not need.
-fn unless_full<T: Default>(result: Result<T>) -> Result<T> {
-    match result {
-        Err(Error::Full { .. }) => Ok(T::default()),
-        result => result,
     }
 }

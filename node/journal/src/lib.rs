@@ -50,7 +50,7 @@ mod rule;
 mod segment;
 
 pub use disk::{Disk, DiskFile, RealDisk, is_full};
-pub use error::Error;
+pub use error::{Error, unless_full};
 pub use frame::Entry;
 pub use journal::{Group, Journal, Leeway, Stats};
 pub use pool::Options;

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use journal::{Error, Group, Journal};
+use journal::{Error, Group, Journal, unless_full};
 use paxos::{Position, Record};
 use rules::rule;
 
@@ -67,7 +67,7 @@ impl Append {
         let trim_below = effects.records.iter().filter_map(trimmed_below).max();
         let promises = |record: &Record| matches!(record, Record::Promised(_));
         let must_write = trim_below.is_some() || effects.records.iter().any(promises);
-        let slots = effects.marker_slots.map(Marker::record);
+        let slots = rule!(CheckpointIsMarker, effects.marker_slots.map(Marker::record));
         let rest = wire::encode_records(slots.as_slice(), &disks.all);
         let checkpoint = [&effects.checkpoint[..], &rest].concat().into();
         let confirmed =
@@ -223,13 +223,5 @@ impl Appender {
             Err(error) if error.is_full() && must_write() => self.journal.append_reserved(group),
             result => result,
         }
-    }
-}
-
-/// Ignores a full disk for idle work: no records are lost, and the next append reports it.
-fn unless_full(result: Result<bool, Error>) -> Result<bool, Error> {
-    match result {
-        Err(error) if error.is_full() => Ok(false),
-        result => result,
     }
 }
