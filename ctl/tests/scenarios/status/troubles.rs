@@ -66,9 +66,11 @@ impl Cluster {
         says_so.then(|| said.says("degraded")).inspect(|said| crate::show(&said.stdout))
     }
 
-    /// Returns false if the cluster refuses the write with `OOM`.
+    /// Returns false if the cluster refuses the write with `OOM`. Asks the leader, because a follower with
+    /// a full disk holds each request for five seconds before it names another node.
     fn write(&self, key: usize, bytes: usize) -> bool {
-        let said = self.ctl(&["call", "SET", &format!("k{bytes}-{key}"), &"v".repeat(bytes)]);
+        let (key, value) = (format!("k{bytes}-{key}"), "v".repeat(bytes));
+        let said = self.ctl(&["call", "-n", &self.leader(), "SET", &key, &value]);
         !said.stdout.contains("OOM") && !said.stderr.contains("OOM")
     }
 
