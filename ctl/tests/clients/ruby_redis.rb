@@ -14,7 +14,8 @@ while acknowledged < count.to_i
   begin
     client.incr(key)
     acknowledged += 1
-  rescue Redis::BaseError
+  # ruby-redis does not wrap the error if the node dies during a connect.
+  rescue Redis::BaseError, Errno::ECONNRESET
     sleep 0.05
     # ruby-redis refreshes its list of nodes only when the client is created or redirected. So create
     # a new client after each error.

@@ -17,7 +17,8 @@ while rounds < count.to_i
     read = client.get(key).to_i
     abort "#{number} was acknowledged, #{read} is read" if read != number
     rounds += 1
-  rescue Redis::BaseError
+  # ruby-redis does not wrap the error if the node dies during a connect.
+  rescue Redis::BaseError, Errno::ECONNRESET
     sleep 0.05
     client = connect.call rescue retry
   end
