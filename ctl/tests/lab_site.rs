@@ -361,6 +361,10 @@ impl Drop for Site {
 /// be busy.
 pub(crate) const HEALTHY: [&str; 5] = ["status", "--wait", "healthy", "--timeout", "300s"];
 
+/// Settings for [`Site::open_inventory_with`]: segments of 1 MiB, and a snapshot after each 4 MiB.
+pub(crate) const SMALL_FILES: &str =
+    "segment_bytes = 1048576\ncommand_bytes_max = 262144\nsnapshot_every_bytes = 4194304\n";
+
 /// The output and the exit code of a command.
 #[derive(Debug)]
 pub(crate) struct Said {

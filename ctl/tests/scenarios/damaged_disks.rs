@@ -4,12 +4,10 @@ use std::fs;
 
 use wait::blocking::eventually;
 
-use crate::lab_site::{Break, HEALTHY, Site};
+use crate::lab_site::{Break, HEALTHY, SMALL_FILES, Site};
 
 /// Changes a byte in the checkpoint of the oldest segment.
 const SPOIL_JOURNAL: &str = "printf X | dd bs=1 seek=4096 conv=notrunc of=$(ls /var/lib/paxos/journal/segment-* | head -n 1)";
-/// A new node first fills its spare segments with zeroes, and stops if its folder is removed during this time.
-const SMALL_SEGMENTS: &str = "segment_bytes = 1048576\ncommand_bytes_max = 262144\n";
 
 #[test]
 fn check_and_restart_let_idle_nodes_repair_their_journals() {
@@ -88,7 +86,8 @@ fn start_repairs_a_majority_and_status_names_the_remedy_for_the_rest() {
 #[test]
 fn rebuild_needs_a_quorum_and_finishes_after_each_interruption() {
     let Some(site) = Site::new("rebuild", 3) else { return };
-    let inventory = site.open_inventory_with(SMALL_SEGMENTS);
+    // A new node stops if its folder is removed while it fills its spare segments. Small ones are filled at once.
+    let inventory = site.open_inventory_with(SMALL_FILES);
     let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
     ctl("up").expect(0);
     ctl("call SET k kept").expect(0);

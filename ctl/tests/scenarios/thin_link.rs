@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::lab_site::Site;
+use crate::lab_site::{SMALL_FILES, Site};
 use crate::local_cluster::{assert_no_lost_writes, writes_per_second};
 use crate::{show, skipped};
 use proof::load::{Load, Spec as LoadSpec};
@@ -29,15 +29,13 @@ const PIPELINE: usize = 32;
 const CLIENTS: usize = 4;
 const CUT: Duration = Duration::from_secs(2);
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
-const SMALL_SNAPSHOTS: &str =
-    "snapshot_every_bytes = 4194304\nsegment_bytes = 1048576\ncommand_bytes_max = 262144\n";
 /// A node keeps an old snapshot for a peer until the peer has made no progress for this long.
 const STREAM_LASTS: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_arrives_over_a_slow_link_while_writes_continue() {
     let Some(site) = Site::new("thin", 3) else { return };
-    let inventory = site.open_inventory_with(SMALL_SNAPSHOTS);
+    let inventory = site.open_inventory_with(SMALL_FILES);
     site.ctl(&inventory, &["up", "--yes"]).expect(0);
     let leader = eventually("a leader", || leader(&site.status(&inventory)));
     let far = *HOSTS.iter().find(|host| **host != leader).expect("three hosts");

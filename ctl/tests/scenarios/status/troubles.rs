@@ -12,18 +12,16 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::Cluster;
-use crate::lab_site::{HEALTHY, Said, Site};
+use crate::lab_site::{HEALTHY, SMALL_FILES, Said, Site};
 use wait::blocking::eventually;
 
 const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
-/// With small files, a few writes use up the space that the journal has reserved.
-const SMALL_FILES: &str =
-    "segment_bytes = 1048576\ncommand_bytes_max = 262144\nsnapshot_every_bytes = 4194304\n";
 const SMALL_LIMIT: &str = "store_bytes_max = 2097152\n";
 
 #[test]
 fn status_names_troubles_of_running_nodes_and_its_next_step_helps() {
     let Some(site) = Site::new("troubles", 3) else { return };
+    // With small files, a few writes use up the space that the journal has reserved.
     let cluster = Cluster { inventory: site.open_inventory_with(SMALL_FILES), site };
     let disk = "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=64m,nr_inodes=500,mode=755 none /var/lib/paxos";
     cluster.on_all(disk);
