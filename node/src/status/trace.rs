@@ -107,9 +107,11 @@ mod tests {
             tracing::info!(line);
         }
         drop(hanging);
-        while !String::from_utf8_lossy(&disk.0.lock().unwrap()).contains("lacks some lines lost=") {
+        // Without pauses, this thread would keep the lock from the thread that writes.
+        wait::blocking::until("the report of the lost lines", || {
             report_lost_lines();
-        }
+            String::from_utf8_lossy(&disk.0.lock().unwrap()).contains("lacks some lines lost=")
+        });
         tracing::info!("the last line");
         drop(guard);
         let written = disk.0.lock().unwrap();
