@@ -2,8 +2,8 @@
 
 use rules::rule;
 
-use crate::disk::{Disk, DiskFile};
-use crate::error::Result;
+use crate::disk::{Disk, DiskFile, FileStat, SECTOR_BYTES};
+use crate::error::{Result, is_unreadable};
 use crate::frame::{self, GROUP_HEADER_BYTES, Kind, TRIM_BODY_BYTES, group_bytes};
 use crate::pool::{Pool, Purpose};
 use crate::segment::{SEGMENT, SEGMENT_HEADER_BYTES, SPARE, Segment, SegmentHeader, file_name};
@@ -15,6 +15,10 @@ pub(crate) struct Active {
     pub(crate) segment: Segment,
     name: String,
     file: Box<dyn DiskFile>,
+    /// What the directory must show under `name`.
+    stat: FileStat,
+    /// True if a write has replaced a bad sector. Earlier groups in this sector are lost.
+    pub(crate) had_bad_sector: bool,
     /// Encoded groups that are not yet written to the file.
     buffer: Vec<u8>,
     synced: u64,
@@ -24,9 +28,6 @@ pub(crate) struct Active {
     /// The synced offset in the last seal, until [`Active::echo_seal`] has repeated it.
     unechoed: Option<u64>,
 }
-
-/// A disk loses or damages whole sectors of up to this size.
-const SECTOR_BYTES: u64 = 4096;
 
 /// Number of bytes at the end of a segment that records must not use. This space is kept for four
 /// short notes of the journal: a trim (the removal of old segments), a seal before and after it,
@@ -56,6 +57,7 @@ impl Active {
             file_bytes: taken.file_bytes,
             previous_end: previous.map_or(0, |previous| previous.end),
             first,
+            owner: disk.owner(),
         };
         let mut bytes = header.encode();
         let place = header.place(SEGMENT_HEADER_BYTES);
@@ -66,7 +68,7 @@ impl Active {
 
         let (spare, name) = (file_name(SPARE, taken.number), file_name(SEGMENT, header.number));
         let file = disk.open(&spare).map_err(disk.error("open", &spare))?;
-        if let Err(error) = disk.write((&spare, &*file), 0, &bytes) {
+        if let Err(error) = write(&*disk, (&spare, &*file), 0, &bytes) {
             if error.is_full() {
                 pool.give_back(taken)?;
             }
@@ -75,15 +77,36 @@ impl Active {
         file.sync_data().map_err(disk.error("sync", &spare))?;
         disk.rename(&spare, &name).map_err(disk.error("rename the spare file", &spare))?;
         rule!(SegmentNameIsSynced, disk.sync_dir().map_err(disk.error("sync the directory", ""))?);
-        Ok(Active::resume(Segment { header, end, max_label: 0 }, file, false))
+        Active::resume(&*disk, Segment { header, end, max_label: 0 }, file, false)
     }
 
     /// Returns the active segment for a file to which groups can be appended. The present content
     /// of the file must be synced.
-    pub(crate) fn resume(segment: Segment, file: Box<dyn DiskFile>, needs_seal: bool) -> Active {
+    pub(crate) fn resume(
+        disk: &dyn Disk,
+        segment: Segment,
+        file: Box<dyn DiskFile>,
+        needs_seal: bool,
+    ) -> Result<Active> {
         let name = file_name(SEGMENT, segment.header.number);
         let (buffer, synced) = (Vec::new(), segment.end);
-        Active { segment, name, file, buffer, synced, needs_seal, unechoed: None }
+        let stat = disk.stat(&name).map_err(disk.error("find", &name))?;
+        Ok(Active {
+            segment,
+            name,
+            file,
+            stat,
+            had_bad_sector: false,
+            buffer,
+            synced,
+            needs_seal,
+            unechoed: None,
+        })
+    }
+
+    /// Returns false if the file was removed, cut or replaced. Writes to it still succeed then.
+    pub(crate) fn is_in_place(&self, disk: &dyn Disk) -> bool {
+        disk.stat(&self.name).is_ok_and(|stat| stat == self.stat)
     }
 
     pub(crate) fn end(&self) -> u64 {
@@ -140,7 +163,7 @@ impl Active {
             (Kind::Seal, 0),
             |_| (),
         );
-        disk.write((&self.name, &*self.file), offset, &bytes)?;
+        self.had_bad_sector |= write(disk, (&self.name, &*self.file), offset, &bytes)?;
         self.file.sync_data().map_err(disk.error("sync", &self.name))?;
         Ok(true)
     }
@@ -150,7 +173,8 @@ impl Active {
     pub(crate) fn flush(&mut self, disk: &dyn Disk) -> Result<u64> {
         let bytes = self.buffered_bytes();
         if bytes > 0 {
-            disk.write((&self.name, &*self.file), self.segment.end, &self.buffer)?;
+            self.had_bad_sector |=
+                write(disk, (&self.name, &*self.file), self.segment.end, &self.buffer)?;
             self.segment.end += bytes;
             self.buffer.clear();
         }
@@ -164,4 +188,32 @@ impl Active {
         }
         Ok(())
     }
+}
+
+/// Writes `bytes`, also into a bad sector. Returns true if it has met one.
+///
+/// The kernel must read a sector to change a part of it. If this fails, the function writes whole
+/// sectors, which lets the disk replace the bad one.
+fn write(
+    disk: &dyn Disk,
+    (name, file): (&str, &dyn DiskFile),
+    at: u64,
+    bytes: &[u8],
+) -> Result<bool> {
+    match disk.write((name, file), at, bytes) {
+        Err(error) if rule!(UnreadableSectorIsReplaced, error.is_damage()) => {
+            file.stop_read_ahead()
+        }
+        written => return written.map(|()| false),
+    }
+    let start = at - at % SECTOR_BYTES;
+    let mut sectors = vec![0; (at - start) as usize];
+    match file.read_at(start, &mut sectors) {
+        Err(error) if is_unreadable(&error) => sectors.fill(0),
+        read => read.map_err(disk.error("read", name))?,
+    }
+    sectors.extend_from_slice(bytes);
+    sectors.resize(sectors.len().next_multiple_of(SECTOR_BYTES as usize), 0);
+    disk.write((name, file), start, &sectors)?;
+    Ok(true)
 }

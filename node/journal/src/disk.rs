@@ -17,10 +17,17 @@ use std::num::NonZeroU64;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Advice, FallocateFlags, FlockOperation, fadvise, fallocate, flock, statvfs};
+use rustix::fs::{
+    Advice, AtFlags, CWD, FallocateFlags, FlockOperation, StatxFlags, fadvise, fallocate, flock,
+    statvfs, statx,
+};
 use rustix::io::Errno;
 
 use crate::error::{Error, Result};
+use crate::owner::Owner;
+
+/// A disk loses or damages whole sectors of up to this size.
+pub(crate) const SECTOR_BYTES: u64 = 4096;
 
 /// A directory of files, without subdirectories.
 pub trait Disk: Send + Sync {
@@ -40,6 +47,23 @@ pub trait Disk: Send + Sync {
     fn random_u64(&self) -> u64;
     /// Returns the path of the file for error messages.
     fn path(&self, name: &str) -> PathBuf;
+    /// Returns the owner that all files must have. `None` accepts the files of any owner.
+    fn owner(&self) -> Option<Owner>;
+
+    fn stat(&self, name: &str) -> io::Result<FileStat> {
+        Ok(FileStat { inode: 0, bytes: self.open(name)?.len()? })
+    }
+
+    /// Returns false if the directory was removed, moved or replaced after it was opened.
+    fn is_in_place(&self) -> bool {
+        true
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileStat {
+    pub inode: u64,
+    pub bytes: u64,
 }
 
 #[expect(clippy::len_without_is_empty, reason = "no caller needs it")]
@@ -50,6 +74,9 @@ pub trait DiskFile: Send {
     /// Asks the operating system to load the next `bytes` bytes from `offset` on into memory, so
     /// that a later `read_at` need not wait for the disk.
     fn read_ahead(&self, _offset: u64, _bytes: u64) {}
+    /// Asks the operating system to read each sector alone from now on. If it reads larger pieces, one
+    /// bad sector can hide its neighbours.
+    fn stop_read_ahead(&self) {}
     /// Writes all of `bytes`. If this fails, any part of them may be in the file.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
     /// Shortens the file to this many bytes.
@@ -121,6 +148,7 @@ pub struct RealDisk {
     directory_file: File,
     /// `None` if this process only reads the files.
     lock: Option<Lock>,
+    owner: Option<Owner>,
 }
 
 /// The open and locked lock file. The kernel releases the lock when the process ends, even after a
@@ -149,7 +177,7 @@ impl RealDisk {
         let directory = directory.into();
         let directory_file =
             File::open(&directory).map_err(Error::io("open the directory", &directory))?;
-        Ok(RealDisk { directory, directory_file, lock: None })
+        Ok(RealDisk { directory, directory_file, lock: None, owner: None })
     }
 
     /// Like [`RealDisk::open`], but first creates the directory if it is missing, with mode 0700.
@@ -157,6 +185,11 @@ impl RealDisk {
         let directory = directory.into();
         make_directory(&directory).map_err(Error::io("create the directory", &directory))?;
         RealDisk::open(directory)
+    }
+
+    /// Sets [`Disk::owner`].
+    pub fn owned_by(self, owner: Owner) -> RealDisk {
+        RealDisk { owner: Some(owner), ..self }
     }
 }
 
@@ -250,6 +283,29 @@ impl Disk for RealDisk {
     fn path(&self, name: &str) -> PathBuf {
         self.directory.join(name)
     }
+
+    fn owner(&self) -> Option<Owner> {
+        self.owner
+    }
+
+    fn stat(&self, name: &str) -> io::Result<FileStat> {
+        // Do not ask for the times of the file. Linux would then update them at the next write.
+        let (path, wanted) = (self.path(name), StatxFlags::INO | StatxFlags::SIZE);
+        match statx(CWD, &path, AtFlags::empty(), wanted) {
+            Ok(found) => Ok(FileStat { inode: found.stx_ino, bytes: found.stx_size }),
+            Err(Errno::NOSYS) => {
+                fs::metadata(path).map(|found| FileStat { inode: found.ino(), bytes: found.len() })
+            }
+            Err(errno) => Err(errno.into()),
+        }
+    }
+
+    fn is_in_place(&self) -> bool {
+        match (self.directory_file.metadata(), fs::metadata(&self.directory)) {
+            (Ok(opened), Ok(now)) => (opened.dev(), opened.ino()) == (now.dev(), now.ino()),
+            _ => false,
+        }
+    }
 }
 
 struct RealFile(File);
@@ -266,6 +322,12 @@ impl DiskFile for RealFile {
     fn read_ahead(&self, offset: u64, bytes: u64) {
         // Without this help, reading is only slower. So ignore an error.
         let _ = fadvise(&self.0, offset, NonZeroU64::new(bytes), Advice::WillNeed);
+    }
+
+    fn stop_read_ahead(&self) {
+        // The cache may already hold a large piece that has failed as a whole.
+        let _ = fadvise(&self.0, 0, None, Advice::DontNeed);
+        let _ = fadvise(&self.0, 0, None, Advice::Random);
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {

@@ -17,8 +17,10 @@ pub(crate) struct Index {
     segments: VecDeque<SegmentIndex>,
     /// The number of each segment that a replay needs, and the offset up to which it is synced.
     pub(crate) synced_ends: BTreeMap<u64, u64>,
-    /// The newest segment in which replay or [`Reader::verify`](crate::Reader::verify) has found damage, or 0.
+    /// The newest segment that is known to be damaged, or 0.
     pub(crate) damaged: u64,
+    /// Damaged segments that [`Reader::take_damaged`](crate::Reader::take_damaged) has not returned yet.
+    pub(crate) unreported: Vec<u64>,
 }
 
 struct SegmentIndex {
@@ -55,6 +57,15 @@ impl Index {
         match span.runs.iter_mut().rev().take(OPEN_RUNS).find(|run| *run.end() == label - 1) {
             Some(run) => *run = *run.start()..=label,
             None => span.runs.push(label..=label),
+        }
+    }
+
+    /// Notes damage that the caller of the journal has not been told of. A segment before a damaged one
+    /// needs no report, because the same trim removes both.
+    pub(crate) fn report_damage(&mut self, number: u64) {
+        if number > self.damaged && self.synced_ends.contains_key(&number) {
+            self.damaged = number;
+            rules::rule!(SeenDamageIsReported, self.unreported.push(number));
         }
     }
 

@@ -53,6 +53,8 @@ pub struct Journal {
     /// Full segments, oldest first. All of them are synced.
     closed: VecDeque<Segment>,
     active: Active,
+    /// The result of the last [`Journal::inspect_active`].
+    condition: Condition,
     /// Trimmed segments whose files are not recycled yet.
     trimmed: VecDeque<Segment>,
     reader: Reader,
@@ -65,6 +67,18 @@ pub struct Journal {
     /// The first error after which the content of the disk is unknown.
     poison: Option<String>,
     written_bytes: u64,
+}
+
+/// What has happened to the file of the active segment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Condition {
+    Whole,
+    /// New groups should go into a new segment, so that a trim can remove this one.
+    Damaged,
+    /// The file was removed, cut or replaced. No replay would find a new group in it.
+    FileLost,
+    /// The directory may only be moved or unmounted, so the journal keeps its open file.
+    DirectoryLost,
 }
 
 /// When the buffer has this size, it is written to the file without waiting for the next sync.
@@ -122,10 +136,12 @@ impl Journal {
         let mut closed = VecDeque::from(found.segments);
         let newest = closed.pop_back().expect("a journal has at least one segment");
         let needs_seal = found.tail.claimed < found.tail.data_end;
+        let active = Active::resume(&*pool.disk, newest, file, needs_seal)?;
         let mut journal = Journal {
             pool,
             closed,
-            active: Active::resume(newest, file, needs_seal),
+            active,
+            condition: Condition::Whole,
             trimmed: VecDeque::new(),
             reader,
             unindexed: Vec::new(),
@@ -193,6 +209,9 @@ impl Journal {
     /// a new one. Call this function when the node is idle. Returns false if there was nothing to do.
     pub fn prepare(&mut self, budget_bytes: u64) -> Result<bool> {
         self.guarded(|journal| {
+            if journal.inspect_active() == Condition::DirectoryLost {
+                return Ok(false);
+            }
             let has_recycled = journal.recycle(1)?;
             let pool = &mut journal.pool;
             Ok(has_recycled || unless_full(pool.add_missing())? || pool.fill(budget_bytes)?)
@@ -201,9 +220,10 @@ impl Journal {
 
     /// Returns whether there is space for the records of new requests. When the result becomes
     /// false, there is still enough space for earlier requests, even if their records have to be
-    /// written twice (for example after a change of leader).
+    /// written twice (for example after a change of leader). A journal without its directory cannot grow.
     pub fn can_grow(&self) -> bool {
-        self.room_above(3, self.pool.ordinary_bytes()) > 0
+        self.condition != Condition::DirectoryLost
+            && self.room_above(3, self.pool.ordinary_bytes()) > 0
     }
 
     pub fn leeway(&self) -> Leeway {
@@ -272,9 +292,10 @@ impl Journal {
             return Err(Error::TooLarge { bytes: largest, limit });
         }
         self.recycle(1)?;
-        if !self.active.has_room_for_records(bytes) {
+        let condition = self.inspect_active();
+        if !self.active.has_room_for_records(bytes) || condition == Condition::FileLost {
             self.roll(group.checkpoint, bytes, purpose)?;
-        } else if self.reader.index().damaged == self.active.segment.header.number {
+        } else if condition == Condition::Damaged {
             unless_full(self.roll(group.checkpoint, bytes, Purpose::Ordinary))?;
         }
         let start = self.active.end();
@@ -289,6 +310,25 @@ impl Journal {
             unless_full(self.pool.add_missing())?;
         }
         Ok(())
+    }
+
+    /// Looks for damage of the active segment, and reports it. This costs one `stat`.
+    fn inspect_active(&mut self) -> Condition {
+        let (disk, number) = (&*self.pool.disk, self.active.segment.header.number);
+        let is_lost = rule!(RemovedSegmentGetsNoRecords, !self.active.is_in_place(disk));
+        self.condition = if is_lost && !disk.is_in_place() {
+            Condition::DirectoryLost
+        } else if is_lost {
+            Condition::FileLost
+        } else if self.active.had_bad_sector || self.reader.index().damaged == number {
+            Condition::Damaged
+        } else {
+            Condition::Whole
+        };
+        if matches!(self.condition, Condition::FileLost | Condition::Damaged) {
+            self.reader.index().report_damage(number);
+        }
+        self.condition
     }
 
     /// Starts the next segment. If the disk has no space for a new segment, nothing changes.

@@ -21,6 +21,9 @@
 //! * Groups that were not synced may be lost in a crash. If one of them is lost, replay leaves out
 //!   all later groups too. It never returns a part of a group, old bytes of a recycled file, or
 //!   groups that an earlier replay has cut off.
+//! * A sector that the disk cannot read costs only the groups in it. A segment of another [`Owner`]
+//!   counts as damaged.
+//! * If the active segment is removed, cut or replaced, later groups go into a new segment.
 //! * After a failed sync every call fails until a restart.
 //! * When the disk is full, `append` and `sync` return [`Error::Full`] and lose nothing. They work
 //!   again as soon as there is space. Small, necessary records can use a reserve until then.
@@ -42,17 +45,20 @@ mod error;
 mod frame;
 mod index;
 mod journal;
+mod owner;
 mod pool;
 mod reader;
 mod replay;
 #[cfg(feature = "mutants")]
 mod rule;
 mod segment;
+mod segment_reader;
 
-pub use disk::{Disk, DiskFile, RealDisk, is_full};
-pub use error::{Error, unless_full};
+pub use disk::{Disk, DiskFile, FileStat, RealDisk, is_full};
+pub use error::{Error, is_unreadable, unless_full};
 pub use frame::Entry;
 pub use journal::{Group, Journal, Leeway, Stats};
+pub use owner::Owner;
 pub use pool::Options;
 pub use reader::Reader;
 pub use replay::{Refusal, ReplaySummary, Replayer, Visit, read, salvage};

@@ -234,7 +234,7 @@ impl Pool {
         match self.file_bytes(&name) {
             Ok(bytes) if bytes == self.ready[index].file_bytes => return Ok(false),
             Ok(_) => self.remove(&name)?,
-            Err(Error::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
+            Err(error) if error.is_not_found() => {}
             Err(error) => return Err(error),
         }
         self.ready.remove(index);
@@ -278,7 +278,7 @@ impl Pool {
     }
 
     fn file_bytes(&self, name: &str) -> Result<u64> {
-        self.disk.open(name).and_then(|file| file.len()).map_err(self.disk.error("open", name))
+        Ok(self.disk.stat(name).map_err(self.disk.error("open", name))?.bytes)
     }
 
     /// A file that is missing already is no error.

@@ -33,6 +33,17 @@ impl Reader {
         self.index().synced_ends.keys().map(|number| (*number, path(*number))).collect()
     }
 
+    /// Returns the names of the segments in which ordinary reads and writes have found damage since the
+    /// last call. The caller should save their records elsewhere, and trim them.
+    pub fn take_damaged(&self) -> Vec<String> {
+        self.index().unreported.drain(..).map(|number| file_name(SEGMENT, number)).collect()
+    }
+
+    /// Returns false if the journal's directory was removed, moved or replaced.
+    pub fn is_in_place(&self) -> bool {
+        self.disk.is_in_place()
+    }
+
     /// Checks that a replay could read this segment. Calls `has_read` with the size of each piece.
     ///
     /// After an error, new records go into a later segment, so that a trim can remove this one. A segment
@@ -68,10 +79,14 @@ impl Reader {
             places.push((number, span.offsets.clone()));
         }
         for (number, offsets) in places {
-            read_span(&*self.disk, number, offsets, &mut |entry| match entry {
+            let read = read_span(&*self.disk, number, offsets, &mut |entry| match entry {
                 Entry::Record { label, bytes } if labels.contains(&label) => visit(bytes),
                 _ => Ok(()),
-            })?;
+            });
+            if read.as_ref().is_err_and(|error| error.is_damage() || error.is_not_found()) {
+                self.index().report_damage(number);
+            }
+            read?;
         }
         Ok(())
     }

@@ -18,6 +18,8 @@
 //! group headers after this end must never be replayed later, so replay overwrites them with
 //! zeroes.
 //!
+//! A crash leaves no unreadable sector. So a group in such a sector never counts as an unfinished write.
+//!
 //! If a sync failed before the restart, the last groups may be only in the kernel's cache. So
 //! replay writes and syncs them again before the caller may rely on them.
 //!
@@ -27,17 +29,15 @@
 //! Nothing on disk changes until the caller has accepted every record.
 
 use std::ops::Range;
-use std::path::PathBuf;
 
 use rules::{required, rule};
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Error, Result};
-use crate::frame::{ALIGNMENT, Entry, GROUP_HEADER_BYTES, GroupHeader, Kind, MAGIC_BYTES, entries};
+use crate::frame::{ALIGNMENT, Entry, GROUP_HEADER_BYTES, GroupHeader, Kind, entries};
 use crate::index::Index;
-use crate::segment::{
-    SEGMENT, SEGMENT_HEADER_BYTES, Segment, SegmentHeader, VERSION, file_name, file_number,
-};
+use crate::segment::{SEGMENT, SEGMENT_HEADER_BYTES, Segment, file_name, file_number};
+use crate::segment_reader::{SegmentReader, WINDOW_BYTES};
 
 /// The reason why the caller rejects an [`Entry`].
 pub type Refusal = Box<dyn std::error::Error + Send + Sync>;
@@ -122,8 +122,9 @@ pub fn salvage(disk: &dyn Disk, visit: &mut dyn FnMut(Entry<'_>)) -> Result<()> 
     for number in segment_numbers(disk)? {
         // Skip the segment: without its header, the checksums of its groups cannot be checked.
         let Ok(mut reader) = SegmentReader::open(disk, number) else { continue };
-        let Ok(groups) = reader.headers_from(SEGMENT_HEADER_BYTES) else { continue };
-        for (offset, group) in groups {
+        let mut from = SEGMENT_HEADER_BYTES;
+        while let Ok(Some((offset, group))) = reader.next_header(from) {
+            from = offset + ALIGNMENT;
             let Ok(body) = reader.body(offset, &group) else { continue };
             if group.body_is_whole(body) {
                 entries(&group, body).into_iter().flatten().for_each(&mut *visit);
@@ -146,7 +147,7 @@ pub(crate) fn read_span(
     let mut offset = offsets.start;
     while offset < offsets.end {
         let Some(group) = reader.group_at(offset)? else {
-            return Err(reader.corrupt(offset, "synced data is damaged"));
+            return Err(reader.damaged_group(offset));
         };
         let Some(entries) = entries(&group, reader.body(offset, &group)?) else {
             return Err(reader.corrupt(offset, MALFORMED));
@@ -172,14 +173,14 @@ pub(crate) fn verify(
     while offset < reader.header.file_bytes {
         let bytes = if offset < end {
             let group = reader.group_at(offset)?;
-            group.ok_or_else(|| reader.corrupt(offset, "synced data is damaged"))?.group_bytes()
+            group.ok_or_else(|| reader.damaged_group(offset))?.group_bytes()
         } else {
             reader.bytes(offset, WINDOW_BYTES.min(reader.header.file_bytes - offset))?.len() as u64
         };
         offset += bytes;
         has_read(bytes);
     }
-    Ok(())
+    reader.check_readable(0..offset)
 }
 
 /// Returns the numbers of all segments on the disk, in ascending order.
@@ -274,11 +275,8 @@ impl Survey {
             let group =
                 reader.group_at(offset)?.filter(|group| offset + group.group_bytes() <= end);
             let Some(group) = group else {
-                let error = rule!(
-                    ClosedSegmentIsWhole,
-                    reader.corrupt(offset, "synced data is damaged"),
-                    instead_of = break
-                );
+                let error =
+                    rule!(ClosedSegmentIsWhole, reader.damaged_group(offset), instead_of = break);
                 self.skip_damage(segment.header.number, error, replayer)?;
                 offset = reader.next_header(offset + ALIGNMENT)?.map_or(end, |(next, _)| next);
                 continue;
@@ -305,6 +303,9 @@ impl Survey {
             offset += group.group_bytes();
         }
         self.add(segment);
+        if reader.has_unreadable_sectors() {
+            self.index.report_damage(segment.header.number);
+        }
         Ok(())
     }
 
@@ -355,6 +356,7 @@ fn find_tail(disk: &dyn Disk, reader: &mut SegmentReader) -> Result<Tail> {
         tail.follow_groups(disk, reader)?;
         later.retain(|(offset, _)| *offset >= tail.end);
     }
+    rule!(UnreadableEndIsError, reader.check_group_readable(tail.end)?);
     // The stale headers are erased. If only they show that the damaged group was synced, the next replay
     // would take it for an unfinished write.
     if let Some(damage) = last_damage
@@ -399,128 +401,3 @@ impl Tail {
 }
 
 const MALFORMED: &str = "malformed records in a group with a correct checksum";
-const WINDOW_BYTES: u64 = 1 << 20;
-/// A search for headers takes pieces of this size, so that most of them are in the window already.
-const SEARCH_BYTES: u64 = 4096;
-
-/// Reads one segment through a buffer in memory. The buffer grows only for larger records, and only
-/// after their header was checked.
-struct SegmentReader {
-    file: Box<dyn DiskFile>,
-    path: PathBuf,
-    header: SegmentHeader,
-    window: Vec<u8>,
-    window_start: u64,
-    /// Minimum length of a read.
-    window_bytes: u64,
-}
-
-impl SegmentReader {
-    fn open(disk: &dyn Disk, number: u64) -> Result<SegmentReader> {
-        let name = file_name(SEGMENT, number);
-        let path = disk.path(&name);
-        let corrupt = |what: String| Error::Corrupt { file: path.clone(), offset: 0, what };
-        let file = disk.open(&name).map_err(disk.error("read", &name))?;
-        let file_bytes = file.len().map_err(disk.error("read", &name))?;
-        if file_bytes < SEGMENT_HEADER_BYTES {
-            return Err(corrupt(format!("the file was cut to {file_bytes} bytes")));
-        }
-        let mut page = vec![0; SEGMENT_HEADER_BYTES as usize];
-        file.read_at(0, &mut page).map_err(disk.error("read", &name))?;
-        let Some((found, header)) = SegmentHeader::decode(&page) else {
-            return Err(corrupt("the segment header at byte 0 is damaged".to_owned()));
-        };
-        if found != VERSION {
-            return Err(Error::Version { file: path, found, known: VERSION });
-        }
-        let SegmentHeader { number: own, first, file_bytes: was, .. } = header;
-        let what = if own != number {
-            format!("the header belongs to segment {own}")
-        } else if !(1..=number).contains(&first) {
-            format!("the header gives {first} as the oldest segment, which is impossible")
-        } else if was != file_bytes {
-            format!("the file has {file_bytes} bytes, but its header says {was} bytes")
-        } else {
-            return Ok(SegmentReader {
-                file,
-                path,
-                header,
-                window: Vec::new(),
-                window_start: 0,
-                window_bytes: WINDOW_BYTES,
-            });
-        };
-        Err(corrupt(what))
-    }
-
-    /// Returns the header of the group at `offset`, or `None` if its header or its records are
-    /// damaged.
-    fn group_at(&mut self, offset: u64) -> Result<Option<GroupHeader>> {
-        let Some(group) = self.header_at(offset)? else { return Ok(None) };
-        let body = self.body(offset, &group)?;
-        Ok(group.body_is_whole(body).then_some(group))
-    }
-
-    fn header_at(&mut self, offset: u64) -> Result<Option<GroupHeader>> {
-        if offset + GROUP_HEADER_BYTES > self.header.file_bytes {
-            return Ok(None);
-        }
-        let place = self.header.place(offset);
-        let group = GroupHeader::decode(place, self.bytes(offset, GROUP_HEADER_BYTES)?);
-        Ok(group.filter(|group| offset + group.group_bytes() <= self.header.file_bytes))
-    }
-
-    fn body(&mut self, offset: u64, group: &GroupHeader) -> Result<&[u8]> {
-        self.bytes(offset + GROUP_HEADER_BYTES, u64::from(group.body_bytes))
-    }
-
-    /// Returns all valid headers from offset `from` on, even if the records after them are damaged.
-    fn headers_from(&mut self, mut from: u64) -> Result<Vec<(u64, GroupHeader)>> {
-        let mut found = Vec::new();
-        while let Some((offset, group)) = self.next_header(from)? {
-            found.push((offset, group));
-            from = offset + ALIGNMENT;
-        }
-        Ok(found)
-    }
-
-    /// Returns the first valid header from offset `from` on.
-    fn next_header(&mut self, mut from: u64) -> Result<Option<(u64, GroupHeader)>> {
-        while from + GROUP_HEADER_BYTES <= self.header.file_bytes {
-            let count = (self.header.file_bytes - from).min(SEARCH_BYTES);
-            let mut words = self.bytes(from, count)?.chunks_exact(ALIGNMENT as usize);
-            let Some(index) = words.position(|word| word[..4] == MAGIC_BYTES) else {
-                from += count.next_multiple_of(ALIGNMENT);
-                continue;
-            };
-            let offset = from + index as u64 * ALIGNMENT;
-            if let Some(group) = self.header_at(offset)? {
-                return Ok(Some((offset, group)));
-            }
-            from = offset + ALIGNMENT;
-        }
-        Ok(None)
-    }
-
-    fn bytes(&mut self, offset: u64, count: u64) -> Result<&[u8]> {
-        let window_end = self.window_start + self.window.len() as u64;
-        if offset < self.window_start || offset + count > window_end {
-            let wanted = count.max(self.window_bytes).min(self.header.file_bytes - offset);
-            self.window.resize(wanted as usize, 0);
-            self.window_start = offset;
-            let read = self.file.read_at(offset, &mut self.window);
-            if let Some(source) = rule!(ReadErrorsAreReported, read.err()) {
-                self.window.clear();
-                let doing = format!("read {count} bytes at byte {offset} of");
-                return Err(Error::io(&doing, &self.path)(source));
-            }
-        }
-        let start = (offset - self.window_start) as usize;
-        Ok(&self.window[start..start + count as usize])
-    }
-
-    fn corrupt(&self, offset: u64, what: &str) -> Error {
-        let what = format!("{what} at byte {offset}");
-        Error::Corrupt { file: self.path.clone(), offset, what }
-    }
-}

@@ -4,6 +4,7 @@
 //! ```text
 //!  0  magic    8 bytes    16  number  u64    32  file_bytes    u64    48  first  u64
 //!  8  version  u32        24  salt    u64    40  previous_end  u64    56  crc    u32
+//! 60  owner    28 bytes; release 0.2 writes zeroes, and ignores them
 //! 4096  the checkpoint group, then groups one after the other, each at a multiple of 8
 //! ```
 //!
@@ -13,6 +14,7 @@
 use rules::rule;
 
 use crate::frame::{Place, u32_at, u64_at};
+use crate::owner::Owner;
 
 /// The header has a page of its own, so that an unfinished write of a group cannot damage it.
 pub(crate) const SEGMENT_HEADER_BYTES: u64 = 4096;
@@ -32,6 +34,8 @@ pub(crate) struct SegmentHeader {
     pub(crate) previous_end: u64,
     /// Number of the oldest segment that was still needed when this segment was created.
     pub(crate) first: u64,
+    /// It needs no checksum, because any other value than the expected one counts as damage.
+    pub(crate) owner: Option<Owner>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -46,8 +50,14 @@ pub(crate) struct Segment {
 impl Segment {
     /// Stands for a segment that replay has skipped. It must be trimmed like any other.
     pub(crate) fn unreadable(number: u64) -> Segment {
-        let header =
-            SegmentHeader { number, salt: 0, file_bytes: 0, previous_end: 0, first: number };
+        let header = SegmentHeader {
+            number,
+            salt: 0,
+            file_bytes: 0,
+            previous_end: 0,
+            first: number,
+            owner: None,
+        };
         Segment { header, end: SEGMENT_HEADER_BYTES, max_label: 0 }
     }
 }
@@ -68,6 +78,9 @@ impl SegmentHeader {
         }
         let crc = crc32fast::hash(&page[..HEADER_FIELDS_BYTES - 4]);
         page[HEADER_FIELDS_BYTES - 4..HEADER_FIELDS_BYTES].copy_from_slice(&crc.to_le_bytes());
+        if let Some(owner) = self.owner {
+            page[HEADER_FIELDS_BYTES..][..Owner::BYTES].copy_from_slice(&owner.encode());
+        }
         page
     }
 
@@ -81,6 +94,7 @@ impl SegmentHeader {
             file_bytes: u64_at(page, 32),
             previous_end: u64_at(page, 40),
             first: u64_at(page, 48),
+            owner: Owner::decode(&page[HEADER_FIELDS_BYTES..]),
         };
         is_whole.then_some((u32_at(page, 8), header))
     }
@@ -119,6 +133,7 @@ mod tests {
             file_bytes: 1 << 26,
             previous_end: 8192,
             first: 9,
+            owner: Some(Owner { cluster: [3; 16], node: 2, incarnation: 77 }),
         };
         let good = header.encode();
         assert_eq!(SegmentHeader::decode(&good), Some((VERSION, header)));

@@ -276,15 +276,14 @@ fn impossible_oldest_segment_in_a_header_deletes_nothing() {
 // PITFALLS 61: if the disk cannot read a byte of the journal, opening must fail, even if the byte
 // is in the last group. Otherwise the journal would treat this group as incomplete and cut it off.
 #[test]
-pub(crate) fn unreadable_byte_is_an_error() {
+fn unreadable_byte_is_an_error() {
     let Sample { disk, active, closed, starts, .. } = sample();
-    let active_places = [30, starts[4], starts[2], 16_000].map(|at| (active, at));
+    let active_places = [30, starts[4], starts[2]].map(|at| (active, at));
     for (name, at) in active_places.into_iter().chain([(closed, 9_000)]) {
         let disk = disk.fork();
         disk.fail_reads_at(name, at);
         let error = refusal(&disk, "an unreadable byte");
-        let Error::Io { path, .. } = &error else { panic!("{error}") };
-        assert!(path.ends_with(name), "{error}");
+        assert!(error.damaged_file().is_some_and(|path| path.ends_with(name)), "{error}");
     }
 }
 

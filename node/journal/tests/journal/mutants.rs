@@ -25,7 +25,12 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     EchoOfSealStays: skipping::lost_last_sector_is_noticed_after_the_echo_of_a_seal,
     UnfinishedWriteIsCutOff:
         unsynced::journal_opens_after_a_crash_with_any_subset_of_unsynced_blocks,
-    ReadErrorsAreReported: corruption::unreadable_byte_is_an_error,
+    UnreadableEndIsError: skipping::unreadable_sector_costs_no_more_than_a_changed_one,
+    OnlyUnreadableSectorIsLost: skipping::unreadable_sector_costs_no_more_than_a_changed_one,
+    UnreadableSectorIsReplaced: skipping::journal_writes_over_unreadable_sectors,
+    SegmentBelongsToItsOwner: skipping::segment_of_another_owner_is_never_replayed,
+    RemovedSegmentGetsNoRecords: skipping::groups_after_the_loss_of_the_active_segment_are_durable,
+    SeenDamageIsReported: skipping::failed_read_reports_its_segment_once,
     CutGroupsAreErased: unsynced::journal_opens_after_a_crash_with_any_subset_of_unsynced_blocks,
     UncertainEndIsRewritten: crashes::failed_sync_is_final_and_next_opening_writes_its_groups_again,
     SegmentNameIsSynced: crashes::synced_groups_survive_a_crash_after_each_disk_operation,

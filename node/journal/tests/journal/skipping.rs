@@ -1,7 +1,7 @@
 //! A caller that can get lost records back lets the journal open behind its damage.
 
 use faulty_disk::FaultyDisk;
-use journal::{Disk, Entry, Error, Group, Journal, Refusal, Replayer};
+use journal::{Disk, Entry, Error, Group, Journal, Owner, Refusal, Replayer};
 
 use crate::support::{SMALL, create, everything, shared};
 
@@ -39,7 +39,10 @@ fn append(journal: &mut Journal, label: u64, text: u8) {
 
 /// Returns a sealed journal with one group for each label. Their texts are a, b, c and so on.
 fn journal_with(labels: impl IntoIterator<Item = u64>) -> FaultyDisk {
-    let disk = FaultyDisk::new(1);
+    journal_on(FaultyDisk::new(1), labels)
+}
+
+fn journal_on(disk: FaultyDisk, labels: impl IntoIterator<Item = u64>) -> FaultyDisk {
     let mut journal = create(&disk);
     for (label, text) in labels.into_iter().zip(b'a'..) {
         append(&mut journal, label, text);
@@ -139,4 +142,116 @@ pub(crate) fn lost_last_sector_is_noticed_after_the_echo_of_a_seal() {
     disk.kill();
     disk.overwrite("segment-000000000001", 8_192, &[0; 4_096]);
     assert_eq!(open(&disk, 1).unwrap().1.damage_count, 1);
+}
+
+const FIRST: &str = "segment-000000000001";
+const SECOND: &str = "segment-000000000002";
+
+fn salvaged(disk: &FaultyDisk) -> Vec<u64> {
+    let mut found = Lenient::default();
+    journal::salvage(disk, &mut |entry| found.visit(entry).unwrap()).unwrap();
+    found.labels
+}
+
+#[test]
+pub(crate) fn unreadable_sector_costs_no_more_than_a_changed_one() {
+    let whole = journal_with(1..=11);
+    for name in [FIRST, SECOND] {
+        for offset in (0..SMALL.segment_bytes).step_by(4_096) {
+            let (changed, unreadable) = (whole.fork(), whole.fork());
+            changed.overwrite(name, offset, &[0xff; 4_096]);
+            unreadable.fail_reads_at(name, offset);
+            assert_eq!(salvaged(&unreadable), salvaged(&changed), "{name} at {offset}");
+            let replayed = |disk| open(disk, 0).ok().map(|(_, lenient)| lenient.labels);
+            // A changed end passes for an unfinished write. An unreadable end must not.
+            let expected = replayed(&changed).filter(|labels| labels.contains(&11));
+            assert_eq!(replayed(&unreadable), expected, "{name} at {offset}");
+        }
+    }
+}
+
+#[test]
+fn segment_with_an_unreadable_unused_sector_is_reported_and_closed() {
+    let disk = journal_with([1]);
+    disk.fail_reads_at(FIRST, 15_000);
+    let (mut journal, lenient) = open(&disk, 0).unwrap();
+    assert_eq!(lenient.labels, [1]);
+    assert_eq!(journal.reader().take_damaged(), [FIRST]);
+    append(&mut journal, 2, b'b');
+    assert_eq!(journal.trim(2).unwrap(), 1);
+}
+
+#[test]
+pub(crate) fn journal_writes_over_unreadable_sectors() {
+    for offset in [4_096, 8_192] {
+        let disk = journal_with([1]);
+        let (mut journal, _) = open(&disk, 0).unwrap();
+        journal.prepare(u64::MAX).unwrap();
+        for name in disk.list().unwrap() {
+            disk.fail_reads_at(&name, offset);
+        }
+        for label in 2..=12 {
+            append(&mut journal, label, b'x');
+            journal.sync().unwrap();
+        }
+        assert_eq!(journal.reader().take_damaged()[0], FIRST);
+        disk.crash_keeping_nothing();
+        assert!(open(&disk, 1).unwrap().1.labels.ends_with(&Vec::from_iter(2..=12)));
+    }
+}
+
+#[test]
+pub(crate) fn segment_of_another_owner_is_never_replayed() {
+    let ours = Owner { cluster: [1; 16], node: 1, incarnation: 1 };
+    let others = [
+        Owner { cluster: [2; 16], ..ours },
+        Owner { node: 2, ..ours },
+        Owner { incarnation: 2, ..ours },
+    ];
+    for other in others {
+        let disk = journal_on(FaultyDisk::new(1).owned_by(ours), 1..=11);
+        let foreign = journal_on(FaultyDisk::new(2).owned_by(other), 101..=111);
+        disk.put(FIRST, &foreign.contents(FIRST));
+        assert_eq!(open(&disk, 0).unwrap().1.labels, [8, 9, 10, 11]);
+        assert_eq!(salvaged(&disk), [8, 9, 10, 11]);
+        disk.put(SECOND, &foreign.contents(SECOND));
+        let error = open(&disk, 0).err().expect("the end is unknown").to_string();
+        assert!(error.contains(SECOND) && error.contains(&other.to_string()), "{error}");
+    }
+    let of_former_release = journal_with([1]).owned_by(ours);
+    assert_eq!(open(&of_former_release, 0).unwrap().1.labels, [1]);
+}
+
+const LOSSES: [fn(&FaultyDisk); 3] = [
+    |disk| disk.lose(FIRST),
+    |disk| disk.truncate(FIRST, 5_000),
+    |disk| disk.put(FIRST, &journal_with([]).contents(FIRST)),
+];
+
+#[test]
+pub(crate) fn groups_after_the_loss_of_the_active_segment_are_durable() {
+    for lose in LOSSES {
+        let disk = journal_with([1]);
+        let (mut journal, _) = open(&disk, 0).unwrap();
+        lose(&disk);
+        append(&mut journal, 2, b'b');
+        journal.sync().unwrap();
+        disk.crash_keeping_nothing();
+        let (_, lenient) = open(&disk, 1).unwrap();
+        assert_eq!((lenient.labels, lenient.damage_count), (vec![2], 1));
+        assert_eq!(journal.reader().take_damaged(), [FIRST]);
+    }
+}
+
+#[test]
+pub(crate) fn failed_read_reports_its_segment_once() {
+    for lose in LOSSES {
+        let disk = journal_with(1..=11);
+        let reader = open(&disk, 0).unwrap().0.reader();
+        lose(&disk);
+        for expected in [vec![FIRST], vec![]] {
+            reader.read(1..=1, |_| Ok(())).unwrap_err();
+            assert_eq!(reader.take_damaged(), expected);
+        }
+    }
 }

@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 mod state;
 
-use journal::{Disk, DiskFile};
+use journal::{Disk, DiskFile, Owner};
 
 use self::state::{Inode, NameChange, Random, State};
 
@@ -72,6 +72,7 @@ pub enum FailedSync {
 
 /// The error of Linux for a bad sector.
 const EIO: i32 = 5;
+const SECTOR_BYTES: u64 = 4096;
 
 impl FaultyDisk {
     /// Creates an empty disk with blocks of 4096 bytes. The seed affects only [`Disk::random_u64`].
@@ -83,6 +84,12 @@ impl FaultyDisk {
         assert!(block_bytes > 0, "the block size must not be 0");
         let state = State { block_bytes, random: Random(seed), ..State::default() };
         FaultyDisk { state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// Sets [`Disk::owner`].
+    pub fn owned_by(self, owner: Owner) -> FaultyDisk {
+        self.state().owner = Some(owner);
+        self
     }
 
     /// Returns an independent copy of the disk in its current state.
@@ -211,11 +218,22 @@ impl FaultyDisk {
         state.name_changes.retain(|change| change.inode != lost);
     }
 
-    /// Makes every later read of this byte fail.
+    /// Creates or replaces a file, in the cache and on disk.
+    pub fn put(&self, name: &str, bytes: &[u8]) {
+        let state = &mut *self.state();
+        let (cached, durable) = (bytes.to_vec(), bytes.to_vec());
+        let inode = Inode { block_bytes: state.block_bytes, cached, durable, ..Inode::default() };
+        state.names.insert(name.to_owned(), state.inodes.len());
+        state.durable_names.insert(name.to_owned(), state.inodes.len());
+        state.inodes.push(inode);
+    }
+
+    /// Makes the sector of this byte bad. As on Linux, all reads of it fail, and so do writes of a part
+    /// of it. A write of the whole sector replaces it.
     pub fn fail_reads_at(&self, name: &str, offset: u64) {
         let mut state = self.state();
         let inode = state.inode_of(name).expect("the test names an existing file");
-        state.unreadable.insert((inode, offset));
+        state.unreadable.insert((inode, offset / SECTOR_BYTES));
     }
 
     // -- Inspection
@@ -356,6 +374,19 @@ impl Disk for FaultyDisk {
     fn path(&self, name: &str) -> PathBuf {
         PathBuf::from("/faulty").join(name)
     }
+
+    fn owner(&self) -> Option<Owner> {
+        self.state().owner
+    }
+
+    fn stat(&self, name: &str) -> io::Result<journal::FileStat> {
+        let state = self.state();
+        let inode = state.inode_of(name)?;
+        Ok(journal::FileStat {
+            inode: inode as u64,
+            bytes: state.inodes[inode].cached.len() as u64,
+        })
+    }
 }
 
 fn sync_fails(_: FailedSync) -> io::Error {
@@ -387,7 +418,8 @@ impl DiskFile for FaultyFile {
         let mut state = self.state()?;
         let (start, end) = (offset as usize, offset as usize + bytes.len());
         state.counts.largest_read_bytes = state.counts.largest_read_bytes.max(bytes.len() as u64);
-        let read = (self.inode, offset)..(self.inode, end as u64);
+        let read =
+            (self.inode, offset / SECTOR_BYTES)..(self.inode, (end as u64).div_ceil(SECTOR_BYTES));
         if state.unreadable.range(read).next().is_some() {
             return Err(io::Error::from_raw_os_error(EIO));
         }
@@ -406,6 +438,16 @@ impl DiskFile for FaultyFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.state()?;
         state.change()?;
+        let end = offset + bytes.len() as u64;
+        let splits_bad_sector = |at: u64| {
+            !at.is_multiple_of(SECTOR_BYTES)
+                && state.unreadable.contains(&(self.inode, at / SECTOR_BYTES))
+        };
+        if splits_bad_sector(offset) || splits_bad_sector(end) {
+            return Err(io::Error::from_raw_os_error(EIO));
+        }
+        let replaced = (self.inode, offset / SECTOR_BYTES)..(self.inode, end / SECTOR_BYTES);
+        state.unreadable.retain(|sector| !replaced.contains(sector));
         let (offset, len) = (offset as usize, state.inodes[self.inode].cached.len());
         let growth = (offset + bytes.len()).saturating_sub(len) as u64;
         let room = state.capacity.map_or(u64::MAX, |all| all.saturating_sub(state.used_bytes()));

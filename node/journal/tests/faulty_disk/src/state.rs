@@ -25,6 +25,8 @@ pub(super) struct State {
     pub(super) capacity: Option<u64>,
     pub(super) claimed_free: Option<u64>,
     pub(super) write_allowance: Option<u64>,
+    pub(super) owner: Option<journal::Owner>,
+    /// The inode and the number of each bad sector.
     pub(super) unreadable: BTreeSet<(usize, u64)>,
     pub(super) counts: Counts,
 }

@@ -1,0 +1,209 @@
+//! Reads the groups of one segment. A sector that the disk cannot read gives zeroes. So the checksums
+//! show which groups are lost, as they do for changed bytes.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+
+use rules::rule;
+
+use crate::disk::{Disk, DiskFile, SECTOR_BYTES};
+use crate::error::{Error, Result, is_unreadable};
+use crate::frame::{ALIGNMENT, GROUP_HEADER_BYTES, GroupHeader, MAGIC_BYTES};
+use crate::segment::{SEGMENT, SEGMENT_HEADER_BYTES, SegmentHeader, VERSION, file_name};
+
+/// With more bad sectors, the rest of a segment counts as lost. A disk may need seconds for each.
+const UNREADABLE_SECTORS_MAX: usize = 256;
+pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
+/// A search for headers takes pieces of this size, so that most of them are in the window already.
+const SEARCH_BYTES: u64 = 4096;
+
+/// Reads one segment through a buffer in memory. The buffer grows only for larger records, and only
+/// after their header was checked.
+pub(crate) struct SegmentReader {
+    file: Box<dyn DiskFile>,
+    pub(crate) path: PathBuf,
+    pub(crate) header: SegmentHeader,
+    window: Vec<u8>,
+    window_start: u64,
+    /// Minimum length of a read.
+    pub(crate) window_bytes: u64,
+    /// The numbers of the sectors that the disk has failed to read.
+    unreadable: BTreeSet<u64>,
+}
+
+impl SegmentReader {
+    pub(crate) fn open(disk: &dyn Disk, number: u64) -> Result<SegmentReader> {
+        let name = file_name(SEGMENT, number);
+        let path = disk.path(&name);
+        let corrupt = |what: String| Error::Corrupt { file: path.clone(), offset: 0, what };
+        let file = disk.open(&name).map_err(disk.error("read", &name))?;
+        let file_bytes = file.len().map_err(disk.error("read", &name))?;
+        if file_bytes < SEGMENT_HEADER_BYTES {
+            return Err(corrupt(format!("the file was cut to {file_bytes} bytes")));
+        }
+        let mut page = vec![0; SEGMENT_HEADER_BYTES as usize];
+        if file.read_at(0, &mut page).is_err() {
+            file.stop_read_ahead();
+            file.read_at(0, &mut page).map_err(disk.error("read", &name))?;
+        }
+        let Some((found, header)) = SegmentHeader::decode(&page) else {
+            return Err(corrupt("the segment header at byte 0 is damaged".to_owned()));
+        };
+        if found != VERSION {
+            return Err(Error::Version { file: path, found, known: VERSION });
+        }
+        let SegmentHeader { number: own, first, file_bytes: was, .. } = header;
+        let other_owner = header.owner.filter(|it| disk.owner().is_some_and(|ours| ours != *it));
+        let what = if let Some(other) = rule!(SegmentBelongsToItsOwner, other_owner) {
+            format!("its header names another owner: {other}")
+        } else if own != number {
+            format!("the header belongs to segment {own}")
+        } else if !(1..=number).contains(&first) {
+            format!("the header gives {first} as the oldest segment, which is impossible")
+        } else if was != file_bytes {
+            format!("the file has {file_bytes} bytes, but its header says {was} bytes")
+        } else {
+            return Ok(SegmentReader {
+                file,
+                path,
+                header,
+                window: Vec::new(),
+                window_start: 0,
+                window_bytes: WINDOW_BYTES,
+                unreadable: BTreeSet::new(),
+            });
+        };
+        Err(corrupt(what))
+    }
+
+    /// Returns the header of the group at `offset`, or `None` if its header or its records are
+    /// damaged.
+    pub(crate) fn group_at(&mut self, offset: u64) -> Result<Option<GroupHeader>> {
+        let Some(group) = self.header_at(offset)? else { return Ok(None) };
+        let body = self.body(offset, &group)?;
+        Ok(group.body_is_whole(body).then_some(group))
+    }
+
+    fn header_at(&mut self, offset: u64) -> Result<Option<GroupHeader>> {
+        if offset + GROUP_HEADER_BYTES > self.header.file_bytes {
+            return Ok(None);
+        }
+        let place = self.header.place(offset);
+        let group = GroupHeader::decode(place, self.bytes(offset, GROUP_HEADER_BYTES)?);
+        Ok(group.filter(|group| offset + group.group_bytes() <= self.header.file_bytes))
+    }
+
+    pub(crate) fn body(&mut self, offset: u64, group: &GroupHeader) -> Result<&[u8]> {
+        self.bytes(offset + GROUP_HEADER_BYTES, u64::from(group.body_bytes))
+    }
+
+    /// Returns all valid headers from offset `from` on, even if the records after them are damaged.
+    pub(crate) fn headers_from(&mut self, mut from: u64) -> Result<Vec<(u64, GroupHeader)>> {
+        let mut found = Vec::new();
+        while let Some((offset, group)) = self.next_header(from)? {
+            found.push((offset, group));
+            from = offset + ALIGNMENT;
+        }
+        Ok(found)
+    }
+
+    /// Returns the first valid header from offset `from` on.
+    pub(crate) fn next_header(&mut self, mut from: u64) -> Result<Option<(u64, GroupHeader)>> {
+        while from + GROUP_HEADER_BYTES <= self.header.file_bytes {
+            let count = (self.header.file_bytes - from).min(SEARCH_BYTES);
+            let mut words = self.bytes(from, count)?.chunks_exact(ALIGNMENT as usize);
+            let Some(index) = words.position(|word| word[..4] == MAGIC_BYTES) else {
+                from += count.next_multiple_of(ALIGNMENT);
+                continue;
+            };
+            let offset = from + index as u64 * ALIGNMENT;
+            if let Some(group) = self.header_at(offset)? {
+                return Ok(Some((offset, group)));
+            }
+            from = offset + ALIGNMENT;
+        }
+        Ok(None)
+    }
+
+    pub(crate) fn bytes(&mut self, offset: u64, count: u64) -> Result<&[u8]> {
+        let window_end = self.window_start + self.window.len() as u64;
+        if offset < self.window_start || offset + count > window_end {
+            let wanted = count.max(self.window_bytes).min(self.header.file_bytes - offset);
+            self.window.resize(wanted as usize, 0);
+            self.window_start = offset;
+            if let Err(source) = self.fill_window() {
+                self.window.clear();
+                let doing = format!("read {count} bytes at byte {offset} of");
+                return Err(Error::io(&doing, &self.path)(source));
+            }
+        }
+        let start = (offset - self.window_start) as usize;
+        Ok(&self.window[start..start + count as usize])
+    }
+
+    fn fill_window(&mut self) -> io::Result<()> {
+        let (start, end) = (self.window_start, self.window_start + self.window.len() as u64);
+        if self.first_unreadable(start..end).is_none() {
+            match self.file.read_at(start, &mut self.window) {
+                Err(error) if rule!(OnlyUnreadableSectorIsLost, is_unreadable(&error)) => {
+                    self.file.stop_read_ahead();
+                }
+                read => return read,
+            }
+        }
+        for sector in sectors(start..end) {
+            let from = start.max(sector * SECTOR_BYTES);
+            let to = end.min((sector + 1) * SECTOR_BYTES);
+            let piece = &mut self.window[(from - start) as usize..(to - start) as usize];
+            if !self.unreadable.contains(&sector) {
+                let Err(error) = self.file.read_at(from, piece) else { continue };
+                if !is_unreadable(&error) || self.unreadable.len() == UNREADABLE_SECTORS_MAX {
+                    return Err(error);
+                }
+                self.unreadable.insert(sector);
+            }
+            piece.fill(0);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn has_unreadable_sectors(&self) -> bool {
+        !self.unreadable.is_empty()
+    }
+
+    /// Returns the offset of the first bad sector that a read has met at these offsets.
+    fn first_unreadable(&self, offsets: Range<u64>) -> Option<u64> {
+        self.unreadable.range(sectors(offsets)).next().map(|sector| sector * SECTOR_BYTES)
+    }
+
+    pub(crate) fn check_readable(&self, offsets: Range<u64>) -> Result<()> {
+        match self.first_unreadable(offsets) {
+            Some(offset) => Err(self.corrupt(offset, "the disk fails to read the sector")),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns an error if a bad sector is the reason why there is no whole group at `offset`.
+    pub(crate) fn check_group_readable(&mut self, offset: u64) -> Result<()> {
+        let bytes = self.header_at(offset)?.map_or(GROUP_HEADER_BYTES, |it| it.group_bytes());
+        self.check_readable(offset..offset + bytes)
+    }
+
+    /// Returns the error for a synced group that is not whole.
+    pub(crate) fn damaged_group(&mut self, offset: u64) -> Error {
+        let unreadable = self.check_group_readable(offset).err();
+        unreadable.unwrap_or_else(|| self.corrupt(offset, "synced data is damaged"))
+    }
+
+    pub(crate) fn corrupt(&self, offset: u64, what: &str) -> Error {
+        let what = format!("{what} at byte {offset}");
+        Error::Corrupt { file: self.path.clone(), offset, what }
+    }
+}
+
+/// Returns the numbers of the sectors that hold these bytes.
+fn sectors(offsets: Range<u64>) -> Range<u64> {
+    offsets.start / SECTOR_BYTES..offsets.end.div_ceil(SECTOR_BYTES)
+}
