@@ -66,8 +66,8 @@ fn run<T>(
     security: PeerSecurity,
     task: impl AsyncFnOnce(Links, LinkEvents) -> T,
 ) -> T {
-    let process = identity::next_process(&config.data_dir).expect("its number");
-    identity::count_process(&config.data_dir, &process).expect("count the start");
+    let process = identity::next_process(&config.data_dir, identity.owner()).expect("its number");
+    identity::count_process(&config.data_dir, identity.owner(), &process).expect("count the start");
     let settings = LinkSettings {
         listen: config.listen.peer,
         security,

@@ -177,7 +177,9 @@ impl Job<'_> {
             match self.ask::<Coverage>(&["snapshot", &goal.to_string()]) {
                 Ok(Coverage { below, .. }) if below >= goal => {
                     let folder = self.config.data_dir.join(SNAPSHOT_DIR);
-                    let (file, facts) = backup::open_checked(&folder, Slot(below))?;
+                    let owner = disk::identity::load(self.config)?.owner();
+                    let (file, facts) = backup::open_checked(&folder, owner, Slot(below))
+                        .inspect_err(|_| admin::request_scrub(&self.config.data_dir))?;
                     return Ok((file, facts.bytes));
                 }
                 Ok(coverage) if coverage.percent != percent => {

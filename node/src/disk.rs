@@ -1,6 +1,7 @@
 //! The data directory of a node, with its identity, its small files and the writer of its journal.
 //! The journal and the snapshots have their own folders in it.
 
+pub mod first_members;
 pub mod identity;
 pub mod last_refusal;
 pub mod leader_changes;
@@ -33,6 +34,18 @@ pub const SET_ASIDE_PREFIX: &str = "replaced-";
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Damaged(pub String);
+
+/// Returns the error for a failed read of a small file. A bad sector gives a [`Damaged`].
+fn read_error(path: &Path, error: std::io::Error) -> anyhow::Error {
+    let path = path.display();
+    if !journal::is_unreadable(&error) {
+        return anyhow::Error::new(error).context(format!("cannot read {path}"));
+    }
+    anyhow::Error::new(Damaged(format!(
+        "{path} is damaged: {error}; nothing was changed. Replace the node under a new id with \
+         `paxosctl member rebuild`"
+    )))
+}
 
 /// Returns whether the identity or the journal was deleted. A running node still writes to its open
 /// files, but it cannot start again.

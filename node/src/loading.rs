@@ -1,5 +1,5 @@
 //! Loads a node from its disk: from the newest readable snapshot and the journal. Deletes no
-//! data, and reads everything before it writes anything.
+//! data, and reads the whole journal before it writes to it.
 //!
 //! The journal may be larger than the memory. So a first pass only checks it, and finds the chosen
 //! slots (`outline.rs`). A second pass reads the entries after the snapshot, and applies them in pieces.
@@ -12,7 +12,7 @@ mod repair;
 
 use std::sync::Arc;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use config::Behaviour;
 use journal::{Disk, Error as JournalError, Journal, Options};
 use monitoring::crash::Position;
@@ -66,9 +66,10 @@ pub struct Start {
 /// Loads a node from its disk. Calls `watch` with the size of each record that a pass reads. An
 /// error about damaged data is a [`Damaged`].
 pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<Start> {
+    let mut damaged = snapshot::set_aside_foreign(&*origin.snapshots)
+        .context("cannot look for snapshots of other clusters")?;
     let on_snapshot_disk = snapshot::load_newest(&*origin.snapshots)?;
-    let (oldest_below, mut damaged) =
-        (on_snapshot_disk.oldest_below(), on_snapshot_disk.unreadable_names());
+    damaged.extend(on_snapshot_disk.unreadable_names());
     let snapshot::Found { newest: loaded, files: snapshots, .. } = on_snapshot_disk;
     let covered_below = loaded.as_ref().map_or(Slot::FIRST, |loaded| loaded.below);
     let mut outline = Outline::new(covered_below, log_tail_bytes(&origin.behaviour));
@@ -79,35 +80,24 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
         // The command `format` was interrupted. No process has run here, so this node has promised
         // nothing and can start with an empty journal.
         Err(JournalError::NotCreated { .. }) if origin.process.start == 1 => {
-            (Journal::create(origin.journal, origin.options, &[])?, Default::default())
+            (Journal::create(Arc::clone(&origin.journal), origin.options, &[])?, Default::default())
         }
         Err(error) => return Err(refusal(&origin.name, error)),
     };
     if let Some(cut) = &found.cut {
         tracing::info!(cut, "removed an unfinished write from the journal; normal after a crash");
     }
-    // The list of members has no checksum. If it is cut, fewer voters could pass for a quorum.
-    if rule!(FirstVotersMatchJournal, loaded.is_none() && outline.contradicts(&origin.initial)) {
-        let name = &origin.name;
-        bail!(Damaged(format!(
-            "{MEMBERS_COPY} in the data folder of {name} is damaged: it has other voters than the journal. \
-             Rebuild this node from its peers under a new id: paxosctl member rebuild {name}"
-        )));
-    }
+    check_origin(&origin, &outline, loaded.is_some())?;
     let loaded = loaded.unwrap_or_else(|| RestoredState::nothing(origin.initial));
     let (snapshot_below, snapshot_version) = (loaded.below, loaded.configuration.store_version);
     tracing::info!(%snapshot_below, snapshot_version, found.records, found.bytes, "read the disk");
     let Origin { settings, granted_us, behaviour, process, .. } = origin;
     let log = StoredLog::new(journal.reader(), origin.skipped);
-    let is_restored = outline.trim_restored(oldest_below);
     let on_disk =
         outline.on_disk(&log, granted_us).map_err(|error| refusal(&origin.name, error))?;
     let mut engine =
         start_engine(settings, behaviour, process, loaded, on_disk, outline.replay, now)?;
     apply_evicted(&mut engine, &log, now, watch)?;
-    if is_restored {
-        engine.want_marker();
-    }
     damaged.extend(outline.repair.files);
     Ok(Start {
         journal,
@@ -120,6 +110,24 @@ pub fn load(origin: Origin, now: Now, watch: &mut dyn FnMut(usize)) -> Result<St
         peer_disks: outline.peer_disks.into_values().collect(),
         damaged,
     })
+}
+
+/// Returns an error if the journal and the other files do not belong together.
+fn check_origin(origin: &Origin, outline: &Outline, has_snapshot: bool) -> Result<()> {
+    let is_foreign = origin.journal.owner().is_some_and(|owner| outline.is_foreign_to(owner));
+    let what = if rule!(RecordsBelongToTheirNode, is_foreign) {
+        "its journal has a segment of another node".to_owned()
+    } else if rule!(FirstMembersMatchJournal, !has_snapshot && outline.contradicts(&origin.initial))
+    {
+        format!("{MEMBERS_COPY} differs from the members in its journal")
+    } else {
+        return Ok(());
+    };
+    let name = &origin.name;
+    bail!(Damaged(format!(
+        "the data folder of {name} is damaged: {what}. Rebuild this node from its peers under a new id: \
+         paxosctl member rebuild {name}"
+    )))
 }
 
 pub(crate) fn start_engine(

@@ -13,8 +13,8 @@ use config::NodeConfig;
 use monitoring::crash::{DataRefusal, Position};
 use node::consensus::replay_check::ReplayDiffers;
 use node::consensus_thread::admin::{self, Refusal};
-use node::disk::identity::{self, Unformatted};
-use node::disk::retired::RetiredError::{Outvoted, Removed, RunsTwice};
+use node::disk::identity::{self, Identity, Unformatted};
+use node::disk::retired::RetiredError::{Outvoted, Removed};
 use node::disk::{Damaged, MEMBERS_COPY, last_refusal, skipped};
 use node::snapshot::backup;
 use node::{skipping, startup, survivor};
@@ -153,9 +153,7 @@ fn exit_code(error: &anyhow::Error) -> u8 {
         if cause.is::<Unformatted>() || matches!(cause.downcast_ref(), Some(Removed { .. })) {
             return EXIT_NO_NODE;
         }
-        if matches!(cause.downcast_ref(), Some(Outvoted { .. } | RunsTwice { .. }))
-            || cause.is::<ReplayDiffers>()
-        {
+        if matches!(cause.downcast_ref(), Some(Outvoted { .. })) || cause.is::<ReplayDiffers>() {
             return EXIT_DATA;
         }
     }
@@ -210,7 +208,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Some(Verb::Format) => say(&serde_json::to_string(&startup::format(&config)?)?),
         Some(Verb::Identity) => {
             let identity = identity::load(&config)?;
-            check_small_files(&config.data_dir)?;
+            check_small_files(&config, &path, &identity)?;
             say(&serde_json::to_string(&identity.public())?);
         }
         Some(Verb::Admin { verb, args }) => {
@@ -231,7 +229,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
         }
         Some(Verb::Crashes) => say(&serde_json::to_string(&skipping::report(&config)?)?),
         Some(Verb::StoredVersions) => {
-            say(&serde_json::to_string(&startup::stored_versions(&config)?)?)
+            say(&serde_json::to_string(&startup::stored_versions(&config, &path)?)?)
         }
         Some(Verb::Skip { position }) => skipping::skip(&config, position)?,
         Some(Verb::Backup(verb)) => run_backup(verb, &config, &path)?,
@@ -240,11 +238,11 @@ fn run(cli: Cli) -> Result<ExitCode> {
 }
 
 /// Reads the files that only a start reads. `paxosctl` then finds their damage while the node still runs.
-fn check_small_files(data_dir: &Path) -> Result<()> {
-    if data_dir.join(MEMBERS_COPY).exists() {
-        startup::members_copy(data_dir)?;
+fn check_small_files(config: &NodeConfig, path: &Path, identity: &Identity) -> Result<()> {
+    if config.data_dir.join(MEMBERS_COPY).exists() {
+        startup::initial_members(config, path, identity.owner())?;
     }
-    skipped::read(data_dir).map(drop)
+    skipped::read(&config.data_dir, identity.cluster).map(drop)
 }
 
 /// `paxosctl` reads pages in this way if ssh does not allow port forwarding.
@@ -266,7 +264,10 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
         BackupVerb::Check { .. } => unreachable!("handled before the settings are read"),
         BackupVerb::Send { slot, dir } => {
             let dir = dir.unwrap_or_else(|| config.data_dir.join(node::disk::SNAPSHOT_DIR));
-            return backup::send(&dir, Slot(slot), &mut out);
+            let (file, facts) =
+                backup::open_checked(&dir, identity::load(config)?.owner(), Slot(slot))
+                    .inspect_err(|_| admin::request_scrub(&config.data_dir))?;
+            return backup::stream(&facts, facts.bytes, file, &mut out);
         }
         BackupVerb::Job => return node::backup_job::run(config, path),
         BackupVerb::Log { slot } => return survivor::send_log(config, Slot(slot), &mut out),

@@ -8,7 +8,8 @@
 //! Every connection begins with a handshake (`handshake.rs`). A node refuses a peer that belongs to
 //! another cluster or is no member. It also refuses a peer whose disk was formatted again or is a
 //! copy (PITFALLS 8–10, 27, 75, 76). If a member runs twice, its two processes may be connected to
-//! different peers, which detect this together (`duplicates.rs`).
+//! different peers, which detect this together (`duplicates.rs`). A node that is refused as an older
+//! copy must stop (`fence.rs`).
 //!
 //! Guarantees for the event loop:
 //! - [`Links::send`] never waits. If the send buffer of the peer is full, it drops the message. The
@@ -27,6 +28,7 @@ mod disk_history;
 mod duplicates;
 mod error;
 mod events;
+mod fence;
 mod handshake;
 mod inbound;
 mod lane;
@@ -46,6 +48,7 @@ use paxos::{Configuration, Message, NodeId, Slot};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::net::TcpSocket;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::duplicates::DuplicateCheck;
@@ -53,6 +56,7 @@ use self::lane::OutLane;
 use self::members::{Member, Peer};
 use self::reports::Reports;
 use crate::disk::identity::{Identity, Process};
+use crate::os::clock;
 use crate::status::trace::LogLimiter;
 use crate::tls::PeerTls;
 use crate::wire::{self, Frame, Hello, Lane, PeerDisk, PeerDisks, TransferMessage, Versions};
@@ -62,6 +66,7 @@ pub use self::counters::PeerCounters;
 pub use self::disk_history::{DiskHistory, for_journal};
 pub use self::error::OlderCopy;
 pub use self::events::{LinkEvent, LinkEvents};
+pub use self::fence::{Fence, WITNESS_WAIT_US};
 pub use self::lane::Introduction;
 pub use self::members::check_own;
 pub use self::reports::Remembered;
@@ -152,6 +157,7 @@ struct Shared {
     /// The disks of current and former members, by node id and incarnation.
     disks: RefCell<BTreeMap<(NodeId, u64), Rc<DiskHistory>>>,
     twins: RefCell<DuplicateCheck>,
+    fence: watch::Sender<Fence>,
     /// The queues to the event loop, one for each lane. A sender waits while its queue is full.
     events: [tokio::sync::mpsc::Sender<LinkEvent>; 2],
     tasks: RefCell<JoinSet<()>>,
@@ -190,6 +196,7 @@ impl Links {
             .listen(crate::os::sockets::BACKLOG)
             .with_context(|| cannot_listen(settings.listen))?;
         let (events, received) = events::channel();
+        let others = members.keys().copied().filter(|other| other != id).collect();
         let shared = Rc::new(Shared {
             me: Hello {
                 versions: settings.versions,
@@ -212,6 +219,7 @@ impl Links {
             peers: RefCell::default(),
             disks: RefCell::new(disks),
             twins: RefCell::new(DuplicateCheck::new(identity.id, process.starts, process.nonce)),
+            fence: watch::Sender::new(Fence::new(others, clock::mono_us() + WITNESS_WAIT_US)),
             events,
             tasks: RefCell::default(),
             quiet: LogLimiter::default(),
@@ -223,12 +231,51 @@ impl Links {
         Ok((Links { shared }, received))
     }
 
+    /// Waits until the members have judged the disk of this node, or have had time for it. The caller must
+    /// send nothing before, and must then look at [`Links::fence_reason`].
+    pub async fn ask_witnesses(&self) {
+        let mut fence = self.shared.fence.subscribe();
+        loop {
+            let Some(wait_us) = fence.borrow().wait_us(clock::mono_us()) else { break };
+            let _ = tokio::time::timeout(Duration::from_micros(wait_us), fence.changed()).await;
+        }
+        if self.fence_reason().is_none() {
+            for peer in fence.borrow().silent() {
+                tracing::info!(
+                    "{peer} has not confirmed that this disk is current; starting without it"
+                );
+            }
+        }
+    }
+
+    /// Returns why this node must send nothing more, and must never vote again.
+    pub fn fence_reason(&self) -> Option<String> {
+        self.shared.fence.borrow().reason().map(str::to_owned)
+    }
+
+    /// Returns why one of the two nodes refuses the disk of the other, and which node has an older copy,
+    /// if this is known.
+    pub fn refused(&self, id: NodeId) -> Option<(String, Option<OlderCopy>)> {
+        let peer = self.shared.peer(id)?;
+        // A fenced peer has ended, so the newest error of its link no longer names the cause.
+        match peer.older_copy.borrow().clone().filter(|_| !self.is_connected(id)) {
+            Some(refusal) => Some((refusal.text, Some(OlderCopy::OfPeer))),
+            None => peer.counters.refused(),
+        }
+    }
+
     pub fn send(&self, to: NodeId, message: &Message) -> Sent {
         let peers = self.shared.peers.borrow();
         let Some(peer) = peers.get(&to) else { return Sent::Unconnected };
-        if let Message::Heartbeat(_) = message {
+        // A leader sends its own votes to nobody. Without these reports, they would have no witness.
+        let is_of_leader = matches!(message, Message::Accept { .. } | Message::ChosenBelow { .. });
+        if rules::rule!(LeaderReportsItsVotes, is_of_leader)
+            || matches!(message, Message::Heartbeat(_))
+        {
             let Remembered { promised, last_slot } = self.shared.reports.durable.get();
             peer.lane(Lane::Control).push_short(Frame::Durable { promised, last_slot });
+        }
+        if let Message::Heartbeat(_) = message {
             peer.lane(Lane::Control).push_short(self.shared.pulse(to));
             for lane in Lane::ALL.into_iter().filter(|lane| peer.lane(*lane).is_stalled(*lane)) {
                 peer.lane(lane).stalled.notify_waiters();

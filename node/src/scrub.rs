@@ -65,7 +65,7 @@ impl Scrubber {
         })
     }
 
-    /// Replaces the files that the start has found damaged.
+    /// Replaces the files that the start or an ordinary read has found damaged.
     pub(crate) fn repair(
         &mut self,
         names: Vec<String>,
@@ -86,6 +86,11 @@ impl Scrubber {
         self.awaited_count
     }
 
+    /// Returns false if the folder of the journal was removed, moved or replaced.
+    pub(crate) fn has_journal_folder(&self) -> bool {
+        self.files.journal.is_in_place()
+    }
+
     /// Lets the daily scrub begin now.
     pub(crate) fn advance(&mut self) {
         self.due_us = 0;
@@ -97,6 +102,13 @@ impl Scrubber {
     }
 
     pub(crate) fn tick(&mut self, now: Now, snapshots: &mut Snapshots, replica: &Replica) {
+        let mut seen = self.files.journal.take_damaged();
+        seen.extend(snapshots.unreadable_files());
+        seen.retain(|name| !self.damaged.contains(name));
+        for name in &seen {
+            tracing::error!(file = name, "a file is damaged or missing; repairing it from memory");
+        }
+        self.repair(seen, snapshots, replica);
         if let Some(running) = &self.running {
             let Ok(mut found) = running.try_recv() else { return };
             self.running = None;

@@ -3,16 +3,19 @@
 use anyhow::{Context, Result, bail};
 use config::NodeConfig;
 use journal::RealDisk;
-use monitoring::crash::{CrashReport, Position};
+use monitoring::crash::{CrashReport, DataRefusal, Position};
 
-use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, last_refusal, skipped};
+use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, last_refusal, retired, skipped};
 use crate::os::crash;
 use crate::snapshot;
 
 pub fn report(config: &NodeConfig) -> Result<CrashReport> {
-    identity::load(config)?;
-    let mut report = crash::report(&config.data_dir, skipped::read(&config.data_dir)?);
-    report.refusal = last_refusal::read(&config.data_dir);
+    let cluster = identity::load(config)?.cluster;
+    let mut report = crash::report(&config.data_dir, skipped::read(&config.data_dir, cluster)?);
+    report.refusal = match retired::fenced(&config.data_dir, &config.name) {
+        Some(fenced) => Some(DataRefusal { reason: fenced.to_string(), is_damage: true }),
+        None => last_refusal::read(&config.data_dir),
+    };
     // A snapshot proves applied slots even if a power cut has taken the other record of them.
     let folder = config.data_dir.join(SNAPSHOT_DIR);
     if folder.exists() {
@@ -37,5 +40,5 @@ pub fn skip(config: &NodeConfig, position: Position) -> Result<()> {
             position.slot
         );
     }
-    skipped::add(&config.data_dir, position)
+    skipped::add(&config.data_dir, identity::load(config)?.cluster, position)
 }

@@ -42,6 +42,7 @@ use crate::status::metrics::{Metrics, SnapshotKind};
 use crate::wire::{FileId, TransferMessage};
 use store::StoreFigures;
 
+pub(crate) use self::file::set_aside_foreign;
 pub use self::file::{
     Found, SnapshotError, load_newest, newest_on, set_aside_after, store_versions_on,
     verify_checksums,

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use config::{Members, NodeConfig, StoreVersions};
-use journal::{Disk, Journal, Options, RealDisk};
+use journal::{Disk, Journal, Options, Owner, RealDisk};
 use monitoring::metrics::LEADER_CHANGES;
-use paxos::{Configuration, NodeId};
+use paxos::NodeId;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::client_tls::ClientTls;
@@ -17,14 +17,14 @@ use crate::consensus_thread::cluster_figures::ClusterFigures;
 use crate::consensus_thread::membership::Membership;
 use crate::consensus_thread::{self, ConsensusThread, Setup, admin};
 use crate::data_thread;
-use crate::disk::identity::{self, Process};
+use crate::disk::identity::{self, ClusterUuid, Process};
 use crate::disk::log_reader::LogReader;
 use crate::disk::log_writer::LogWriter;
 use crate::disk::longest_lease::{LONGEST_LEASE, longest_lease_us, repaired_longest_lease_us};
 use crate::disk::recent_starts::Restarts;
-use crate::disk::small_file::write_durably;
 use crate::disk::{
-    Damaged, JOURNAL_DIR, MEMBERS_COPY, SNAPSHOT_DIR, leader_changes, retired, skipped,
+    Damaged, JOURNAL_DIR, MEMBERS_COPY, SNAPSHOT_DIR, first_members, leader_changes, retired,
+    skipped,
 };
 use crate::engine::Engine;
 use crate::loading::{self, Origin, Start};
@@ -46,6 +46,7 @@ use store::commands::split_address;
 pub fn format(config: &NodeConfig) -> Result<identity::Public> {
     let public = identity::format(config)?;
     let (dir, journal_dir) = (&config.data_dir, config.data_dir.join(JOURNAL_DIR));
+    let owner = identity::load(config)?.owner();
     // A node may start as soon as the identity exists. Never remove the files of such a node: it
     // needs the journal's folder, locks it, and counts its start before it promises anything.
     let disk = RealDisk::create(&journal_dir).inspect_err(|_| {
@@ -53,9 +54,11 @@ pub fn format(config: &NodeConfig) -> Result<identity::Public> {
             identity::undo_format(dir);
         }
     });
-    let disk: Arc<dyn Disk> = Arc::new(disk?);
-    let created = Journal::create(Arc::clone(&disk), journal_options(config), &[]);
-    if created.is_err() && identity::next_process(dir)?.starts == 1 {
+    let disk: Arc<dyn Disk> = Arc::new(disk?.owned_by(owner));
+    let created = backup::first_checkpoint(dir).and_then(|checkpoint| {
+        Ok(Journal::create(Arc::clone(&disk), journal_options(config), &checkpoint)?)
+    });
+    if created.is_err() && identity::next_process(dir, owner)?.starts == 1 {
         identity::undo_format(dir);
         let _ = std::fs::remove_dir_all(&journal_dir);
     }
@@ -72,9 +75,9 @@ fn journal_options(config: &NodeConfig) -> Options {
 
 /// Opens and locks the journal's folder. Creates the folder at the first start if an interrupted
 /// `paxos-node format` has not created it.
-fn journal_disk(config: &NodeConfig) -> Result<RealDisk> {
+fn journal_disk(config: &NodeConfig, owner: Owner) -> Result<Arc<dyn Disk>> {
     let path = config.data_dir.join(JOURNAL_DIR);
-    let has_begun = identity::next_process(&config.data_dir)?.starts > 1;
+    let has_begun = identity::next_process(&config.data_dir, owner)?.starts > 1;
     if has_begun && matches!(path.try_exists(), Ok(false)) {
         bail!(Damaged(format!(
             "the journal's folder {} is gone. If you cannot put it back, replace the node under a new id \
@@ -83,7 +86,7 @@ fn journal_disk(config: &NodeConfig) -> Result<RealDisk> {
         )));
     }
     let disk = if has_begun { RealDisk::open(path) } else { RealDisk::create(path) };
-    disk.context("cannot open the journal's folder")
+    Ok(Arc::new(disk.context("cannot open the journal's folder")?.owned_by(owner)))
 }
 
 pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
@@ -97,9 +100,11 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     memory::start_purging()?;
     let outvoted = retired::refuse_start(&config.data_dir, &config.name)?;
     let identity = identity::load(&config)?;
-    let members = members(&config, config_path)?;
-    let journal_disk = journal_disk(&config)?;
-    let process = identity::next_process(&config.data_dir)?;
+    let owner = identity.owner();
+    let initial = initial_members(&config, config_path, owner)?;
+    let members = configuration(&initial.members);
+    let journal_disk = journal_disk(&config, owner)?;
+    let process = identity::next_process(&config.data_dir, owner)?;
     let client = config.listen.client;
     let cannot_listen = || {
         format!(
@@ -111,7 +116,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let _blocked = [client, config.listen.peer, config.listen.http].map(sockets::block_twin_port);
     let peer_port = peers::reserve_port(config.listen.peer, config.security.peers)?;
     let snapshot_disk: Arc<dyn Disk> =
-        Arc::new(RealDisk::create(config.data_dir.join(SNAPSHOT_DIR))?);
+        Arc::new(RealDisk::create(config.data_dir.join(SNAPSHOT_DIR))?.owned_by(owner));
     if let Some(outvoted) = &outvoted {
         snapshot::set_aside_after(&*snapshot_disk, outvoted.confirmed)
             .context("cannot rename the snapshots of the outvoted release")?;
@@ -139,12 +144,12 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let (admin_requests, mut admin) = mpsc::channel(16);
     admin::serve(&config.data_dir, admin_requests.clone())?;
 
-    let (send, mut loaded) = oneshot::channel();
+    let (send, loaded) = oneshot::channel();
     let work = {
-        let (config, initial) = (config.clone(), members.clone());
+        let config = config.clone();
         let (snapshots, metrics) = (Arc::clone(&snapshot_disk), Arc::clone(&metrics));
         move || {
-            let start = load(&config, process, initial, journal_disk, snapshots, &metrics);
+            let start = load(&config, owner, process, initial, journal_disk, snapshots, &metrics);
             // Sending fails only if the node is already stopping.
             let _ = send.send(start);
         }
@@ -152,16 +157,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     // Do not load on a thread of the async runtime: such a thread may stay alive afterwards, and
     // the allocator would then keep the memory that the thread has freed.
     threads::start("loading", work).context("cannot start a loading thread")?;
-    let start = loop {
-        tokio::select! {
-            start = &mut loaded => break start,
-            Some(request) = admin.recv() => {
-                let state = latest_status.loading();
-                let error = admin::try_again(format!("this node is {state}: try again later"));
-                let _ = request.reply.send(Err(error));
-            }
-        }
-    };
+    let start = while_loading(loaded, &mut admin, &latest_status).await;
     let Start { journal, log, engine, snapshots, uncovered_bytes, peer_disks, mut damaged, .. } =
         start.context("the thread that reads the data from disk ended unexpectedly")??;
     if let Some(outvoted) = outvoted {
@@ -170,8 +166,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         tracing::error!("the start has found damage: a snapshot is missing");
         damaged.push(SNAPSHOT_DIR.to_owned());
     }
-    identity::count_process(&config.data_dir, &process)?;
-    let restarts = Restarts::note_start(&config.data_dir, clock::now().wall_ms);
+    identity::count_process(&config.data_dir, owner, &process)?;
 
     let mut scrubber =
         Scrubber::new(&config, journal.reader(), Arc::clone(&snapshot_disk), clock::now())?;
@@ -202,6 +197,11 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let reachable = membership.reachable(engine.configuration());
     let (links, link_events) =
         Links::start(peer_port, &identity, process, &reachable, link_settings)?;
+    while_loading(links.ask_witnesses(), &mut admin, &latest_status).await;
+    if let Some(reason) = links.fence_reason() {
+        bail!(retired::fence(&config.data_dir, &config.name, &reason));
+    }
+    let restarts = Restarts::note_start(&config.data_dir, clock::now().wall_ms);
 
     let (peer, http) = (config.listen.peer, config.listen.http);
     tracing::info!(name = config.name, id = config.id, %client, %peer, %http, "node started");
@@ -237,27 +237,73 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     event_loop.await.context("the event loop failed")?
 }
 
-/// Returns the initial configuration. The first start copies it from `members.toml` into the data
-/// directory. Later starts use the copy, so that an edited file cannot change the voters.
-pub(crate) fn members(config: &NodeConfig, config_path: &Path) -> Result<Configuration> {
-    let copy = config.data_dir.join(MEMBERS_COPY);
-    let path = config_path.with_file_name("members.toml");
-    if copy.exists() {
-        let members = members_copy(&config.data_dir)?;
-        // Do not compare the cluster settings, because `members.toml` may lack them.
-        let same = |rendered: &Members| {
-            rendered.cluster_uuid == members.cluster_uuid && rendered.members == members.members
-        };
-        if Members::load(&path).is_ok_and(|rendered| !same(&rendered)) {
-            tracing::warn!(
-                file = %path.display(),
-                "ignoring this file, because its list of members was changed after the first start \
-                 of this node. To change the members, use `paxosctl member`"
-            );
+/// Waits for `work`, and tells administrators meanwhile to try again.
+async fn while_loading<T>(
+    work: impl Future<Output = T>,
+    admin: &mut mpsc::Receiver<admin::AdminRequest>,
+    latest_status: &LatestStatus,
+) -> T {
+    let mut work = std::pin::pin!(work);
+    loop {
+        tokio::select! {
+            result = &mut work => return result,
+            Some(request) = admin.recv() => {
+                let state = latest_status.loading();
+                let error = admin::try_again(format!("this node is {state}: try again later"));
+                let _ = request.reply.send(Err(error));
+            }
         }
-        return Ok(configuration(&members));
     }
-    let mut members = Members::load(&path).context("cannot load the list of members")?;
+}
+
+pub struct InitialMembers {
+    pub members: Members,
+    /// Why the copy in the data folder was not used.
+    copy_error: Option<anyhow::Error>,
+}
+
+/// Returns the initial configuration, and changes nothing. It comes from the copy in the data folder,
+/// so that an edited file cannot change the voters. Without a whole copy, it comes from `members.toml`
+/// beside the settings.
+pub fn initial_members(
+    config: &NodeConfig,
+    config_path: &Path,
+    owner: Owner,
+) -> Result<InitialMembers> {
+    let path = config_path.with_file_name("members.toml");
+    let copy_error = match first_members::read(&config.data_dir, owner) {
+        Ok(members) => {
+            warn_if_edited(&path, &members);
+            return Ok(InitialMembers { members, copy_error: None });
+        }
+        Err(error) => error,
+    };
+    let mut members = installed_members(config, &path);
+    if config.data_dir.join(MEMBERS_COPY).exists() {
+        members = members.context(Damaged(format!(
+            "cannot load the list of members in {}. If the file is damaged, replace the node under a \
+             new id with `paxosctl member rebuild`",
+            config.data_dir.display()
+        )));
+    }
+    Ok(InitialMembers { members: members?, copy_error: Some(copy_error) })
+}
+
+fn warn_if_edited(path: &Path, copy: &Members) {
+    // Do not compare the cluster settings, because `members.toml` may lack them.
+    let differs = |it: Members| it.cluster_uuid != copy.cluster_uuid || it.members != copy.members;
+    if Members::load(path).is_ok_and(differs) {
+        tracing::warn!(
+            file = %path.display(),
+            "ignoring this file, because its list of members was changed after the first start of this \
+             node. To change the members, use `paxosctl member`"
+        );
+    }
+}
+
+/// Reads `members.toml` beside the settings, and adds the cluster settings that it lacks.
+fn installed_members(config: &NodeConfig, path: &Path) -> Result<Members> {
+    let mut members = Members::load(path).context("cannot load the list of members")?;
     let (theirs, ours, path) = (&members.cluster_uuid, &config.cluster_uuid, path.display());
     if !theirs.eq_ignore_ascii_case(ours) {
         bail!(
@@ -265,37 +311,26 @@ pub(crate) fn members(config: &NodeConfig, config_path: &Path) -> Result<Configu
              that both files are for this node"
         );
     }
-    // Only the first start takes missing lease settings from `node.toml`.
     let file = &config.behaviour;
     members.lease_ms.get_or_insert(file.lease_ms);
     members.drift_percent.get_or_insert(file.drift_percent);
     let newest = members.store_version.unwrap_or(store_versions().newest);
     members.store_version = Some(backup::first_store_version(&config.data_dir, newest)?);
-    let configuration = configuration(&members);
-    write_durably(&copy, members.to_toml())
-        .with_context(|| format!("cannot write {}", copy.display()))?;
-    Ok(configuration)
-}
-
-/// Reads the copy of the initial configuration that the first start has made.
-pub fn members_copy(data_dir: &Path) -> Result<Members> {
-    Members::load(data_dir.join(MEMBERS_COPY)).context(Damaged(format!(
-        "cannot load the list of members in {}. If the file is damaged, replace the node under a new \
-         id with `paxosctl member rebuild`",
-        data_dir.display()
-    )))
+    Ok(members)
 }
 
 /// Returns the store versions at which a start may begin its replay. The journal may raise the newest one.
 /// `None` before the first start. Changes nothing.
-pub fn stored_versions(config: &NodeConfig) -> Result<Option<StoreVersions>> {
+pub fn stored_versions(config: &NodeConfig, config_path: &Path) -> Result<Option<StoreVersions>> {
     let folder = config.data_dir.join(SNAPSHOT_DIR);
     if !folder.exists() {
         return Ok(None);
     }
-    let mut versions = snapshot::store_versions_on(&RealDisk::open_to_read(&folder)?)?;
+    let owner = identity::load(config)?.owner();
+    let mut versions =
+        snapshot::store_versions_on(&RealDisk::open_to_read(&folder)?.owned_by(owner))?;
     if versions.is_empty() {
-        let first = configuration(&members_copy(&config.data_dir)?);
+        let first = configuration(&initial_members(config, config_path, owner)?.members);
         // A new member of an old cluster waits for a snapshot, and never needs the first version.
         versions.push(first.store_version.max(store_versions().oldest));
     }
@@ -305,9 +340,10 @@ pub fn stored_versions(config: &NodeConfig) -> Result<Option<StoreVersions>> {
 
 fn load(
     config: &NodeConfig,
+    owner: Owner,
     process: Process,
-    initial: Configuration,
-    journal: RealDisk,
+    InitialMembers { members, copy_error }: InitialMembers,
+    journal: Arc<dyn Disk>,
     snapshots: Arc<dyn Disk>,
     metrics: &Metrics,
 ) -> Result<Start> {
@@ -317,12 +353,24 @@ fn load(
     let takes_part = settings.takes_part_in_leases;
     let by_file_us = if takes_part { settings.lease_terms.lease_us } else { 0 };
     let (granted_us, was_damaged) = repaired_longest_lease_us(&config.data_dir, by_file_us)?;
-    backup::install(&config.data_dir, &journal, &snapshots, &initial)?;
-    let skipped = skipped::read(&config.data_dir)?;
-    crash::start(&config.data_dir, process.starts == 1, &skipped)?;
+    let (initial, is_first_start) = (configuration(&members), process.starts == 1);
+    if is_first_start {
+        // The copy comes first, because its store version may be that of the backup.
+        first_members::write(&config.data_dir, owner, &members)?;
+        backup::install(
+            &config.data_dir,
+            (&journal, journal_options(config)),
+            &snapshots,
+            &initial,
+        )?;
+    } else {
+        backup::refuse(&config.data_dir)?;
+    }
+    let skipped = skipped::read(&config.data_dir, ClusterUuid(owner.cluster))?;
+    crash::start(&config.data_dir, is_first_start, &skipped)?;
     let origin = Origin {
         name: config.name.clone(),
-        journal: Arc::new(journal),
+        journal,
         options: journal_options(config),
         snapshots,
         initial,
@@ -337,6 +385,15 @@ fn load(
         metrics.loading_bytes.inc_by(bytes as u64);
     })?;
     start.damaged.extend(was_damaged.then(|| LONGEST_LEASE.name.to_owned()));
+    // The members agree with the journal, so they may replace a damaged copy, or one without a checksum.
+    if let Some(error) = copy_error.filter(|_| !is_first_start) {
+        tracing::error!("the start has found damage: {error:#}");
+        start.damaged.push(MEMBERS_COPY.to_owned());
+    }
+    // A node must start on a full disk too.
+    if let Err(error) = first_members::write(&config.data_dir, owner, &members) {
+        tracing::warn!("{error:#}; the next start tries again");
+    }
     let engine = &start.engine;
     // Store the lease length before the node grants leases, because it must respect them after a
     // restart.

@@ -35,7 +35,7 @@ use crate::log::entry::Entry as LogEntry;
 use crate::log::order::ProcessId;
 use crate::log::skip;
 use crate::os::clock;
-use crate::settings::settings;
+use crate::settings::{configuration, settings};
 use crate::snapshot::{self, backup};
 use crate::startup;
 use crate::wire::{self, JournalRecord};
@@ -193,15 +193,16 @@ struct StoppedJournal {
 /// its data is known to be wrong.
 fn open_journal(config: &NodeConfig) -> Result<StoppedJournal> {
     retired::refuse(&config.data_dir, &config.name)?;
-    identity::load(config)?;
-    let disk = RealDisk::open(config.data_dir.join(JOURNAL_DIR))?;
-    Ok(StoppedJournal { disk, skipped: skipped::read(&config.data_dir)? })
+    let identity = identity::load(config)?;
+    let disk = RealDisk::open(config.data_dir.join(JOURNAL_DIR))?.owned_by(identity.owner());
+    Ok(StoppedJournal { disk, skipped: skipped::read(&config.data_dir, identity.cluster)? })
 }
 
 /// Returns the state in the newest readable snapshot, and the reason if none can be read.
 fn load_snapshot(config: &NodeConfig, path: &Path) -> Result<(RestoredState, Option<String>)> {
-    let snapshots = RealDisk::open(config.data_dir.join(SNAPSHOT_DIR))?;
-    let initial = startup::members(config, path)?;
+    let owner = identity::load(config)?.owner();
+    let snapshots = RealDisk::open(config.data_dir.join(SNAPSHOT_DIR))?.owned_by(owner);
+    let initial = configuration(&startup::initial_members(config, path, owner)?.members);
     let snapshot::Found { newest, unreadable, .. } = snapshot::load_newest(&snapshots)?;
     // Continue without a snapshot: the journal may still hold entries that no other disk has.
     let error = unreadable.first().filter(|_| newest.is_none());
@@ -250,8 +251,9 @@ fn read_journal(
 fn salvaged(record: Record) -> Option<Record> {
     match record {
         // This record says that the last accepted values of some slots are chosen. If these values
-        // are in the damaged part, the record could wrongly confirm older values.
-        Record::ChosenRange { .. } => None,
+        // are in the damaged part, the record could wrongly confirm older values. Like a trim, it
+        // still proves that these slots had values, so that their loss is counted.
+        Record::ChosenRange { below, .. } => Some(Record::TrimmedBelow(below)),
         Record::Chosen { slot, value } => {
             Some(Evidence::Salvaged(AcceptedIn::Unknown).record(slot, value))
         }

@@ -137,6 +137,12 @@ pub fn call(data_dir: &Path, words: &[String], timeout: Duration) -> Result<Valu
     Ok(answer?)
 }
 
+/// Lets the node repair its files now, because another process has failed to read one. A stopped node
+/// finds the damage at its start.
+pub fn request_scrub(data_dir: &Path) {
+    let _ = call(data_dir, &["scrub".to_owned()], Duration::from_secs(5));
+}
+
 /// Serves one connection after the other.
 async fn accept(listener: Arc<UnixListener>, requests: mpsc::Sender<AdminRequest>) {
     loop {

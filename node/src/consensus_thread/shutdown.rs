@@ -26,6 +26,10 @@ const CLOSES_US_MAX: u64 = 1_000_000;
 /// A removed node waits this long before it stops, so that its last replies can be sent.
 const ANSWERS_LEAVE: Duration = Duration::from_millis(50);
 
+/// Why a node is fenced after [`Consensus::runs_twice`].
+const RUNS_TWICE: &str = "the log contains writes from another process of this node, which did not start \
+                          before this one, so the machine was cloned or the folder is an older copy";
+
 #[derive(Debug, Default)]
 pub struct NodeShutdown {
     /// Deadline for the leadership transfer. `None` if the node was not told to stop.
@@ -180,8 +184,12 @@ impl ConsensusThread {
     }
 
     /// Returns an error if the node must stop at once and must send nothing more: its disk has
-    /// failed, it runs twice, or its data differs from the data of other nodes.
+    /// failed, it is fenced, or its data differs from the data of other nodes.
     pub(super) fn check_failures(&mut self, now: Now) -> Result<()> {
+        let twin = || self.consensus.runs_twice().then(|| RUNS_TWICE.to_owned());
+        if let Some(reason) = self.links.fence_reason().or_else(twin) {
+            bail!(retired::fence(&self.setup.config.data_dir, &self.setup.config.name, &reason));
+        }
         let of_journal = self.log_writer.state.failure();
         if let Some(failure) = of_journal.or_else(|| self.snapshots.failure.clone()) {
             let what = "the disk failed, so it is unknown which data it holds; this node stops";
@@ -191,10 +199,6 @@ impl ConsensusThread {
             bail!(differs);
         }
         let own = || (self.setup.config.name.clone(), self.setup.config.data_dir.clone());
-        if self.consensus.runs_twice() {
-            let (name, data_dir) = own();
-            bail!(RetiredError::RunsTwice { name, data_dir });
-        }
         if let Some(divergence) = self.consensus.divergence.outvoted() {
             let ((name, data_dir), contradiction) = (own(), divergence.to_string());
             bail!(RetiredError::Outvoted { name, data_dir, contradiction });

@@ -40,7 +40,9 @@ impl ConsensusThread {
         self.tracker.observe_slots(now, chosen_slot, proposals_pending > 0);
         let peers = self.peer_statuses(now, chosen_slot);
         let highest_acked_slot = peers.iter().map(|peer| peer.acked_slot).max().unwrap_or(0);
-        let can_accept_reason = self.cannot_accept_reason(now);
+        let has_lost_data =
+            disk::is_lost(&self.setup.config.data_dir) || !self.setup.scrubber.has_journal_folder();
+        let can_accept_reason = self.cannot_accept_reason(now, has_lost_data);
         let ballot = replica.leading().unwrap_or_else(|| replica.promised());
         let Setup { config, identity, .. } = &self.setup;
         let disk = rustix::fs::statvfs(&config.data_dir);
@@ -87,11 +89,11 @@ impl ConsensusThread {
             is_ready_to_serve: replica.is_ready_to_serve(),
             can_accept: can_accept_reason.is_none(),
             can_accept_reason,
-            disk_is_full: self.log_writer.state.is_full(),
+            disk_is_full: self.log_writer.state.is_full() && !has_lost_data,
             journal_is_blocked: self.log_writer.state.is_blocked(),
             is_read_only: replica.leading().is_some() && replica.lacks_space(now),
             scrub: Some(self.setup.scrubber.status(now)),
-            has_lost_data: disk::is_lost(&config.data_dir),
+            has_lost_data,
             alone,
             refused: self.refused(),
             journal_bytes: self.log_writer.state.journal_bytes.load(Relaxed),
@@ -150,10 +152,11 @@ impl ConsensusThread {
         }
     }
 
-    fn cannot_accept_reason(&self, now: Now) -> Option<String> {
+    fn cannot_accept_reason(&self, now: Now, has_lost_data: bool) -> Option<String> {
         let state = &self.log_writer.state;
         if state.is_full() {
-            return Some("the disk is full".to_owned());
+            let reason = if has_lost_data { "the data folder is gone" } else { "the disk is full" };
+            return Some(reason.to_owned());
         }
         let unsynced_ms = state.unsynced_us(now.mono_us) / 1_000;
         (!state.can_write(now.mono_us)).then(|| format!("a sync has taken {unsynced_ms} ms so far"))
@@ -218,8 +221,7 @@ impl ConsensusThread {
     fn refused(&self) -> Vec<status::Refused> {
         let members = &self.consensus.configuration().members;
         let refused = members.iter().filter_map(|(id, member)| {
-            let (name, (why, older_copy)) =
-                (member.name.clone(), self.links.counters(*id)?.refused()?);
+            let (name, (why, older_copy)) = (member.name.clone(), self.links.refused(*id)?);
             let older_copy = older_copy.map(|copy| match copy {
                 OlderCopy::OfThisNode => self.setup.config.name.clone(),
                 OlderCopy::OfPeer => name.clone(),

@@ -60,8 +60,10 @@ impl Alone {
         config.behaviour.chaos = true;
         identity::format(&config).expect("format");
         let identity = identity::load(&config).expect("load");
-        let process = identity::next_process(&config.data_dir).expect("its number");
-        identity::count_process(&config.data_dir, &process).expect("count the start");
+        let process =
+            identity::next_process(&config.data_dir, identity.owner()).expect("its number");
+        identity::count_process(&config.data_dir, identity.owner(), &process)
+            .expect("count the start");
         let member = Member {
             incarnation: identity.incarnation,
             public_key: identity.key.public().to_vec(),

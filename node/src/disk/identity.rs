@@ -13,9 +13,9 @@
 //!
 //! ```text
 //! <data_dir>/identity   one line of JSON, and one line with its SHA-256. Mode 0600. Written once.
-//! <data_dir>/starts     two entries of fixed size, which are overwritten in turn. Each entry has
-//!                       the number of starts, the random numbers of the processes that were
-//!                       started last, a checksum and the format version of the entry.
+//! <data_dir>/starts     two equal entries of fixed size. Each has the number of starts, the random
+//!                       numbers of the processes that were started last, a checksum, the format
+//!                       version of the entry, and the owner.
 //! ```
 
 use std::fmt;
@@ -27,11 +27,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use borsh::{BorshDeserialize, BorshSerialize};
 use config::NodeConfig;
+use journal::Owner;
 use paxos::NodeId;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use super::Damaged;
+use super::{Damaged, read_error};
 use crate::settings::store_versions;
 use crate::tls::NodeKey;
 
@@ -127,8 +128,11 @@ pub fn format(config: &NodeConfig) -> Result<Public> {
         incarnation: NodeKey::random_u64()?,
         key: NodeKey::generate()?,
     };
-    let starts = encode_starts(&Process { starts: 0, nonce: 0, former: [0; FORMER_COUNT] });
-    write_new(&dir.join(STARTS), &[&starts[..], &[0; ENTRY_LEN as usize][..]].concat())?;
+    let starts = encode_starts(
+        &Process { starts: 0, nonce: 0, former: [0; FORMER_COUNT] },
+        identity.owner(),
+    );
+    write_new(&dir.join(STARTS), &starts.repeat(2))?;
     let partial = dir.join(PARTIAL);
     write_new(&partial, identity.to_file().as_bytes()).inspect_err(|_| undo_format(dir))?;
     let path = dir.join(IDENTITY);
@@ -165,7 +169,7 @@ pub fn load(config: &NodeConfig) -> Result<Identity> {
         bail!("{path} can be read by other users (mode {mode:04o}): run `chmod 600 {path}`");
     }
     let mut text = Vec::new();
-    file.take(IDENTITY_LEN_MAX).read_to_end(&mut text).with_context(cannot("read", &path))?;
+    file.take(IDENTITY_LEN_MAX).read_to_end(&mut text).map_err(|error| read_error(&path, error))?;
     let identity = decode(&path, &text)?;
     check_place(&path, (identity.cluster, identity.id), (wanted, NodeId(config.id)))?;
     Ok(identity)
@@ -180,14 +184,17 @@ pub fn check_place(
     let (path, found, wanted) = (path.display(), place(found), place(wanted));
     ensure!(
         found == wanted,
-        "{path} belongs to {found}, but the settings are for {wanted}: check data_dir"
+        Damaged(format!(
+            "{path} belongs to {found}, but the settings are for {wanted}: check data_dir. If it is \
+             right, move this file away, and run `paxosctl member rebuild`"
+        ))
     );
     Ok(())
 }
 
 /// Returns the identity of the process that starts now. [`count_process`] writes it to disk later.
 /// Call this function once per process, while holding the lock of the journal.
-pub fn next_process(data_dir: &Path) -> Result<Process> {
+pub fn next_process(data_dir: &Path, owner: Owner) -> Result<Process> {
     let path = data_dir.join(STARTS);
     let damaged = |what: &str| {
         Damaged(format!(
@@ -197,16 +204,25 @@ pub fn next_process(data_dir: &Path) -> Result<Process> {
             path.display()
         ))
     };
-    let mut entries = [0; 2 * ENTRY_LEN as usize];
-    match File::open(&path).and_then(|file| file.read_exact_at(&mut entries, 0)) {
+    let file = match File::open(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => bail!(damaged("it is missing")),
-        Err(error) if error.kind() == ErrorKind::UnexpectedEof => bail!(damaged("it is too short")),
-        read => read.with_context(cannot("read", &path))?,
+        file => file.map_err(|error| read_error(&path, error))?,
+    };
+    let mut entries = Vec::new();
+    for offset in [0, ENTRY_LEN] {
+        let mut entry = [0; ENTRY_LEN as usize];
+        match file.read_exact_at(&mut entry, offset) {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                bail!(damaged("it is too short"))
+            }
+            Err(error) if journal::is_unreadable(&error) => continue,
+            read => read.with_context(cannot("read", &path))?,
+        }
+        let is_ours = Owner::decode(&entry[OWNER_OFFSET..]).is_none_or(|found| found == owner);
+        entries.extend(decode_starts(&path, &entry)?.filter(|_| is_ours));
     }
-    let (first, second) = entries.split_at(ENTRY_LEN as usize);
-    let entries = [decode_starts(&path, first)?, decode_starts(&path, second)?];
-    let Some(last) = entries.into_iter().flatten().max_by_key(|process| process.starts) else {
-        bail!(damaged("neither of its two entries has a valid checksum"));
+    let Some(last) = entries.into_iter().max_by_key(|process| process.starts) else {
+        bail!(damaged("neither of its two entries has a valid checksum and belongs to this node"));
     };
     let mut former = [0; FORMER_COUNT];
     former[0] = last.nonce;
@@ -217,16 +233,26 @@ pub fn next_process(data_dir: &Path) -> Result<Process> {
 
 /// Stores the new number of starts on the disk. Call this function after loading, so that a
 /// failed start is not counted, and before the first connection to a peer.
-pub fn count_process(data_dir: &Path, process: &Process) -> Result<()> {
+pub fn count_process(data_dir: &Path, owner: Owner, process: &Process) -> Result<()> {
     let path = data_dir.join(STARTS);
     let file = OpenOptions::new().write(true).open(&path).with_context(cannot("open", &path))?;
-    // Overwrite the entry with the older count. If this is interrupted, the other one is valid.
-    let offset = (process.starts % 2) * ENTRY_LEN;
-    file.write_all_at(&encode_starts(process), offset).with_context(cannot("write", &path))?;
-    file.sync_data().with_context(cannot("sync", &path))
+    // Write both entries, because an older count would fence this node after damage to the newer one.
+    // If a write is interrupted, the other entry is valid. Release 0.2 has left the older count in the
+    // entry that comes first here.
+    let places = [process.starts % 2, (process.starts + 1) % 2];
+    for place in rules::rule!(StartIsCountedTwice, &places[..], instead_of = &places[..1]) {
+        let entry = encode_starts(process, owner);
+        file.write_all_at(&entry, place * ENTRY_LEN).with_context(cannot("write", &path))?;
+        file.sync_data().with_context(cannot("sync", &path))?;
+    }
+    Ok(())
 }
 
 impl Identity {
+    pub fn owner(&self) -> Owner {
+        Owner { cluster: self.cluster.0, node: self.id.0, incarnation: self.incarnation }
+    }
+
     pub fn public(&self) -> Public {
         Public {
             id: self.id.0,
@@ -365,11 +391,14 @@ const STARTS_LEN: usize = 8 * (2 + FORMER_COUNT) + 4;
 /// Format version of an entry in the file `starts`. It is stored in two bytes: the version, and the
 /// version with all bits inverted.
 const STARTS_VERSION: u8 = 2;
+/// The owner follows the version. Release 0.2 writes zeroes there, and ignores them.
+const OWNER_OFFSET: usize = STARTS_LEN + 2;
 
-fn encode_starts(process: &Process) -> Vec<u8> {
+fn encode_starts(process: &Process, owner: Owner) -> Vec<u8> {
     let mut entry = borsh::to_vec(process).expect("numbers can be encoded");
     entry.extend(crc32fast::hash(&entry).to_le_bytes());
     entry.extend([STARTS_VERSION, !STARTS_VERSION]);
+    entry.extend(owner.encode());
     entry.resize(ENTRY_LEN as usize, 0);
     entry
 }

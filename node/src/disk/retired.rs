@@ -1,18 +1,22 @@
 //! Files that prevent a node from starting again. A node writes one if it was removed from the
-//! cluster, or if its data differs from the data of a majority. In the second case, the program
-//! may be the cause, so another release may try again.
+//! cluster, if it is fenced, or if its data differs from the data of a majority. In the last case,
+//! the program may be the cause, so another release may try again.
 
-use std::io;
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use paxos::Slot;
 
+use super::Damaged;
 use super::small_file::SmallFile;
 use crate::os::program::RELEASE;
 
 const TOMBSTONE: SmallFile = SmallFile { name: "tombstone", version: 2 };
 const OUTVOTED: SmallFile = SmallFile { name: "outvoted", version: 1 };
+/// After a rollback, release 0.2 would ignore a file with a new name. It refuses this version.
+const FENCED: SmallFile = SmallFile { version: 2, ..OUTVOTED };
 
 /// Why a node stops or refuses to start.
 #[derive(Debug, thiserror::Error)]
@@ -41,23 +45,18 @@ pub enum RetiredError {
          was changed on disk. Start all members (paxosctl start): if more than half of them \
          agree, these members continue. If {name} then stops again, keep {data_dir}, because this \
          folder may hold writes that the other members have lost. Then rebuild {name} from the \
-         other members under a new id: paxosctl member replace {name} NEW"
+         other members under a new id: paxosctl member replace {name} NEW. If the other members are \
+         no quorum, because one is fenced, see \"Two histories\" in the guide for operators"
     )]
     Divided { name: String, data_dir: PathBuf, contradiction: String },
-    #[error(
-        "the log contains writes from another process of {name}, which did not start before this \
-         one. So this machine was cloned, or {data_dir} is an older copy of the data directory. This \
-         process stops; do not start it again. If no other process runs as {name}, replace this \
-         node with `paxosctl member replace`"
-    )]
-    RunsTwice { name: String, data_dir: PathBuf },
 }
 
 /// Returns an error if a file says that this release must not start. A file that it cannot read is
 /// an error too. Returns `Some` if another release was outvoted.
 pub fn refuse_start(data_dir: &Path, name: &str) -> Result<Option<Outvoted>> {
-    if let Some(text) = TOMBSTONE.read(data_dir)? {
-        bail!(RetiredError::Removed { path: TOMBSTONE.path(data_dir), text });
+    refuse_removed(data_dir)?;
+    if let Some(fenced) = rules::rule!(FenceSurvivesRestart, fenced(data_dir, name)) {
+        bail!(fenced);
     }
     match Outvoted::read(data_dir)? {
         Some(outvoted) if outvoted.release == *RELEASE => Err(outvoted.into_error(data_dir, name)),
@@ -65,10 +64,54 @@ pub fn refuse_start(data_dir: &Path, name: &str) -> Result<Option<Outvoted>> {
     }
 }
 
-/// Returns an error if this node was removed, or was outvoted under any release.
+/// Returns an error if this node was removed, or was outvoted under any release. A fenced node
+/// passes, because its data is only old.
 pub fn refuse(data_dir: &Path, name: &str) -> Result<()> {
-    refuse_start(data_dir, name)?
-        .map_or(Ok(()), |outvoted| Err(outvoted.into_error(data_dir, name)))
+    refuse_removed(data_dir)?;
+    Outvoted::read(data_dir)?.map_or(Ok(()), |outvoted| Err(outvoted.into_error(data_dir, name)))
+}
+
+fn refuse_removed(data_dir: &Path) -> Result<()> {
+    match TOMBSTONE.read(data_dir)? {
+        Some(text) => bail!(RetiredError::Removed { path: TOMBSTONE.path(data_dir), text }),
+        None => Ok(()),
+    }
+}
+
+/// Stores on disk that this folder must never vote again. Returns the error with which the node ends.
+pub fn fence(data_dir: &Path, name: &str, reason: &str) -> Damaged {
+    // The empty file is a fence already. So this works even if the disk has no space for the reason.
+    let write = || {
+        let mut file = File::create(FENCED.path(data_dir))?;
+        File::open(data_dir)?.sync_all()?;
+        file.write_all(FENCED.text(reason).as_bytes())?;
+        file.sync_all()
+    };
+    if let Err(error) = write() {
+        tracing::error!(%error, "cannot record the fence on disk; do not start this node again");
+    }
+    fence_error(data_dir, name, reason)
+}
+
+/// Returns the error of an earlier [`fence`].
+pub(crate) fn fenced(data_dir: &Path, name: &str) -> Option<Damaged> {
+    fence_reason(data_dir).map(|reason| fence_error(data_dir, name, &reason))
+}
+
+fn fence_reason(data_dir: &Path) -> Option<String> {
+    if fs::metadata(FENCED.path(data_dir)).ok()?.len() == 0 {
+        return Some("the reason was not recorded".to_owned());
+    }
+    FENCED.read(data_dir).ok()?
+}
+
+fn fence_error(data_dir: &Path, name: &str, reason: &str) -> Damaged {
+    Damaged(format!(
+        "{name} is fenced, because its data folder lacks votes that it has given ({reason}). It does not \
+         start on this folder again. If the newest folder still exists, put it in the place of {}. \
+         Otherwise rebuild the node from its peers: paxosctl member rebuild {name}",
+        data_dir.display()
+    ))
 }
 
 /// Stores on disk that configuration `number` has removed this node from the cluster.
@@ -93,6 +136,9 @@ impl Outvoted {
     }
 
     fn read(data_dir: &Path) -> Result<Option<Outvoted>> {
+        if fence_reason(data_dir).is_some() {
+            return Ok(None);
+        }
         let Some(text) = OUTVOTED.read(data_dir)? else { return Ok(None) };
         if let [release, slot, contradiction] = Vec::from_iter(text.splitn(3, ' '))[..]
             && let Ok(confirmed) = slot.parse().map(Slot)

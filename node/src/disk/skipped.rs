@@ -1,23 +1,48 @@
 //! The file with the requests that `paxosctl skip` has left out. It belongs to the journal: a node
 //! removes these requests from the entries that it reads there (`log/skip.rs`).
+//!
+//! The first word is `0.COUNT.CRC.0.0`: the checksum of the cluster and of the next COUNT requests. Release
+//! 0.2 takes it for a request in slot 0, which does not exist. It keeps the word, and may add requests.
 
 use std::path::Path;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use monitoring::crash::Position;
 
+use super::identity::ClusterUuid;
 use super::small_file::SmallFile;
 
 pub(crate) const SKIPPED: SmallFile = SmallFile { name: "skipped", version: 1 };
 
-pub fn read(data_dir: &Path) -> Result<Vec<Position>> {
+pub fn read(data_dir: &Path, cluster: ClusterUuid) -> Result<Vec<Position>> {
     let text = SKIPPED.read(data_dir)?.unwrap_or_default();
-    let positions: Result<_, _> = text.split_whitespace().map(str::parse).collect();
-    positions.with_context(|| SKIPPED.damaged(data_dir, &text))
+    let positions: Result<Vec<Position>, _> = text.split_whitespace().map(str::parse).collect();
+    let mut positions = positions.with_context(|| SKIPPED.damaged(data_dir, &text))?;
+    if positions.first().is_some_and(|first| first.slot == 0) {
+        let stated = positions.remove(0);
+        let is_whole =
+            (0..=positions.len()).any(|count| checksum(cluster, &positions[..count]) == stated);
+        ensure!(
+            rules::required!(SkippedRequestsHaveChecksum, is_whole),
+            SKIPPED.damaged(data_dir, &text)
+        );
+    }
+    Ok(positions)
 }
 
-pub fn add(data_dir: &Path, position: Position) -> Result<()> {
-    let words = Vec::from_iter(read(data_dir)?.iter().chain([&position]).map(Position::to_string));
-    let written = SKIPPED.write(data_dir, &words.join(" "));
+pub fn add(data_dir: &Path, cluster: ClusterUuid, position: Position) -> Result<()> {
+    let mut positions = read(data_dir, cluster)?;
+    positions.push(position);
+    positions.insert(0, checksum(cluster, &positions));
+    let written = SKIPPED.write(data_dir, &words(&positions));
     written.with_context(|| format!("cannot write {}", SKIPPED.path(data_dir).display()))
+}
+
+fn checksum(cluster: ClusterUuid, positions: &[Position]) -> Position {
+    let crc = crc32fast::hash(format!("{cluster} {}", words(positions)).as_bytes());
+    Position { node: positions.len() as u64, start: crc.into(), ..Position::default() }
+}
+
+fn words(positions: &[Position]) -> String {
+    Vec::from_iter(positions.iter().map(Position::to_string)).join(" ")
 }

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 
 use super::Damaged;
 
@@ -27,7 +27,7 @@ impl SmallFile {
         let path = self.path(data_dir);
         let bytes = match std::fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            bytes => bytes.with_context(|| format!("cannot read {}", path.display()))?,
+            bytes => bytes.map_err(|error| super::read_error(&path, error))?,
         };
         let text = String::from_utf8_lossy(&bytes);
         let text = text.trim_end();
@@ -37,7 +37,8 @@ impl SmallFile {
             Some(found) if found == ours => Ok(Some(content.trim_end().into())),
             Some(found) => bail!(
                 "{path} has version {found}, but this release reads only version {ours}; nothing \
-                 was changed. Start the release that wrote it"
+                 was changed. Start the release that wrote it. If no other release has run here, the file \
+                 is damaged: run `paxosctl member rebuild`"
             ),
             None => bail!(Damaged(format!(
                 "{path} is damaged: it ends with `{line}` instead of a version; nothing was \

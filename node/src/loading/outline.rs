@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
-use journal::{Entry, Refusal, Replayer};
+use journal::{Entry, Owner, Refusal, Replayer};
 use paxos::{Ballot, Configuration, Evicted, NodeId, OnDisk, Record, Slot};
 use rules::rule;
 
@@ -20,9 +20,7 @@ pub(super) struct Outline {
     pub(super) uncovered_bytes: u64,
     promised: Ballot,
     trimmed_below: Slot,
-    /// The lowest slot with an entry.
-    first_entry: Option<Slot>,
-    configurations: Vec<Record>,
+    configurations: Vec<Configuration>,
     chosen: SlotSet,
     tail: Tail,
     /// The reports of the peers, by node id and incarnation (the random id of the data directory).
@@ -81,33 +79,20 @@ impl Outline {
         Ok(bytes.len())
     }
 
-    /// After `restore`, the log begins behind the first snapshot, but no record says so. If a majority lost
-    /// this snapshot, it would fill these slots with no-ops. Returns true if this function has trimmed them.
-    pub(super) fn trim_restored(&mut self, oldest_snapshot_below: Slot) -> bool {
-        let is_restored = self.trimmed_below == Slot::FIRST
-            && oldest_snapshot_below > Slot::FIRST
-            && self.first_entry.is_none_or(|first| first >= oldest_snapshot_below);
-        if rule!(RestoredSlotsAreTrimmed, is_restored) {
-            self.trimmed_below = oldest_snapshot_below;
-        }
-        is_restored
+    /// Whether the journal has recorded another configuration for the first slot than `initial`.
+    pub(super) fn contradicts(&self, initial: &Configuration) -> bool {
+        self.configurations.iter().any(|it| it.number == initial.number && it != initial)
     }
 
-    /// Whether the journal has recorded other voters for the first slot than `initial` has.
-    pub(super) fn contradicts(&self, initial: &Configuration) -> bool {
-        self.configurations.iter().any(|record| match record {
-            Record::Configuration(recorded) if recorded.number == initial.number => {
-                !recorded.voters().eq(initial.voters())
-            }
-            _ => false,
-        })
+    /// Whether the journal has records of another cluster or of another node. Only this shows a foreign
+    /// segment of release 0.2, because its header names no owner.
+    pub(super) fn is_foreign_to(&self, owner: Owner) -> bool {
+        self.configurations.iter().any(|it| it.cluster_uuid != owner.cluster)
+            || self.peer_disks.contains_key(&(NodeId(owner.node), owner.incarnation))
     }
 
     fn add(&mut self, record: Record) {
         self.repair.on_record(&record);
-        if let Some(slot) = record.slot() {
-            self.first_entry = Some(self.first_entry.map_or(slot, |first| first.min(slot)));
-        }
         match record {
             Record::Promised(ballot) => self.promised = self.promised.max(ballot),
             Record::Accepted { slot, ballot, value } => {
@@ -121,8 +106,8 @@ impl Outline {
             }
             Record::ChosenRange { from, below } => self.chosen.add(from..below),
             Record::TrimmedBelow(below) => self.trimmed_below = self.trimmed_below.max(below),
-            Record::Configuration(_) if self.configurations.last() == Some(&record) => {}
-            Record::Configuration(_) => self.configurations.push(record),
+            Record::Configuration(it) if self.configurations.last() == Some(&it) => {}
+            Record::Configuration(it) => self.configurations.push(it),
         }
     }
 
@@ -142,7 +127,7 @@ impl Outline {
             records.push(Record::ChosenRange { from, below });
         }
         records.extend([Record::Promised(self.promised), Record::TrimmedBelow(trimmed_below)]);
-        records.extend_from_slice(&self.configurations);
+        records.extend(self.configurations.iter().cloned().map(Record::Configuration));
         let evicted = Evicted::new(first..first_loaded, self.tail.earlier_bytes);
         Ok(OnDisk { snapshot_below, records, evicted, granted_us })
     }

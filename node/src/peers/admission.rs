@@ -14,8 +14,8 @@ pub struct KnownPeer<'a> {
     pub other_process: Option<String>,
 }
 
-/// Checks whether the sender of `hello` is the member `known`, on its original disk. Remembers the
-/// accepted process. Returns the frame version for the connection.
+/// Checks whether the sender of `hello` is the member `known`, on its original disk. Returns the
+/// frame version for the connection.
 pub fn admit(
     me: &Hello,
     known: Option<KnownPeer<'_>>,
@@ -85,6 +85,6 @@ pub fn admit(
         );
         return refuse(RefusalCode::SecondProcess, text);
     }
-    known.disk.met(hello);
+    rules::rule!(OnlyActiveProcessIsRemembered, (), instead_of = known.disk.met(hello));
     Ok(version)
 }

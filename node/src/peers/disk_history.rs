@@ -70,7 +70,7 @@ impl DiskHistory {
             let text = format!(
                 "{id} at {at} has a promise for ballot {} and entries up to slot {}, but earlier \
                  it reported ballot {promised} and slot {last_slot}: this is an older copy of its \
-                 data directory, which must not vote; replace the node under a new id",
+                 data directory, which must not vote",
                 hello.promised, hello.last_slot
             );
             return Err(Refusal::new(RefusalCode::OlderCopy, text));
@@ -78,7 +78,9 @@ impl DiskHistory {
         Ok(())
     }
 
-    /// Remembers the sender of `hello`, which was accepted, as the last process on this disk.
+    /// Remembers the sender of `hello`, which was accepted, as the last process on this disk. Call this
+    /// only when it sends more than handshakes. Until then another witness may fence it, and the
+    /// operator may put the right folder back, which does not know this process.
     pub fn met(&self, hello: &Hello) {
         self.note(PeerDisk { starts: hello.starts, process: hello.process, ..self.known.get() });
     }
@@ -102,8 +104,7 @@ fn check_successor(hello: &Hello, seen: PeerDisk, at: &str) -> Result<(), Refusa
     if process.starts < seen.starts {
         let text = format!(
             "the disk of {id} at {at} has counted {} starts, but earlier it had counted {}: this \
-             is an older copy of its data directory, which has forgotten promises; replace the node \
-             under a new id",
+             is an older copy of its data directory, which has forgotten promises",
             process.starts, seen.starts
         );
         return Err(Refusal::new(RefusalCode::OlderCopy, text));
@@ -112,8 +113,7 @@ fn check_successor(hello: &Hello, seen: PeerDisk, at: &str) -> Result<(), Refusa
     if ancestor.is_some_and(|ancestor| ancestor != seen.process) {
         let text = format!(
             "the data directory of {id} was copied: process {:016x} at {at} does not know the \
-             earlier process {:016x} (start {} of {id}). Start the node on its original data \
-             directory, or replace the node under a new id",
+             earlier process {:016x} (start {} of {id})",
             process.nonce, seen.process, seen.starts
         );
         return Err(Refusal::new(RefusalCode::OlderCopy, text));

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use paxos::NodeId;
+use rules::required;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
@@ -51,11 +52,12 @@ impl Shared {
             channel.write_frame(Frame::Hello(self.hello(peer.id, lane))).await?;
             let welcome = match channel.read_frame().await? {
                 Frame::Welcome(welcome) => welcome,
-                Frame::Refused(refusal) => return Err(LinkError::RefusedByPeer(refusal)),
+                Frame::Refused(refusal) => return Err(self.refused_by(peer, &channel, refusal)),
                 _ => return Err(LinkError::Unexpected("a message other than Welcome")),
             };
             let (_, version) =
                 self.check(&mut channel, &welcome, Some(peer.id), &peer.address()).await?;
+            self.welcomed_by(peer);
             Ok(Connection::new(channel.stream, &welcome, version))
         };
         let in_time = timeout(self.settings.limits.handshake, dial).await;
@@ -79,7 +81,24 @@ impl Shared {
             channel.trust(self.settings.limits.idle);
         }
         (channel.decoder.limit, channel.decoder.versions) = (FRAME_BYTES_MAX, self.me.versions);
-        Ok(Arrival { peer, hello, from, channel })
+        Ok(Arrival { peer, hello, from, channel, is_accepted: false })
+    }
+
+    pub(super) fn welcomed_by(&self, peer: &Peer) {
+        self.fence.send_modify(|fence| fence.on_welcome(peer.id));
+    }
+
+    /// Handles a refusal that has arrived on a connection with `peer`. Another key may answer at the
+    /// address of the peer, and the key of a removed member may be stolen. Neither can fence this node.
+    pub(super) fn refused_by(&self, peer: &Peer, channel: &Channel, refusal: Refusal) -> LinkError {
+        let is_member = channel.key == peer.member.key && !peer.is_removed();
+        if !required!(OnlyMembersFence, is_member) && refusal.code == RefusalCode::OlderCopy {
+            return LinkError::Unexpected(
+                "a verdict on this disk, but not with the key of this member",
+            );
+        }
+        self.fence.send_modify(|fence| fence.on_refusal(peer.id, &refusal));
+        LinkError::RefusedByPeer(refusal)
     }
 
     fn hello(&self, to: NodeId, lane: Lane) -> Hello {
@@ -88,8 +107,8 @@ impl Shared {
         Hello { to, lane, led, ..self.me.clone() }
     }
 
-    /// Checks whether the sender of `hello` is a member with its original disk. Remembers its
-    /// process, or tells the sender why it is refused. `expected` is the node that must
+    /// Checks whether the sender of `hello` is a member with its original disk. If not,
+    /// tells the sender why it is refused. `expected` is the node that must
     /// have sent the hello, if this is known. Returns the sender and the frame version of the
     /// connection.
     async fn check(
@@ -125,6 +144,11 @@ impl Shared {
             Ok((peer, _)) if peer.is_deaf.get() => Err(LinkError::Deaf),
             Ok(accepted) => Ok(accepted),
             Err(refusal) => {
+                if refusal.code == RefusalCode::OlderCopy
+                    && let Some(peer) = self.peer(hello.id)
+                {
+                    peer.older_copy.replace(Some(refusal.clone()));
+                }
                 channel.refuse(&refusal).await;
                 Err(LinkError::Refused(refusal))
             }

@@ -92,6 +92,8 @@ pub(super) struct Arrival {
     pub(super) hello: Hello,
     pub(super) from: SocketAddr,
     pub(super) channel: Channel,
+    /// Whether the peer has answered the `Welcome` with another frame than a refusal.
+    pub(super) is_accepted: bool,
 }
 
 impl Arrival {
@@ -188,6 +190,15 @@ impl Arrival {
     fn decode(&mut self, shared: &Shared, frames: &mut Vec<Frame>) -> Result<(), LinkError> {
         let peer = &self.peer;
         while let Some(frame) = self.channel.decoder.next_frame()? {
+            let is_refusal = matches!(frame, Frame::Refused(_));
+            if !is_refusal && !self.is_accepted {
+                self.is_accepted = true;
+                shared.welcomed_by(peer);
+            }
+            if !is_refusal && !matches!(frame, Frame::KeepAlive) {
+                peer.disk.met(&self.hello);
+                peer.older_copy.take();
+            }
             match frame {
                 Frame::Paxos(ref message) if !peer.may_say(message) => {}
                 Frame::Snapshot(_) | Frame::States(_) | Frame::Figures(_) | Frame::Pulse { .. }
@@ -201,7 +212,9 @@ impl Arrival {
                 Frame::KeepAlive => {}
                 Frame::Durable { promised, last_slot } => peer.disk.stated(promised, last_slot),
                 Frame::Pulse { own, heard } => shared.hear_pulse(peer.id, own, &heard)?,
-                Frame::Refused(refusal) => return Err(LinkError::RefusedByPeer(refusal)),
+                Frame::Refused(refusal) => {
+                    return Err(shared.refused_by(peer, &self.channel, refusal));
+                }
                 Frame::Hello(_) | Frame::Welcome(_) => return Err(LinkError::SecondHello),
             }
         }

@@ -15,7 +15,7 @@ use super::lane::OutLane;
 use super::{LinkEvent, PeerCounters, Sent, Shared};
 use crate::os::clock;
 use crate::tls::PublicKey;
-use crate::wire::{Frame, Lane};
+use crate::wire::{Frame, Lane, Refusal};
 
 /// Frames with more bytes than this are sent on the bulk lane.
 const CONTROL_FRAME_LEN_MAX: usize = 64 << 10;
@@ -44,6 +44,8 @@ pub(super) struct Peer {
     pub(super) inbound: RefCell<[Option<Inbound>; 2]>,
     pub(super) counters: Rc<PeerCounters>,
     pub(super) disk: Rc<DiskHistory>,
+    /// Why this node has refused the peer as an older copy. Cleared when an accepted process sends frames.
+    pub(super) older_copy: RefCell<Option<Refusal>>,
     /// Set to true when the peer must have no connections any more.
     pub(super) gone: watch::Sender<bool>,
     /// Notified when the peer has connected to this node, which then connects to the peer too.
@@ -213,6 +215,7 @@ impl Shared {
                 inbound: RefCell::default(),
                 counters: Rc::default(),
                 disk,
+                older_copy: RefCell::default(),
                 gone: watch::Sender::new(false),
                 alive: Notify::new(),
                 announced: Cell::new(false),

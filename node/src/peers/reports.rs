@@ -39,7 +39,7 @@ impl Remembered {
 
 #[derive(Default)]
 pub(super) struct Reports {
-    /// The promise and the last slot that are durable on this node. Sent with each heartbeat.
+    /// The promise and the last slot that are durable on this node. Sent with heartbeats and proposals.
     pub(super) durable: Cell<Remembered>,
     /// The log time (see `log/time.rs`). Sent to every peer that connects.
     pub(super) log_time: Cell<Option<LogTimeSample>>,

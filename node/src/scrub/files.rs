@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -38,9 +37,7 @@ pub(super) enum Kind {
 
 pub(super) struct Files {
     data_dir: PathBuf,
-    /// The [`journal_inode`] at the start of the node.
-    journal_inode: Option<(u64, u64)>,
-    journal: Reader,
+    pub(super) journal: Reader,
     snapshots: Arc<dyn Disk>,
     /// The right content of each small file.
     small: Mutex<BTreeMap<&'static str, Vec<u8>>>,
@@ -59,7 +56,6 @@ impl Files {
         }
         Ok(Files {
             data_dir: data_dir.to_owned(),
-            journal_inode: journal_inode(data_dir),
             journal,
             snapshots,
             small: Mutex::new(small),
@@ -89,7 +85,7 @@ impl Files {
     /// Returns the damaged files, and rewrites the small ones among them.
     pub(super) fn scrub(&self, snapshot_names: Vec<String>) -> Vec<Damage> {
         // The folder may only be moved or unmounted, so nothing must be written in its place.
-        if journal_inode(&self.data_dir) != self.journal_inode {
+        if !self.journal.is_in_place() {
             let error =
                 "the folder is gone, or is no longer the one that this node has opened".to_owned();
             return vec![Damage { kind: Kind::Small, name: JOURNAL_DIR.to_owned(), error }];
@@ -147,9 +143,4 @@ fn check(kind: Kind, path: &Path, verify: impl FnOnce() -> Result<()>) -> Option
 
 fn read(path: &Path) -> Result<Vec<u8>> {
     fs::read(path).with_context(|| format!("cannot read {}", path.display()))
-}
-
-/// Returns the device and the inode of the journal's folder.
-fn journal_inode(data_dir: &Path) -> Option<(u64, u64)> {
-    data_dir.join(JOURNAL_DIR).metadata().ok().map(|found| (found.dev(), found.ino()))
 }

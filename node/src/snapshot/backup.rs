@@ -1,19 +1,20 @@
 //! Backups: snapshot files outside the data directory.
 //!
 //! `paxosctl backup` asks a node for a snapshot that covers certain slots ([`Snapshots::cover`])
-//! and copies the file ([`send`]). `paxosctl restore` copies a backup into the data directories of
-//! new nodes. Each node then turns it into its first snapshot ([`install`]).
+//! and copies the file ([`open_checked`], [`stream`]). `paxosctl restore` copies a backup into the data
+//! directories of new nodes. Each node then turns it into its first snapshot ([`install`]).
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
-use journal::{Disk, RealDisk};
+use bytes::Bytes;
+use journal::{Disk, Journal, Options, Owner, RealDisk};
 use monitoring::backup::{BackupFacts, CheckedBackup, SurveyedMember};
-use paxos::{Configuration, NodeId, Role, Slot};
+use paxos::{Configuration, NodeId, Record, Role, Slot};
 use ring::digest::{Context as Digest, SHA256};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,7 @@ use crate::disk::BACKUP_PREFIX;
 use crate::engine::Engine;
 use crate::log::order::Order;
 use crate::settings::store_versions;
+use crate::wire;
 
 const COPY_BYTES: usize = 256 << 10;
 
@@ -88,14 +90,8 @@ fn facts(disk: &dyn Disk, name: &str) -> Result<BackupFacts> {
     })
 }
 
-/// Checks the snapshot that covers exactly the slots below `below`, and writes it to `out`.
-pub fn send(snapshot_dir: &Path, below: Slot, out: &mut impl Write) -> Result<()> {
-    let (file, facts) = open_checked(snapshot_dir, below)?;
-    stream(&facts, facts.bytes, BufReader::new(file), out)
-}
-
 /// Opens and checks a snapshot. Locks the file, because the running node may reuse it at any time.
-pub(crate) fn open_checked(snapshot_dir: &Path, below: Slot) -> Result<(File, BackupFacts)> {
+pub fn open_checked(snapshot_dir: &Path, owner: Owner, below: Slot) -> Result<(File, BackupFacts)> {
     let path = snapshot_dir.join(name_of(below));
     let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
     flock(&file, FlockOperation::LockShared).context("cannot lock the snapshot")?;
@@ -104,7 +100,9 @@ pub(crate) fn open_checked(snapshot_dir: &Path, below: Slot) -> Result<(File, Ba
     if fs::metadata(&path).map(|there| there.ino()).ok() != Some(file.metadata()?.ino()) {
         bail!("cannot copy {}: the node has just replaced it; try again", path.display());
     }
-    let facts = facts(&RealDisk::open_to_read(snapshot_dir)?, &name_of(below))?;
+    let disk = RealDisk::open_to_read(snapshot_dir)?.owned_by(owner);
+    let facts = facts(&disk, &name_of(below))?;
+    file::check_name(&disk, &name_of(below), Slot(facts.below))?;
     Ok((file, facts))
 }
 
@@ -181,33 +179,34 @@ pub(crate) fn first_store_version(data_dir: &Path, newest: u32) -> Result<u32> {
     Ok(configuration.store_version.max(newest - 1))
 }
 
+/// Returns the checkpoint with which the journal of a new node begins. It says that the slots of the backup
+/// are trimmed. No node has voted in them, so a majority that lost their data would fill them with no-ops.
+pub(crate) fn first_checkpoint(data_dir: &Path) -> Result<Bytes> {
+    let Some(name) = rules::rule!(RestoredSlotsAreTrimmed, name_in(data_dir)?) else {
+        return Ok(Bytes::new());
+    };
+    let (_, below, ..) = file::open(&RealDisk::open_to_read(data_dir)?, &name)?;
+    Ok(wire::encode_records(&[Record::TrimmedBelow(below)], &[]))
+}
+
 /// If the data directory of a new node holds a backup, turns it into the first snapshot of the
 /// node. The members come from `initial`, because the backup contains the old cluster. The
 /// store version rises to that of `initial`.
 ///
 /// All nodes of the new cluster begin with the same backup, so they continue the log at the same
-/// slot. After an interruption, the next start repeats the work. A node that already has log
-/// entries refuses to start if there is a backup.
+/// slot. After an interruption, the next start repeats the work. Call this function only at the
+/// first start of a node.
 pub fn install(
     data_dir: &Path,
-    journal: &dyn Disk,
+    (journal, options): (&Arc<dyn Disk>, Options),
     disk: &Arc<dyn Disk>,
     initial: &Configuration,
 ) -> Result<()> {
     let source = RealDisk::open_to_read(data_dir)?;
     let Some(name) = &name_in(data_dir)? else { return Ok(()) };
-    let records = match journal::read(journal, &mut |_| Ok(())) {
-        Ok(found) => found.records,
-        Err(journal::Error::NotCreated { .. }) => 0,
-        Err(error) => return Err(error).context("cannot read the journal"),
-    };
-    if records > 0 {
-        bail!(
-            "this node has data of its own, so it cannot start from a backup: move {name} out \
-             of {}",
-            data_dir.display()
-        );
-    }
+    // The backup may have come after `paxos-node format`. This call fails if the journal has records.
+    Journal::create(Arc::clone(journal), options, &first_checkpoint(data_dir)?)
+        .context("cannot begin the journal behind the backup")?;
     let (_, RestoredState { below, order: _order, mut store, .. }) =
         file::read(&source, name, store::Loader::new)?;
     // This release may no longer apply the version of an old backup.
@@ -228,10 +227,18 @@ pub fn install(
     Ok(())
 }
 
+/// Returns an error if there is a backup in the data directory of a node that has run before.
+pub(crate) fn refuse(data_dir: &Path) -> Result<()> {
+    let Some(name) = name_in(data_dir)? else { return Ok(()) };
+    bail!(
+        "this node has data of its own, so it cannot start from a backup: move {name} out of {}",
+        data_dir.display()
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use faulty_disk::FaultyDisk;
-    use journal::{Group, Journal};
     use paxos::Member;
 
     use super::*;
@@ -273,8 +280,10 @@ mod tests {
         let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(2));
         let members = [(NodeId(5), Member::default())].into();
         let initial = Configuration { members, ..Configuration::default() };
-        let journal = FaultyDisk::new(3);
-        install(folder.path(), &journal, &disk, &initial).expect("it is installed");
+        let journal: Arc<dyn Disk> = Arc::new(FaultyDisk::new(3));
+        let journal =
+            (&journal, Options { segment_bytes: 16 << 10, reserve_bytes: 0, ..Options::default() });
+        install(folder.path(), journal, &disk, &initial).expect("it is installed");
         assert!(!path.exists(), "the backup is removed after it was installed");
         let mut loaded = load_newest(&*disk).expect("readable").newest.expect("a snapshot");
         assert_eq!((loaded.below, loaded.store.len() as u64), (Slot(40), facts.keys));
@@ -285,21 +294,16 @@ mod tests {
             (loaded.configuration.number, &loaded.configuration.members),
             (0, &initial.members)
         );
-        install(folder.path(), &journal, &disk, &initial).expect("nothing is left to do");
+        install(folder.path(), journal, &disk, &initial).expect("nothing is left to do");
 
         // The process may end after it has written the first snapshot, but before it has removed
         // the backup. The next start must then install the backup again and remove it.
         backup(folder.path(), 300);
-        install(folder.path(), &journal, &disk, &initial).expect("it is installed again");
+        install(folder.path(), journal, &disk, &initial).expect("it is installed again");
         assert!(!path.exists());
 
         backup(folder.path(), 300);
-        let options = journal::Options::default();
-        let mut own = Journal::create(Arc::new(journal.clone()), options, &[]).expect("create");
-        own.append(Group { records: &[(1, b"record")], checkpoint: &[] }).expect("append");
-        own.sync().expect("sync");
-        drop(own);
-        let error = install(folder.path(), &journal, &disk, &initial).expect_err("it has data");
+        let error = refuse(folder.path()).expect_err("it has run before");
         assert!(error.to_string().contains("data of its own"), "{error}");
     }
 

@@ -5,7 +5,8 @@
 //!
 //! The first frame is the head: format version, slot, configuration, order, and the state hash of
 //! the store. The next frames contain the records. The last frame marks the end. A file is invalid if
-//! the end frame is missing, or if its records have another state hash.
+//! the end frame is missing, or if its records have another state hash. In the folder of a node, it is
+//! also invalid if its configuration is that of another cluster.
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -18,6 +19,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::durable::{DiskPacing, Growing, sync_names};
 use crate::consensus::RestoredState;
+use crate::disk::identity::ClusterUuid;
 use crate::log::order::Order;
 use crate::wire::{FileId, Versions, WireError};
 use store::{Loader, SnapshotHead};
@@ -42,6 +44,8 @@ pub enum SnapshotError {
     Io { doing: &'static str, path: PathBuf, source: io::Error },
     #[error("snapshot {path} is damaged: {what}")]
     Corrupt { path: PathBuf, what: String },
+    #[error("snapshot {path} belongs to cluster {cluster}, and not to the cluster of this node")]
+    Foreign { path: PathBuf, cluster: ClusterUuid },
     #[error("snapshot {path}: {version}; nothing was changed. Start the release that wrote it")]
     OtherVersion { path: PathBuf, version: WireError },
 }
@@ -57,12 +61,6 @@ pub struct Found {
 }
 
 impl Found {
-    /// Returns the first slot that the oldest file does not cover, also if it is unreadable.
-    pub(crate) fn oldest_below(&self) -> Slot {
-        let readable = self.files.first().map(|(below, _)| *below);
-        readable.or(self.unreadable.last().map(|(below, _)| *below)).unwrap_or(Slot::FIRST)
-    }
-
     pub(crate) fn unreadable_names(&self) -> Vec<String> {
         self.unreadable.iter().map(|(below, _)| name_of(*below)).collect()
     }
@@ -97,6 +95,23 @@ pub fn set_aside_after(disk: &dyn Disk, slot: Slot) -> io::Result<()> {
         }
     }
     sync_names(disk)
+}
+
+/// Renames the snapshots of other clusters, and returns their former names. A repair would delete them,
+/// but they may be the only copy of that data.
+pub(crate) fn set_aside_foreign(disk: &dyn Disk) -> io::Result<Vec<String>> {
+    let mut foreign = Vec::new();
+    for name in disk.list()?.into_iter().filter(|name| slot_of(name).is_some()) {
+        if let Err(error @ SnapshotError::Foreign { .. }) = open(disk, &name) {
+            let aside = format!("foreign-{name}");
+            tracing::error!(
+                "{error}; renaming it to {aside}. Only `paxosctl restore` uses such a file"
+            );
+            disk.rename(&name, &aside)?;
+            foreign.push(name);
+        }
+    }
+    Ok(foreign)
 }
 
 /// Returns the store versions of the two newest snapshots. Changes nothing.
@@ -158,11 +173,15 @@ pub fn load_newest(disk: &dyn Disk) -> Result<Found, SnapshotError> {
 pub(super) fn load(disk: &dyn Disk, below: Slot) -> Result<RestoredState, SnapshotError> {
     let name = name_of(below);
     let (_, state) = read(disk, &name, Loader::new)?;
-    if state.below != below {
-        let what = format!("it covers the slots below {}, but its name says {below}", state.below);
-        return Err(SnapshotError::Corrupt { path: disk.path(&name), what });
-    }
+    check_name(disk, &name, state.below)?;
     Ok(state)
+}
+
+/// Returns an error if `name` is that of a complete snapshot with another slot than `below`.
+pub(super) fn check_name(disk: &dyn Disk, name: &str, below: Slot) -> Result<(), SnapshotError> {
+    let Some(named) = slot_of(name).filter(|named| *named != below) else { return Ok(()) };
+    let what = format!("it covers the slots below {below}, but its name says {named}");
+    Err(SnapshotError::Corrupt { path: disk.path(name), what })
 }
 
 /// Checks a whole snapshot file like a restart would, but builds no store. Returns the identity of
@@ -174,7 +193,9 @@ pub(super) fn verify(
     disk: &dyn Disk,
     name: &str,
 ) -> Result<(FileId, Configuration), SnapshotError> {
-    read(disk, name, Loader::only_checking).map(|(file, state)| (file, state.configuration))
+    let (file, state) = read(disk, name, Loader::only_checking)?;
+    check_name(disk, name, file.below)?;
+    Ok((file, state.configuration))
 }
 
 /// Checks only the checksums of a file that [`verify`] has accepted before. Calls `has_read` with the size of
@@ -184,7 +205,8 @@ pub fn verify_checksums(
     name: &str,
     has_read: &mut dyn FnMut(u64),
 ) -> Result<(), SnapshotError> {
-    let (mut frames, ..) = open(disk, name)?;
+    let (mut frames, below, ..) = open(disk, name)?;
+    check_name(disk, name, below)?;
     while let Some(chunk) = frames.next_chunk()? {
         has_read(chunk.len() as u64);
     }
@@ -264,8 +286,13 @@ pub(super) fn open(
     Versions::only(VERSION)
         .check("file", *version)
         .map_err(|version| SnapshotError::OtherVersion { path: disk.path(name), version })?;
-    let (below, configuration, head) =
+    let (below, configuration, head): (_, Configuration, _) =
         borsh::from_slice(fields).map_err(|error| frames.corrupt(&error.to_string()))?;
+    let cluster = ClusterUuid(configuration.cluster_uuid);
+    let is_foreign = disk.owner().is_some_and(|owner| owner.cluster != cluster.0);
+    if rules::rule!(SnapshotBelongsToItsCluster, is_foreign) {
+        return Err(SnapshotError::Foreign { path: disk.path(name), cluster });
+    }
     Ok((frames, below, configuration, head))
 }
 

@@ -13,6 +13,11 @@ impl Snapshots {
         newest.chain(&self.unreadable).map(|below| name_of(*below)).collect()
     }
 
+    /// Returns the names of the files that the node has failed to read, and has not replaced yet.
+    pub(crate) fn unreadable_files(&self) -> impl Iterator<Item = String> {
+        self.unreadable.iter().map(|below| name_of(*below))
+    }
+
     /// Writes snapshots until two new ones cover all slots that the journal has now.
     pub fn renew(&mut self, replica: &Replica) {
         let last = replica.last_slot().unwrap_or_default().max(replica.first_kept());

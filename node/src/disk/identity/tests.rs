@@ -20,10 +20,14 @@ fn fresh() -> (tempfile::TempDir, NodeConfig) {
     (dir, config)
 }
 
+fn owner(data_dir: &Path) -> Owner {
+    load(&config(data_dir.to_owned())).expect("an identity").owner()
+}
+
 /// Increments the counter of starts on the disk, like a real node after loading its data.
 fn begin_process(data_dir: &Path) -> Result<Process> {
-    let process = next_process(data_dir)?;
-    count_process(data_dir, &process)?;
+    let process = next_process(data_dir, owner(data_dir))?;
+    count_process(data_dir, owner(data_dir), &process)?;
     Ok(process)
 }
 
@@ -185,7 +189,7 @@ fn an_identity_of_a_newer_release_is_named() {
     }
 }
 
-/// The file `starts` has two entries, which are written in turn. A newer release has written one of
+/// The file `starts` has two entries. A newer release has written one of
 /// them. This release must refuse to start, because the entry that it can still read is out of
 /// date.
 #[test]
@@ -217,10 +221,10 @@ fn starts_file_of_a_newer_release_is_refused_and_not_changed() {
 fn start_counts_only_after_loading() {
     let (_dir, config) = fresh();
     format(&config).expect("format");
-    let next = || next_process(&config.data_dir).expect("next");
+    let next = || next_process(&config.data_dir, owner(&config.data_dir)).expect("next");
     assert_eq!((next().starts, next().starts), (1, 1));
     let process = next();
-    count_process(&config.data_dir, &process).expect("count");
+    count_process(&config.data_dir, owner(&config.data_dir), &process).expect("count");
     assert_eq!((next().starts, next().former[0]), (2, process.nonce));
 }
 
@@ -232,7 +236,8 @@ fn damaged_starts_file_needs_a_new_node_and_no_old_copy() {
     let (_dir, config) = fresh();
     format(&config).expect("format");
     fs::write(config.data_dir.join(STARTS), [0; 2 * ENTRY_LEN as usize]).expect("write");
-    let error = next_process(&config.data_dir).expect_err("refused").to_string();
+    let error =
+        next_process(&config.data_dir, owner(&config.data_dir)).expect_err("refused").to_string();
     assert!(error.contains("`paxosctl member rebuild`"), "{error}");
     assert!(!error.to_lowercase().contains("restore"), "{error}");
 }
@@ -253,7 +258,7 @@ fn starts_are_counted() {
 
     let path = config.data_dir.join(STARTS);
     let good = fs::read(&path).expect("read");
-    // The third start overwrites the entry of the first start. If this write is interrupted at any
+    // The third start begins with the second entry. If this write is interrupted at any
     // byte, the next start gets the number 3 again.
     for torn in 0..STARTS_LEN + 2 {
         let mut bytes = good.clone();
