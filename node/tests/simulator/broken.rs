@@ -119,6 +119,10 @@ impl Disk for LyingDisk {
     fn path(&self, name: &str) -> PathBuf {
         self.0.path(name)
     }
+
+    fn owner(&self) -> Option<journal::Owner> {
+        self.0.owner()
+    }
 }
 
 struct LyingFile(Box<dyn DiskFile>);

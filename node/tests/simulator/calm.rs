@@ -21,6 +21,7 @@ const HEARD_WITHIN_US: u64 = SECOND / 5;
 impl Simulation {
     pub(super) fn come_to_rest(&mut self) {
         self.calm_down();
+        self.await_starts();
         if !self.lost_slots_come_back() {
             // The history has no last reads, so its check may have no result.
             self.calm = false;
@@ -75,8 +76,8 @@ impl Simulation {
         }
         self.paused_until_us.clear();
         self.suspended.clear();
-        self.take_copies_away();
         for id in self.ids() {
+            self.put_right_folder_back(id);
             // Some faults let a disk fail only after a few more operations. If such a failure has
             // not happened yet, cut the power of the node now, so that nothing fails in the quiet
             // phase.
@@ -97,6 +98,12 @@ impl Simulation {
         if self.plan.spares > 0 {
             self.after(SECOND, Event::Introduce);
         }
+    }
+
+    pub(super) fn await_starts(&mut self) {
+        self.expect("a node still waits for witnesses", |simulation| {
+            simulation.machines.values().all(|machine| machine.asking.is_none())
+        });
     }
 
     pub(super) fn up(&self) -> impl Iterator<Item = (NodeId, &super::machine::Process)> {

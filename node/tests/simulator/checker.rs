@@ -313,13 +313,6 @@ impl Checker {
         }
     }
 
-    /// Returns true if the disk holds everything that was reported as durable.
-    pub fn holds_all(&mut self, node: NodeId, disk: &FaultyDisk) -> bool {
-        let before = self.violation.take();
-        self.check_journal(node, disk);
-        std::mem::replace(&mut self.violation, before).is_none()
-    }
-
     /// Call this when `node` has started again. Everything in its journal counts as durable from
     /// now on, even records that the last process had not reported as durable.
     pub fn replayed(&mut self, node: NodeId, records: Vec<Record>) {

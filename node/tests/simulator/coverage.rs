@@ -31,6 +31,9 @@ rare! {
     HashRecorded: "a journal recorded a confirmed state hash",
     JournalTrimmed: "a journal was trimmed",
     RotRefused: "a node refused to start on a damaged journal",
+    SectorUnreadable: "a sector became unreadable",
+    ForeignSegment: "a node got a segment of another node",
+    ForeignSnapshot: "a node got a snapshot of another cluster",
     MajorityDamaged: "a majority of the voters had damaged files",
     StartedWithDamage: "a node started with damaged files, and lacked nothing",
     StartedWithLostSlots: "a node started with damaged files, and needed slots from a peer",
@@ -41,8 +44,11 @@ rare! {
     FormattedAgain: "a node was formatted again",
     ForeignDisk: "a node got a copy of another node's disk",
     IdentityRefused: "a node refused to start on a disk that is not its own",
-    OlderCopy: "an older copy of a disk was put back",
-    OlderCopyRefused: "the peers refused an older copy of a disk",
+    OlderCopy: "a disk lost its newest records",
+    Fenced: "a node was fenced",
+    NoWitness: "a node with an older disk reached no peer that knew better",
+    OnlyWitnessOfThree: "the only witness among three voters fenced a node",
+    OnlyWitnessOfFive: "the only witness among five voters fenced a node",
     StrangerRefused: "a node was refused because it is not a member",
     Introduced: "two processes introduced themselves to each other",
     DiskFull: "a disk was full",
@@ -162,18 +168,15 @@ pub const OF_ACTORS: RangeInclusive<Rare> = Rare::WokenBlpop..=Rare::SubscriberC
 /// The events of damaged disks that a few runs must reach.
 pub const OF_DAMAGE: RangeInclusive<Rare> = Rare::RotRefused..=Rare::ScrubFoundDamage;
 
+/// The events of forgetful nodes that a few runs must reach.
+pub const OF_FENCING: RangeInclusive<Rare> = Rare::OlderCopy..=Rare::OnlyWitnessOfFive;
+
 /// The events of gateways that a few runs with one fault at a time must reach.
 pub const OF_GATEWAYS: RangeInclusive<Rare> = Rare::SingleFaultHidden..=Rare::MissedMessageResumed;
 
 impl Coverage {
     pub fn refused(&mut self, refusal: &Refusal) {
-        match refusal.code {
-            RefusalCode::OlderCopy | RefusalCode::SecondProcess => {
-                self.count(Rare::OlderCopyRefused);
-            }
-            RefusalCode::NotAMember => self.count(Rare::StrangerRefused),
-            _ => {}
-        }
+        self.add(Rare::StrangerRefused, u64::from(refusal.code == RefusalCode::NotAMember));
     }
 
     pub fn note(&mut self, note: &Note) {

@@ -1,9 +1,13 @@
 //! Damage to any file of any node, running or stopped, also of a majority. The nodes must repair it, unless
 //! the design says that they cannot (DESIGN §4, "Repair at the start").
 
+use std::sync::Arc;
+
 use faulty_disk::FaultyDisk;
 use journal::Disk;
-use paxos::{NodeId, Slot};
+use node::consensus::RestoredState;
+use node::snapshot::{Files, Job};
+use paxos::{Configuration, NodeId, Slot};
 
 use super::MS;
 use super::calm::CALM_US_MAX;
@@ -14,6 +18,7 @@ use super::simulation::{Event, Simulation};
 const SCRUB_EVERY_US: u64 = 200 * MS;
 /// The size of the header of a segment.
 pub(super) const HEADER_BYTES: u64 = 4096;
+const SECTOR_BYTES: u64 = 4096;
 
 #[derive(Clone, Debug)]
 pub(super) struct Damage {
@@ -29,6 +34,7 @@ pub(super) enum Harm {
     Zeroed,
     Cut,
     Removed,
+    Unreadable,
 }
 
 /// What a start would make of a damaged disk.
@@ -52,11 +58,17 @@ impl Damage {
             return false;
         }
         let bytes = journal.contents(&self.file);
+        // The next write to a bad sector turns all of it into zeroes.
+        let last = if self.harm == Harm::Unreadable {
+            self.offset | (SECTOR_BYTES - 1)
+        } else {
+            self.offset
+        };
         let shows_sync = |header: &[u8]| {
             let synced = u64::from_le_bytes(header[32..40].try_into().expect("eight bytes"));
             header.starts_with(b"GRP1") && header[16..24] == bytes[16..24] && synced > self.offset
         };
-        !bytes[self.offset as usize..].windows(48).any(shows_sync)
+        !bytes[bytes.len().min(last as usize)..].windows(48).any(shows_sync)
     }
 
     pub(super) fn apply(&self, machine: &Machine) {
@@ -70,6 +82,7 @@ impl Damage {
             }
             Harm::Cut => disk.truncate(file, *offset),
             Harm::Removed => disk.lose(file),
+            Harm::Unreadable => disk.fail_reads_at(file, *offset),
         }
     }
 }
@@ -97,15 +110,14 @@ impl Simulation {
 
     fn damage_disk(&mut self, node: NodeId) {
         let machine = &self.machines[&node];
-        if machine.process.is_none()
-            || machine.doomed
-            || machine.sync_fails
-            || !self.copies.is_empty()
-        {
+        if machine.process.is_none() || machine.doomed || machine.sync_fails {
             return;
         }
         if !self.chance.one_in(3) {
             self.power_cut(node);
+            if self.chance.one_in(4) {
+                self.put_foreign_file(node);
+            }
         }
         for _ in 0..*self.chance.pick(&[1, 1, 2, 4]) {
             self.damage_file(node);
@@ -120,24 +132,71 @@ impl Simulation {
         let copy = self.machines[&node].after_power_cut();
         let Some(damage) = self.draw_damage(node, &copy) else { return };
         damage.apply(&copy);
-        if damage.looks_unfinished(&copy.journal) {
+        if !damage.looks_unfinished(&copy.journal) && self.can_bear(node, copy) {
+            self.trace(|| format!("{node}: {damage:?}"));
+            self.inflict(node, &damage);
+        }
+    }
+
+    /// Whether the run may go on if `node` gets the disks of `copy`.
+    fn can_bear(&mut self, node: NodeId, copy: Machine) -> bool {
+        match self.forecast(copy) {
+            Forecast::Refuses if self.can_be_spoiled(node) => {
+                self.spoiled.insert(node);
+                true
+            }
+            Forecast::Refuses => false,
+            // Most runs should go on, so that their other checks run too.
+            Forecast::Lacks(below) => self.other_knows(node, below) || self.chance.one_in(8),
+            Forecast::Starts => true,
+        }
+    }
+
+    /// Gives a stopped node a segment of another node, or a later snapshot of another cluster.
+    fn put_foreign_file(&mut self, node: NodeId) {
+        let other = *self.chance.pick(&self.ids());
+        let is_segment = other != node;
+        let source = if is_segment {
+            self.machines[&other].journal.clone()
+        } else {
+            self.foreign_snapshot()
+        };
+        let names = files(&source);
+        // The other machine may have got a copy of the disks of `node`.
+        if names.is_empty() || source.owner() == self.machines[&node].journal.owner() {
             return;
         }
-        match self.forecast(copy) {
-            Forecast::Refuses if self.can_be_spoiled(node) => drop(self.spoiled.insert(node)),
-            Forecast::Refuses => return,
-            // Most runs should go on, so that their other checks run too.
-            Forecast::Lacks(below) if !self.other_knows(node, below) && !self.chance.one_in(8) => {
-                return;
-            }
-            Forecast::Lacks(_) | Forecast::Starts => {}
+        let name = self.chance.pick(&names);
+        let put = |machine: &Machine| {
+            let disk = if is_segment { &machine.journal } else { &machine.snapshots };
+            disk.put(name, &source.contents(name));
+        };
+        let copy = self.machines[&node].after_power_cut();
+        put(&copy);
+        if self.can_bear(node, copy) {
+            self.trace(|| format!("{node} gets a foreign {name}"));
+            self.coverage.count(if is_segment {
+                Rare::ForeignSegment
+            } else {
+                Rare::ForeignSnapshot
+            });
+            put(&self.machines[&node]);
+            self.damaged.insert(node);
         }
-        self.trace(|| format!("{node}: {damage:?}"));
-        self.inflict(node, &damage);
+    }
+
+    fn foreign_snapshot(&self) -> FaultyDisk {
+        let configuration = Configuration { cluster_uuid: [9; 16], ..self.configuration.clone() };
+        let below = Slot(self.checker.first_unchosen().0 + 1_000);
+        let disk = FaultyDisk::new(1);
+        Files::new(Arc::new(disk.clone()))
+            .work(Job::write(RestoredState { below, ..RestoredState::nothing(configuration) }));
+        disk
     }
 
     pub(super) fn inflict(&mut self, node: NodeId, damage: &Damage) {
         damage.apply(&self.machines[&node]);
+        self.coverage.add(Rare::SectorUnreadable, u64::from(damage.harm == Harm::Unreadable));
         self.damaged.insert(node);
         let configuration = self.checker.configuration();
         let count = configuration.voters().filter(|id| self.damaged.contains(id)).count();
@@ -165,7 +224,14 @@ impl Simulation {
         if used.is_empty() {
             return None;
         }
-        let harms = [Harm::FlippedBit, Harm::FlippedBit, Harm::Zeroed, Harm::Cut, Harm::Removed];
+        let harms = [
+            Harm::FlippedBit,
+            Harm::FlippedBit,
+            Harm::Zeroed,
+            Harm::Cut,
+            Harm::Removed,
+            Harm::Unreadable,
+        ];
         Some(Damage {
             file,
             offset: *self.chance.pick(&used) as u64,
@@ -177,7 +243,7 @@ impl Simulation {
         if copy.start(self.time_us, 1, self.configuration.clone(), None).is_err() {
             return Forecast::Refuses;
         }
-        let replica = &copy.process.as_ref().expect("it was just started").node.replica;
+        let replica = &copy.listening().expect("it was just started").node.replica;
         if replica.lacks_trimmed() {
             Forecast::Lacks(replica.first_available())
         } else {
@@ -199,7 +265,8 @@ impl Simulation {
 
     /// Counts a start with damaged files. Half of these repairs are interrupted.
     pub(super) fn repair_begins(&mut self, node: NodeId, nonce: u64) {
-        let lacks = self.process(node).is_some_and(|it| it.node.replica.lacks_trimmed());
+        let lacks =
+            self.machines[&node].listening().is_some_and(|it| it.node.replica.lacks_trimmed());
         self.coverage.count(if lacks {
             Rare::StartedWithLostSlots
         } else {

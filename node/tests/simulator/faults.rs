@@ -87,7 +87,7 @@ impl Simulation {
             Fault::OlderCopy => {
                 let delay_us = self.chance.between(100 * MS, 2 * SECOND);
                 self.back_up(victim);
-                self.after(delay_us, Event::PutBack { node: victim });
+                self.after(delay_us, Event::Forget { node: victim });
             }
             Fault::BreakWires => _ = self.make_wires_fragile(),
             Fault::CutOffGateways => _ = self.cut_gateways(leader),
@@ -108,7 +108,7 @@ impl Simulation {
     // ---- processes and machines ---------------------------------------------------------------
 
     pub(super) fn kill(&mut self, node: NodeId) {
-        if self.machines[&node].process.is_none() {
+        if self.machines[&node].listening().is_none() {
             return;
         }
         self.count_interrupted(node);
@@ -122,7 +122,7 @@ impl Simulation {
 
     pub(super) fn power_cut(&mut self, node: NodeId) {
         let seed = self.chance.next();
-        if self.machines[&node].process.is_none() {
+        if self.machines[&node].listening().is_none() {
             return;
         }
         self.count_interrupted(node);

@@ -1,6 +1,5 @@
-//! Faults that replace the disks of a node: the disks are lost, formatted again, copied from
-//! another node, or replaced by an older copy. Such a node does not start, or its peers refuse it.
-//! So it never votes.
+//! Faults that replace the disks of a node: the disks are lost, formatted again, or copied from
+//! another node. Such a node does not start, so it never votes.
 
 use std::path::Path;
 
@@ -28,9 +27,9 @@ pub struct Formatted {
 /// A copy of everything that a machine had stored at some moment.
 #[derive(Clone)]
 pub struct Backup {
-    journal: FaultyDisk,
+    pub(super) journal: FaultyDisk,
     snapshots: FaultyDisk,
-    started: Process,
+    pub(super) started: Process,
     longest_lease_us: u64,
 }
 
@@ -100,65 +99,13 @@ impl Simulation {
         }
     }
 
-    fn spoil(&mut self, node: NodeId) -> bool {
+    pub(super) fn spoil(&mut self, node: NodeId) -> bool {
         let can = self.can_be_spoiled(node) && self.process(node).is_some();
         if can {
             self.power_cut(node);
             self.spoiled.insert(node);
         }
         can
-    }
-
-    pub(super) fn back_up(&mut self, node: NodeId) {
-        let machine = self.machines.get_mut(&node).expect("a node");
-        if machine.process.is_some() {
-            machine.kept = Some(machine.backup());
-        }
-    }
-
-    /// Replaces the node's disks by an older copy, but only if all peers are running and know of
-    /// data that the copy lacks. The copy is removed before a peer restarts. After a restart, the
-    /// peer may have lost this knowledge, and could accept the copy.
-    pub(super) fn put_back(&mut self, node: NodeId) {
-        let Some(backup) = self.machines[&node].kept.clone() else { return };
-        if !self.can_be_spoiled(node) || !self.copies.is_empty() || self.process(node).is_none() {
-            return;
-        }
-        let mut copy = self.machines[&node].copied(backup.clone());
-        if self.checker.holds_all(node, &copy.journal) {
-            return;
-        }
-        let nonce = self.chance.next() | 1;
-        if copy.start(self.time_us, nonce, self.configuration.clone(), None).is_err() {
-            return;
-        }
-        let copy = copy.process.expect("it was just started");
-        let knows_better = |(id, machine): (&NodeId, &mut Machine)| {
-            let hello = copy.links.hello(*id);
-            machine.process.as_mut().is_some_and(|up| up.links.remembers_more(&hello))
-        };
-        let mut peers = self.machines.iter_mut().filter(|(id, _)| **id != node);
-        if !peers.all(knows_better) {
-            return;
-        }
-        self.power_cut(node);
-        self.spoiled.insert(node);
-        self.copies.insert(node);
-        self.coverage.count(Rare::OlderCopy);
-        self.machines.get_mut(&node).expect("a node").restore(backup);
-        self.start(node);
-    }
-
-    /// Stops all nodes that run on an older copy of their disks. An administrator would do this
-    /// after the peers have refused these nodes.
-    pub(super) fn take_copies_away(&mut self) {
-        for node in self.copies.clone() {
-            let machine = self.machines.get_mut(&node).expect("a node");
-            machine.refused = Some("its peers know newer data".to_owned());
-            let connections = machine.kill();
-            self.ended(node, connections, 0);
-        }
-        self.copies.clear();
     }
 }
 
@@ -178,7 +125,7 @@ impl Machine {
         self.identity = identity;
     }
 
-    fn backup(&self) -> Backup {
+    pub(super) fn backup(&self) -> Backup {
         let (journal, snapshots) = (self.journal.fork(), self.snapshots.fork());
         journal.kill();
         snapshots.kill();
@@ -186,7 +133,7 @@ impl Machine {
         Backup { journal, snapshots, started, longest_lease_us }
     }
 
-    fn restore(&mut self, backup: Backup) {
+    pub(super) fn restore(&mut self, backup: Backup) {
         self.journal = backup.journal.fork();
         self.snapshots = backup.snapshots.fork();
         self.started = backup.started;

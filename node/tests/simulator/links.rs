@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use node::consensus_thread::membership::Membership;
-use node::peers::{self, DiskHistory, KnownPeer, Remembered, admit};
+use node::peers::{self, DiskHistory, Fence, KnownPeer, Remembered, admit};
 use node::wire::{Hello, PeerDisk, PeerDisks, Refusal};
 use paxos::{Configuration, Member, Message, NodeId, Now, Slot};
 
@@ -25,9 +25,9 @@ pub struct Links {
     /// The peers that this node may have links to.
     reachable: Configuration,
     disks: BTreeMap<(NodeId, u64), DiskHistory>,
-    /// For each connected peer, the random number (`nonce`) of its process. The two processes have
-    /// accepted each other's handshake messages.
-    open: BTreeMap<NodeId, u64>,
+    /// The handshake message of each connected peer. The two processes have accepted each other.
+    open: BTreeMap<NodeId, Hello>,
+    pub fence: Fence,
     pub durable: Remembered,
     told_us: u64,
 }
@@ -38,6 +38,7 @@ impl Links {
         known: &Configuration,
         initial: Configuration,
         peer_disks: &[PeerDisk],
+        deadline_us: u64,
     ) -> Links {
         let disks: BTreeMap<(NodeId, u64), DiskHistory> = BTreeMap::new();
         let disks = peer_disks.iter().fold(disks, |mut disks, disk| {
@@ -48,7 +49,18 @@ impl Links {
         let membership = Membership::new(own.id, known, initial);
         let reachable = membership.reachable(known);
         let durable = Remembered { promised: own.promised, last_slot: own.last_slot };
-        Links { own, membership, reachable, disks, open: BTreeMap::new(), durable, told_us: 0 }
+        let others = reachable.members.keys().copied().filter(|id| *id != own.id);
+        let fence = Fence::new(others.collect(), deadline_us);
+        Links {
+            own,
+            fence,
+            membership,
+            reachable,
+            disks,
+            open: BTreeMap::new(),
+            durable,
+            told_us: 0,
+        }
     }
 
     /// Updates the links after each event loop iteration.
@@ -103,8 +115,19 @@ impl Links {
 
     /// Returns true if this node would refuse the sender of `hello`, because the sender's disk
     /// seems to be an older copy.
-    pub fn remembers_more(&mut self, hello: &Hello) -> bool {
-        self.disk(hello.id).is_some_and(|(_, disk)| disk.check(hello, "its address").is_err())
+    pub fn remembers_more(&self, hello: &Hello) -> bool {
+        let disk =
+            self.disks.get(&(hello.id, hello.incarnation)).filter(|_| self.reaches(hello.id));
+        disk.is_some_and(|disk| disk.check(hello, "its address").is_err())
+    }
+
+    /// Call this for each frame after the handshake.
+    pub fn met(&mut self, from: NodeId) {
+        if let Some(hello) = self.open.get(&from).cloned()
+            && let Some((_, disk)) = self.disk(from)
+        {
+            disk.met(&hello);
+        }
     }
 
     pub fn heard(&mut self, from: NodeId, message: &Message) {
@@ -139,7 +162,9 @@ impl Simulation {
     /// Returns true if the node `to` accepts frames from the process `nonce` of the node `from`.
     /// Before the first frame, the two processes exchange handshake messages.
     pub(super) fn is_let_in(&mut self, from: NodeId, nonce: u64, to: NodeId) -> bool {
-        let open = |process: &super::machine::Process| process.links.open.get(&from).copied();
+        let open = |process: &super::machine::Process| {
+            process.links.open.get(&from).map(|hello| hello.process)
+        };
         match self.process(to) {
             None => return false,
             Some(process) if open(process) == Some(nonce) => return true,
@@ -160,34 +185,35 @@ impl Simulation {
         }
     }
 
-    fn introduce_each_other(&mut self, from: NodeId, to: NodeId) -> Result<(), Refusal> {
-        let mut process = |id: NodeId| {
-            let machine = self.machines.get_mut(&id).expect("a node");
-            machine.process.take().expect("it is up")
-        };
-        let (mut dialling, mut answering) = (process(from), process(to));
-        let admits_all = self.broken == Some(Broken::CopiesAdmitted);
-        let mut met = answering.links.admits(&dialling.links.hello(to));
-        met = met.and_then(|()| dialling.links.admits(&answering.links.hello(from)));
-        if met.is_ok() || admits_all {
-            answering.links.open.insert(from, dialling.nonce);
-            dialling.links.open.insert(to, answering.nonce);
-            answering.node.replica.introduced(from, Some(STORE_VERSION_NEWEST));
-            dialling.node.replica.introduced(to, Some(STORE_VERSION_NEWEST));
+    /// The handshake of a connection that `from` opens.
+    pub(super) fn introduce_each_other(&mut self, from: NodeId, to: NodeId) -> Result<(), Refusal> {
+        if self.broken != Some(Broken::CopiesAdmitted) {
+            self.judge_hello(from, to)?;
+            self.judge_hello(to, from)?;
         }
-        for (id, process) in [(from, dialling), (to, answering)] {
-            self.machines.get_mut(&id).expect("a node").process = Some(process);
+        for (node, peer) in [(from, to), (to, from)] {
+            let hello = self.listening(peer).links.hello(node);
+            let process = self.listening(node);
+            process.links.open.insert(peer, hello);
+            process.links.fence.on_welcome(peer);
+            process.node.replica.introduced(peer, Some(STORE_VERSION_NEWEST));
         }
-        if admits_all {
-            met = Ok(());
+        self.coverage.count(Rare::Introduced);
+        Ok(())
+    }
+
+    fn judge_hello(&mut self, from: NodeId, to: NodeId) -> Result<(), Refusal> {
+        let hello = self.listening(from).links.hello(to);
+        let Err(refusal) = self.listening(to).links.admits(&hello) else { return Ok(()) };
+        let fence = &mut self.listening(from).links.fence;
+        fence.on_refusal(to, &refusal);
+        if fence.reason().is_some() && !self.right_folders.contains_key(&from) {
+            self.checker.fail(format!("{from} is fenced, but has forgotten nothing: {refusal}"));
         }
-        let copy = [from, to].into_iter().find(|id| self.copies.contains(id));
-        if let Some(copy) = copy.filter(|_| met.is_ok()) {
-            self.checker.fail(format!("a peer accepted an older copy of the disk of {copy}"));
-        }
-        if met.is_ok() {
-            self.coverage.count(Rare::Introduced);
-        }
-        met
+        Err(refusal)
+    }
+
+    fn listening(&mut self, node: NodeId) -> &mut super::machine::Process {
+        self.machines.get_mut(&node).and_then(|it| it.listening_mut()).expect("it is up")
     }
 }

@@ -25,28 +25,28 @@ impl Simulation {
 
     pub(super) fn start(&mut self, node: NodeId) {
         let machine = self.machines.get_mut(&node).expect("a member");
-        if machine.process.is_some() || machine.refused.is_some() || machine.has_tombstone {
+        if machine.listening().is_some() || machine.refused.is_some() || machine.has_tombstone {
             return;
         }
         if let Err(text) = self.check_identity(node) {
             return self.refused_identity(node, text);
         }
-        if !self.copies.contains(&node) {
-            self.take_copies_away();
-        }
         let nonce = self.chance.next() | 1;
-        let is_copy = self.copies.contains(&node);
         let machine = self.machines.get_mut(&node).expect("a member");
-        let replayed = match is_copy {
-            true => Some(Vec::new()),
-            false => self.checker.check_journal(node, &machine.journal),
-        };
         let initial = self.configuration.clone();
+        if self.right_folders.contains_key(&node) {
+            if machine.start(self.time_us, nonce, initial, self.broken).is_err() {
+                return self.put_right_folder_back(node);
+            }
+            self.delay_answers(node);
+            return self.ask_witnesses(node, nonce);
+        }
+        let replayed = self.checker.check_journal(node, &machine.journal);
         let was_there = machine.newest_snapshot_file();
         match machine.start(self.time_us, nonce, initial, self.broken) {
             Ok(Loaded { found, snapshot_below, damaged }) => {
                 let machine = &self.machines[&node];
-                let replica = &machine.process.as_ref().expect("just started").node.replica;
+                let replica = &machine.listening().expect("just started").node.replica;
                 match replayed {
                     Some(records) => self.checker.replayed(node, records),
                     None => self.checker.check_repair(node, &machine.journal, replica),
@@ -60,29 +60,27 @@ impl Simulation {
                 if was_there.is_some_and(|slot| slot > snapshot_below) {
                     self.coverage.count(Rare::OlderSnapshotUsed);
                 }
-                if !damaged.is_empty() && !is_copy {
+                if !damaged.is_empty() {
                     self.repair_begins(node, nonce);
                 }
                 self.trace(|| {
                     format!("{node} starts from {snapshot_below}, {found:?} {damaged:?}")
                 });
                 let machine = &self.machines[&node];
-                let process = machine.process.as_ref().expect("just started");
+                let process = machine.listening().expect("just started");
                 let replica = &process.node.replica;
                 if (replica.first_available()..replica.first_kept()).contains(&snapshot_below) {
                     self.coverage.count(Rare::AppliedFromJournal);
                 }
                 let remembered = Remembered::of(&process.node.replica);
-                if !is_copy {
-                    self.checker.introduced(node, machine.started, remembered);
-                }
-                self.after_start(node, nonce);
+                self.checker.introduced(node, machine.started, remembered);
+                self.ask_witnesses(node, nonce);
             }
             Err(error) => self.refused(node, &error),
         }
     }
 
-    fn after_start(&mut self, node: NodeId, nonce: u64) {
+    pub(super) fn after_start(&mut self, node: NodeId, nonce: u64) {
         let phase_us = self.chance.below(TICK_US);
         self.after(phase_us, Event::Tick { node, nonce });
         self.at(node, |_, _| {});
@@ -115,9 +113,7 @@ impl Simulation {
         let Some(process) = &mut machine.process else { return };
         let finished = process.finish();
         let synced = process.synced();
-        if !self.copies.contains(&node) {
-            self.checker.synced(node, synced);
-        }
+        self.checker.synced(node, synced);
         if let Err(error) = finished {
             return self.disk_failed(node, &error);
         }

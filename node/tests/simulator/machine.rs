@@ -11,7 +11,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::{Bytes, BytesMut};
 use config::Behaviour;
 use faulty_disk::{FaultyDisk, Kept, Unsynced};
-use journal::{Disk, Journal, Options};
+use journal::{Disk, Journal, Options, Owner};
 use node::consensus::{self, Effects};
 use node::consensus_thread::shutdown::NodeShutdown;
 use node::data::{self, ServedRead, clients::ClientId};
@@ -22,7 +22,7 @@ use node::disk::log_writer::{Appender, SyncState};
 use node::engine::Engine;
 use node::loading::{self, Origin, Start};
 use node::log::order::ProcessId;
-use node::peers::Remembered;
+use node::peers::{Remembered, WITNESS_WAIT_US};
 use node::settings;
 use node::snapshot::{Files, Job, Jobs, PartSender, Snapshots};
 use node::status::metrics::Metrics;
@@ -65,6 +65,9 @@ pub struct Machine {
     /// this value in a file.
     pub longest_lease_us: u64,
     pub process: Option<Process>,
+    /// A new process that still exchanges only handshakes. It then moves to `process`.
+    pub asking: Option<Process>,
+    pub witness_wait_us: u64,
     /// The reason why the node refused to start; `None` if it has not refused. A node refuses if
     /// its disk has lost synced data.
     pub refused: Option<String>,
@@ -238,7 +241,8 @@ impl Machine {
         block_bytes: usize,
         seed: u64,
     ) -> Machine {
-        let disk = |seed| FaultyDisk::with_block_bytes(seed, block_bytes);
+        let owner = Owner { cluster: CLUSTER.0, node: id.0, incarnation: incarnation(id) };
+        let disk = |seed| FaultyDisk::with_block_bytes(seed, block_bytes).owned_by(owner);
         let journal = disk(seed ^ u64::from(id.0));
         let made = Journal::create(Arc::new(journal.clone()), options, &[]);
         made.expect("an empty disk takes a journal");
@@ -256,6 +260,8 @@ impl Machine {
             started: identity::Process { starts: 0, nonce: 0, former: Default::default() },
             longest_lease_us: 0,
             process: None,
+            asking: None,
+            witness_wait_us: WITNESS_WAIT_US,
             refused: None,
             has_tombstone: false,
             doomed: false,
@@ -272,6 +278,15 @@ impl Machine {
 
     pub fn nonce(&self) -> Option<u64> {
         self.process.as_ref().map(|process| process.nonce)
+    }
+
+    /// Returns the process that answers handshakes.
+    pub fn listening(&self) -> Option<&Process> {
+        self.process.as_ref().or(self.asking.as_ref())
+    }
+
+    pub fn listening_mut(&mut self) -> Option<&mut Process> {
+        self.process.as_mut().or(self.asking.as_mut())
     }
 
     /// Starts a process, which loads the node from the disks.
@@ -342,7 +357,13 @@ impl Machine {
             store_version_newest: None,
             led: None,
         };
-        let links = Links::new(own, node.configuration(), listed, &peer_disks);
+        let links = Links::new(
+            own,
+            node.configuration(),
+            listed,
+            &peer_disks,
+            now.mono_us + self.witness_wait_us,
+        );
         let every_bytes = self.behaviour.snapshot_every_bytes;
         let metrics = Arc::clone(&METRICS);
         let (core, jobs) = Snapshots::new(Arc::clone(&snapshots), every_bytes, kept, metrics);
@@ -354,7 +375,7 @@ impl Machine {
         let appender = Appender::new(journal);
         let state = SyncState::default();
         state.publish(&appender);
-        self.process = Some(Process {
+        self.asking = Some(Process {
             nonce,
             disk_full_policy: DiskFullPolicy::default(),
             leaving: NodeShutdown::default(),
@@ -396,7 +417,7 @@ impl Machine {
     /// Updates the longest lease that this machine may have granted. A real node stores it on disk
     /// before it grants leases under a new configuration.
     pub fn remember_lease(&mut self) {
-        let Some(Process { node, .. }) = &self.process else { return };
+        let Some(Process { node, .. }) = self.listening() else { return };
         if node.replica.takes_part_in_leases() {
             let lease_us = node.replica.lease_terms().lease_us;
             self.longest_lease_us = self.longest_lease_us.max(lease_us);
@@ -434,6 +455,7 @@ impl Machine {
     fn end(&mut self) -> Vec<Connection> {
         self.doomed = false;
         self.sync_fails = false;
+        self.asking = None;
         let process = self.process.take();
         process.map(|process| process.clients.into_keys().collect()).unwrap_or_default()
     }

@@ -27,6 +27,7 @@ mod damage;
 mod disks;
 mod faults;
 mod feed;
+mod fencing;
 mod gateways;
 mod identities;
 mod links;
@@ -48,7 +49,7 @@ use std::ops::RangeInclusive;
 use std::sync::Mutex;
 
 use broken::{Broken, SEEDS_MAX};
-use coverage::{LEFT_TO_PROTOCOL, OF_ACTORS, OF_DAMAGE, OF_GATEWAYS, Rare};
+use coverage::{LEFT_TO_PROTOCOL, OF_ACTORS, OF_DAMAGE, OF_FENCING, OF_GATEWAYS, Rare};
 use plan::TRAITS;
 use rare::Event;
 use seeds::{Less, Simulator, check, describe, shrink};
@@ -155,6 +156,48 @@ fn damaged_disks_are_repaired() {
     expect_events((0..SEEDS_MAX).map(life), &OF_DAMAGE);
 }
 
+/// Returns the runs in which nodes often lose their newest records, each with its seed.
+fn runs_with_forgetful_nodes() -> impl Iterator<Item = (u64, Outcome)> {
+    let less = Less::parse("without=trial,gateways,actors,types").expect("it is valid");
+    let seeds = (0..).filter(|seed| plan::favours_forgetting(*seed)).take(SEEDS_MAX as usize);
+    seeds.map(move |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() })))
+}
+
+#[test]
+fn one_witness_fences_a_forgetful_node() {
+    expect_events(runs_with_forgetful_nodes(), &OF_FENCING);
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn mutants_of_fencing_are_detected() {
+    use node::Rule::*;
+    for (rule, harm) in [
+        (AllWitnessesAreAsked, "know that it has forgotten"),
+        (OneWitnessFences, "know that it has forgotten"),
+        (OnlyActiveProcessIsRemembered, "has forgotten nothing"),
+    ] {
+        node::break_rules(&[rule]);
+        expect_harm(runs_with_forgetful_nodes(), rule, harm);
+        node::break_rules(&[]);
+    }
+}
+
+/// Expects that one of the runs shows this harm of the broken `rule`.
+fn expect_harm(
+    mut runs: impl Iterator<Item = (u64, Outcome)>,
+    rule: impl std::fmt::Debug,
+    harm: &str,
+) {
+    let found = runs.find_map(|(seed, life)| {
+        let text = life.violation?;
+        check(&text).contains(harm).then_some((seed, text))
+    });
+    let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} is not found"));
+    let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));
+    eprintln!("mutant: {name:36} seed {seed}: {}", String::from_iter(text));
+}
+
 #[test]
 fn replay() {
     SIMULATOR.replay(TRACE_LINES);
@@ -216,14 +259,8 @@ fn mutants_of_waiters_and_subscribers_are_detected() {
         (SnapshotClosesSubscribers, "a gap"),
     ] {
         node::break_rules(&[rule]);
-        let found = runs_with_actors().find_map(|(seed, life)| {
-            let text = life.violation?;
-            check(&text).contains(harm).then_some((seed, text))
-        });
+        expect_harm(runs_with_actors(), rule, harm);
         node::break_rules(&[]);
-        let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} is not found"));
-        let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));
-        eprintln!("mutant: {name:36} seed {seed}: {}", String::from_iter(text));
     }
 }
 
@@ -240,14 +277,8 @@ fn every_mutant_of_moves_is_detected() {
         (ResumptionSkipsSeenFrames, "a gap or a double"),
     ] {
         gateway_core::break_rules(&[rule]);
-        let found = runs_with_single_faults().find_map(|(seed, life)| {
-            let text = life.violation?;
-            check(&text).contains(harm).then_some((seed, text))
-        });
+        expect_harm(runs_with_single_faults(), rule, harm);
         gateway_core::break_rules(&[]);
-        let (seed, text) = found.unwrap_or_else(|| panic!("{rule:?} is not found"));
-        let (name, text) = (format!("{rule:?} (whole node)"), text.chars().take(110));
-        eprintln!("mutant: {name:36} seed {seed}: {}", String::from_iter(text));
     }
 }
 

@@ -106,7 +106,7 @@ pub enum Fault {
     /// The next sync takes 25 ms to 5 s.
     SlowSync,
     FailSync,
-    /// Files of one or several nodes are changed, cut or removed (`damage.rs`).
+    /// Files of one or several nodes are changed, cut, removed, unreadable or foreign (`damage.rs`).
     Damage,
     RotSnapshot,
     /// Everything on the node's disks is lost. With `FormatAgain`, the disks are then formatted
@@ -114,7 +114,7 @@ pub enum Fault {
     LoseDisk,
     FormatAgain,
     ForeignDisk,
-    /// The node's disks are copied, and later replaced by this older copy.
+    /// The node's disks are copied, and later lose their newest records (`fencing.rs`).
     OlderCopy,
     Transfer,
     /// For a while, connections between gateways and nodes break at any byte.
@@ -204,6 +204,9 @@ impl Plan {
         if plan.has_actors && favours_snapshots(seed) {
             plan.favour_snapshots();
         }
+        if favours_forgetting(seed) {
+            plan.favour_forgetting(seed);
+        }
         if broken.is_none() && !less.leaves_out("gateways") {
             plan.gateways = gateways_of(seed);
             if has_single_faults(seed) {
@@ -263,6 +266,15 @@ impl Plan {
         self.bulk_bytes_per_s = 0;
         self.value_bytes = 1_000;
         self.think_us = 40 * MS;
+    }
+
+    /// Changes the plan so that nodes often lose their newest records, while few peers know of them.
+    fn favour_forgetting(&mut self, seed: u64) {
+        self.nodes = [3, 5][seed as usize % 2];
+        self.faults = vec![Fault::OlderCopy; 3];
+        self.faults.extend([Fault::Kill, Fault::PowerCut, Fault::RandomLinks, Fault::HealLinks]);
+        self.fault_every_us = 300 * MS;
+        self.faults_us = 6 * SECOND;
     }
 
     /// Removes all that could be a second fault, and lets each kind of client take part.
@@ -364,10 +376,6 @@ impl Plan {
             plan.wild_wall_clock = false;
             // A client of a spare node always waits until it is refused.
             plan.behaviour.hold_ms = 1_000;
-            // A new member does not know which data an older copy of a disk lacks, so it may accept
-            // the copy. The checks would report this as an error. So a run with new members has no
-            // older copies.
-            plan.faults.retain(|fault| *fault != Fault::OlderCopy);
         } else if chance.one_in(4) {
             plan.change_every_us = *chance.pick(&[300 * MS, 800 * MS]);
         }
@@ -388,6 +396,11 @@ fn has_actors(seed: u64) -> bool {
 /// Whether a seed uses [`Plan::favour_snapshots`]. All these seeds have actors.
 pub fn favours_snapshots(seed: u64) -> bool {
     seed % 15 == 7
+}
+
+/// Whether a seed uses [`Plan::favour_forgetting`].
+pub fn favours_forgetting(seed: u64) -> bool {
+    seed % 17 == 4 && !favours_snapshots(seed) && !has_single_faults(seed)
 }
 
 /// Returns [`Plan::gateways`] for a seed.

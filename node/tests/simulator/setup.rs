@@ -5,7 +5,7 @@ use paxos::{Configuration, Member, NodeId};
 use super::SECOND;
 use super::chance::Chance;
 use super::clock::{Clock, TRUE_SPEED_PPM};
-use super::identities::incarnation;
+use super::identities::{CLUSTER, incarnation};
 use super::machine::Machine;
 use super::plan::Plan;
 
@@ -13,6 +13,7 @@ pub fn configuration(nodes: u32) -> Configuration {
     let members = (1..=nodes).map(NodeId).map(|id| (id, member(id))).collect();
     Configuration {
         members,
+        cluster_uuid: CLUSTER.0,
         store_version: store::STORE_VERSION_NEWEST,
         ..Configuration::default()
     }
@@ -37,6 +38,10 @@ pub fn formatted(chance: &mut Chance, plan: &Plan, id: NodeId, seed: u64) -> Mac
     }
     let mut machine = Machine::formatted(id, behaviour, options, plan.block_bytes, seed);
     machine.chunk_bytes = plan.chunk_bytes;
+    // Most runs have a shorter wait, so that their nodes take part in more faults.
+    if seed % 19 > 3 {
+        machine.witness_wait_us /= 20;
+    }
     machine.clock = draw_clock(chance, plan, id);
     machine
 }

@@ -21,6 +21,7 @@ use super::clients::Clients;
 use super::coverage::{Coverage, Rare};
 use super::feed::Feed;
 use super::gateways::{Gateways, Way};
+use super::identities::Backup;
 use super::machine::{Connection, Machine, Process};
 use super::plan::Plan;
 use super::seeds::{Less, Life, Strike, panic_of};
@@ -162,8 +163,13 @@ pub enum Event {
     SpaceAgain {
         node: NodeId,
     },
-    /// Replaces the node's disks by an older copy.
-    PutBack {
+    /// A new process tries its handshakes again.
+    Ask {
+        node: NodeId,
+        nonce: u64,
+    },
+    /// The node's disks lose their newest records.
+    Forget {
         node: NodeId,
     },
 }
@@ -212,8 +218,10 @@ pub struct Simulation {
     /// Configuration changes that were requested from leaders. Each item has the new configuration,
     /// and the event that the statistics must count if this configuration is chosen.
     pub(super) asked: Vec<(Configuration, Option<Rare>)>,
-    /// Nodes that run on an older copy of their disks.
-    pub(super) copies: BTreeSet<NodeId>,
+    /// The nodes whose disks have lost their newest records, each with its disks from before the loss.
+    pub(super) right_folders: BTreeMap<NodeId, Backup>,
+    /// When the second node begins to answer the handshakes of a new process of the first one.
+    pub(super) answers_from_us: BTreeMap<(NodeId, NodeId), u64>,
     /// For each pair of nodes: the time until which the first node does not connect again, because
     /// the second node has refused it.
     pub(super) refused_until_us: BTreeMap<(NodeId, NodeId), u64>,
@@ -321,7 +329,8 @@ impl Simulation {
             spoiled: BTreeSet::new(),
             damaged: BTreeSet::new(),
             asked: Vec::new(),
-            copies: BTreeSet::new(),
+            right_folders: BTreeMap::new(),
+            answers_from_us: BTreeMap::new(),
             refused_until_us: BTreeMap::new(),
             cut_next_install: false,
             cut_next_storeless: false,
@@ -346,6 +355,7 @@ impl Simulation {
         for id in self.ids() {
             self.start(id);
         }
+        self.await_starts();
         self.start_gateways();
         for client in 0..self.clients.all.len() {
             self.clients.all[client].server = self.draw_server();
@@ -539,8 +549,9 @@ impl Simulation {
             Event::Scrub { node, .. } => _ = self.scrub(node),
             Event::Start { node } => self.start(node),
             Event::SpaceAgain { node } => self.space_again(node),
-            Event::PutBack { node } if self.calm => self.trace(|| format!("{node} keeps its disk")),
-            Event::PutBack { node } => self.put_back(node),
+            Event::Forget { node } if self.calm => self.trace(|| format!("{node} keeps its disk")),
+            Event::Forget { node } => self.forget(node),
+            Event::Ask { node, nonce } => self.ask_witnesses(node, nonce),
         }
     }
 }

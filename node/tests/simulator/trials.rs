@@ -144,6 +144,7 @@ impl Simulation {
                 }
             }
         }
+        self.await_starts();
         self.end(trial);
     }
 
@@ -330,20 +331,16 @@ impl Simulation {
         }
     }
 
-    /// Replaces the node's disks by an older copy. Expects that the peers refuse the node, because
-    /// they know of data that the copy lacks.
+    /// Lets the node lose its newest records, while it reaches all its peers. `fencing.rs` judges the result.
     fn expect_refusal(&mut self, node: NodeId) {
         self.pass(TOLD_WITHIN_US);
-        self.put_back(node);
-        if !self.copies.contains(&node) {
-            return;
-        }
-        let before = self.coverage.of(Rare::OlderCopyRefused);
-        self.expect_within(SECOND, "no peer refuses an older copy", |simulation| {
-            simulation.coverage.of(Rare::OlderCopyRefused) > before
-        });
-        self.take_copies_away();
-        self.coverage.count(Rare::TrialOlderCopy);
+        let before = self.coverage.of(Rare::Fenced);
+        self.forget(node);
+        self.start(node);
+        self.await_starts();
+        self.coverage.add(Rare::TrialOlderCopy, self.coverage.of(Rare::Fenced) - before);
+        // The node may have its right folder back.
+        self.start(node);
     }
 
     /// Expects that a newly formatted node joins, catches up, and votes in place of the lost node.

@@ -54,24 +54,20 @@ impl Simulation {
         let differs = process.node.replay.failure();
         let is_outvoted = process.node.divergence.outvoted().is_some();
         machine.remember_lease();
-        // A node on an older copy of its disks is not checked, because no peer accepts its
-        // messages.
-        if !self.copies.contains(&node) {
-            self.checker.written(node, &turned.records, turned.position);
-            if let Some(position) = turned.synced {
-                self.checker.synced(node, position);
-            }
-            if runs_twice {
-                self.checker.fail(format!("{node} believes that it runs twice"));
-            }
-            if let Some(differs) = differs {
-                self.checker.fail(format!("{node} stops: {differs}"));
-            }
-            if is_outvoted {
-                self.checker.fail(format!("{node} is outvoted"));
-            }
-            self.checker.said(node, &turned.said, turned.claimed);
+        self.checker.written(node, &turned.records, turned.position);
+        if let Some(position) = turned.synced {
+            self.checker.synced(node, position);
         }
+        if runs_twice {
+            self.checker.fail(format!("{node} believes that it runs twice"));
+        }
+        if let Some(differs) = differs {
+            self.checker.fail(format!("{node} stops: {differs}"));
+        }
+        if is_outvoted {
+            self.checker.fail(format!("{node} is outvoted"));
+        }
+        self.checker.said(node, &turned.said, turned.claimed);
         if turned.more {
             self.after(5, Event::Turn { node, nonce });
         }
@@ -126,7 +122,7 @@ impl Simulation {
         process.data_is_scheduled = false;
         let (turned, nonce) = (process.turn_data(now), process.nonce);
         let data = &process.node.data;
-        if !data.to_consensus.report.has_dropped_store && !self.copies.contains(&node) {
+        if !data.to_consensus.report.has_dropped_store {
             self.checker.applied(node, data.first_unapplied(), data.store.state_hash());
         }
         if turned.is_urgent {

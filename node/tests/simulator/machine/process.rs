@@ -21,6 +21,7 @@ impl Process {
     // ---- input --------------------------------------------------------------------------------
 
     pub fn receive(&mut self, now: Now, to: NodeId, from: NodeId, frame: &Bytes) {
+        self.links.met(from);
         self.decoder.spare().extend_from_slice(frame);
         let read = self.decoder.next_frame();
         assert_eq!(self.decoder.spare().len(), 0, "more than a frame of {from}");
@@ -126,6 +127,9 @@ impl Process {
         self.node.evict();
         let _ = self.leaving.transfer(&mut self.node, now);
         let journal_bytes = state.written_bytes.load(std::sync::atomic::Ordering::Relaxed);
+        if !self.appender.journal.reader().take_damaged().is_empty() {
+            self.snapshots.renew(&self.node.replica);
+        }
         self.snapshots.tick(now, &mut self.node, &self.outbox, journal_bytes);
         if now.mono_us >= self.next_states_us {
             self.next_states_us = now.mono_us + 100 * crate::MS;

@@ -1,0 +1,134 @@
+//! Nodes that have lost their newest records, and the handshakes with which each process begins (DESIGN §3,
+//! "Fencing"). Such a node must not vote if it can reach a witness. No other node may ever be fenced.
+
+use paxos::NodeId;
+
+use super::MS;
+use super::coverage::Rare;
+use super::damage::{HEADER_BYTES, files};
+use super::simulation::{Event, Simulation};
+
+const ASK_EVERY_US: u64 = 5 * MS;
+
+/// The ways in which a disk goes back in time.
+#[derive(Clone, Copy, Debug)]
+enum Loss {
+    OlderFolder,
+    OlderJournal,
+    OlderStarts,
+    ErasedEnd,
+}
+
+const LOSSES: [Loss; 4] =
+    [Loss::OlderFolder, Loss::OlderJournal, Loss::OlderStarts, Loss::ErasedEnd];
+
+impl Simulation {
+    /// Lets a new process shake hands with the members that it reaches. Then it waits, runs or is fenced.
+    pub(super) fn ask_witnesses(&mut self, node: NodeId, nonce: u64) {
+        let asking = self.machines[&node].asking.as_ref();
+        let Some(process) = asking.filter(|it| it.nonce == nonce) else { return };
+        for peer in Vec::from_iter(process.links.fence.silent()) {
+            let is_late =
+                self.answers_from_us.get(&(node, peer)).is_some_and(|at| *at > self.time_us);
+            if self.can_shake_hands(node, peer) && !is_late {
+                let _ = self.introduce_each_other(node, peer);
+            }
+        }
+        let fence = &self.machines[&node].asking.as_ref().expect("it still asks").links.fence;
+        if fence.wait_us(self.now(node).mono_us).is_some() {
+            return self.after(ASK_EVERY_US, Event::Ask { node, nonce });
+        }
+        if self.right_folders.contains_key(&node) {
+            return self.judge_forgetful(node, fence.reason().is_some());
+        }
+        let machine = self.machines.get_mut(&node).expect("a node");
+        machine.process = machine.asking.take();
+        self.after_start(node, nonce);
+    }
+
+    fn can_shake_hands(&self, node: NodeId, peer: NodeId) -> bool {
+        self.machines[&peer].listening().is_some()
+            && !self.paused_until_us.contains_key(&peer)
+            && !self.cut.contains(&(node, peer))
+            && !self.cut.contains(&(peer, node))
+    }
+
+    /// Lets the answers to a forgetful node come in any order, but within its time limit.
+    pub(super) fn delay_answers(&mut self, node: NodeId) {
+        for peer in self.ids() {
+            let delay_us = self.chance.below(self.machines[&node].witness_wait_us / 2);
+            self.answers_from_us.insert((node, peer), self.time_us + delay_us);
+        }
+    }
+
+    /// A forgetful node has ended its wait. Without a witness it could lose writes, as the guide says. So it
+    /// gets its right folder back before it votes. Half of the fenced nodes get theirs too.
+    fn judge_forgetful(&mut self, node: NodeId, is_fenced: bool) {
+        let links = &self.machines[&node].asking.as_ref().expect("it has asked").links;
+        let is_witness = |peer: &NodeId| {
+            let process = self.machines[peer].listening();
+            links.reaches(*peer)
+                && self.can_shake_hands(node, *peer)
+                && process.is_some_and(|it| it.links.remembers_more(&links.hello(*peer)))
+        };
+        let witnesses = Vec::from_iter(self.ids().into_iter().filter(is_witness));
+        if !is_fenced && !witnesses.is_empty() {
+            return self
+                .checker
+                .fail(format!("{node} votes, although {witnesses:?} know that it has forgotten"));
+        }
+        self.trace(|| format!("{node} is fenced: {is_fenced}, witnesses {witnesses:?}"));
+        self.coverage.count(if is_fenced { Rare::Fenced } else { Rare::NoWitness });
+        match (witnesses.len(), self.checker.configuration().voters().count()) {
+            (1, 3) => self.coverage.count(Rare::OnlyWitnessOfThree),
+            (1, 5) => self.coverage.count(Rare::OnlyWitnessOfFive),
+            _ => {}
+        }
+        self.put_right_folder_back(node);
+        if is_fenced && self.chance.one_in(2) {
+            self.machines.get_mut(&node).expect("a node").refused = Some("it is fenced".to_owned());
+        }
+    }
+
+    pub(super) fn put_right_folder_back(&mut self, node: NodeId) {
+        let Some(right) = self.right_folders.remove(&node) else { return };
+        let machine = self.machines.get_mut(&node).expect("a node");
+        machine.kill();
+        machine.restore(right);
+        self.space_again(node);
+        self.after(MS, Event::Start { node });
+    }
+
+    pub(super) fn back_up(&mut self, node: NodeId) {
+        let machine = self.machines.get_mut(&node).expect("a node");
+        if machine.process.is_some() {
+            machine.kept = Some(machine.backup());
+        }
+    }
+
+    /// Cuts the power of a node, and lets its disk lose the newest records.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        let Some(older) = self.machines[&node].kept.clone() else { return };
+        if !self.spoil(node) {
+            return;
+        }
+        let loss = *self.chance.pick(&LOSSES);
+        self.trace(|| format!("{node}: {loss:?}"));
+        self.coverage.count(Rare::OlderCopy);
+        let machine = self.machines.get_mut(&node).expect("a node");
+        self.right_folders.insert(node, machine.backup());
+        match loss {
+            Loss::OlderFolder => machine.restore(older),
+            Loss::OlderJournal => machine.journal = older.journal.fork(),
+            Loss::OlderStarts => machine.started = older.started,
+            Loss::ErasedEnd => {
+                let Some(name) = files(&machine.journal).pop() else { return };
+                let bytes = machine.journal.contents(&name);
+                let end =
+                    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1);
+                let from = self.chance.between(HEADER_BYTES.min(end), end);
+                machine.journal.overwrite(&name, from, &vec![0; (end - from) as usize]);
+            }
+        }
+    }
+}
