@@ -17,7 +17,7 @@ use crate::exactly_once::{
     resuming, sessions, time, tracking, users, waiting,
 };
 #[cfg(feature = "mutants")]
-use crate::{follower_reads, rules, rules::repair, rules::replay};
+use crate::{follower_reads, peers::fencing, rules, rules::owners, rules::repair, rules::replay};
 #[cfg(feature = "mutants")]
 use gateway_core::Rule as GatewayRule;
 #[cfg(feature = "mutants")]
@@ -136,7 +136,21 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     RepairNeedsChosenSlots: repair::node_that_lost_an_open_vote_needs_a_rebuild,
     LostSlotsAreTrimmed: repair::node_votes_no_more_in_lost_slots_and_fetches_them,
     RestoredSlotsAreTrimmed: repair::restored_node_that_loses_its_snapshot_does_not_vote_in_its_slots,
-    FirstVotersMatchJournal: repair::node_with_a_cut_list_of_members_needs_a_rebuild,
+    FirstMembersMatchJournal: repair::node_with_a_changed_list_of_members_needs_a_rebuild,
+    FirstMembersHaveChecksum: owners::no_flipped_bit_changes_the_first_members,
+    SkippedRequestsHaveChecksum: owners::no_flipped_bit_changes_the_skipped_requests,
+    SnapshotBelongsToItsCluster:
+        owners::snapshot_of_another_cluster_is_refused_at_receipt_scrub_and_load,
+    RecordsBelongToTheirNode: owners::foreign_segment_of_the_former_release_is_refused,
+    StartIsCountedTwice: owners::no_flipped_bit_undoes_a_start,
+    FenceSurvivesRestart: owners::fenced_folder_never_starts_but_can_be_recovered,
+    AllWitnessesAreAsked: fencing::node_waits_for_the_last_member_until_its_deadline,
+    OneWitnessFences: fencing::one_accusation_outweighs_all_welcomes,
+    OnlyOlderCopyFences: fencing::restart_and_peer_with_a_wrong_memory_fence_nobody,
+    WelcomeIsFinal: fencing::restart_and_peer_with_a_wrong_memory_fence_nobody,
+    OnlyMembersFence: fencing::removed_member_and_key_of_another_member_fence_nobody,
+    OnlyActiveProcessIsRemembered: fencing::right_folder_is_welcome_after_a_copy_that_only_asked,
+    LeaderReportsItsVotes: fencing::proposal_reports_the_earlier_votes_of_the_leader,
     StepsGrowWithEachAttempt: long_requests::write_that_is_long_only_in_the_log_is_executed_in_the_end,
 });
 

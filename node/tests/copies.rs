@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use monitoring::exposition::metric_value;
 
-use crate::processes::{Process, Site, redirect};
+use crate::processes::{Process, Site};
 use wait::blocking::until;
 
 /// Writes `count` keys.
@@ -36,6 +36,39 @@ fn wait_for_heartbeats(site: &Site, from: u32, to: u32) {
     }
 }
 
+fn assert_fenced(process: Process) {
+    let (code, said) = process.ended();
+    assert_eq!(code, Some(74), "{said}");
+    assert!(said.contains("n1 is fenced") && said.contains("member rebuild n1"), "{said}");
+}
+
+/// Only n2 knows of the newest writes. n1 and n3 would be a quorum without them.
+#[test]
+fn only_witness_fences_an_older_copy_for_good() {
+    let site = Site::format();
+    let [one, two, three] = [1, 2, 3].map(|id| site.start(id, &[]));
+    write_at(&site, &[1, 2, 3]);
+    drop(three);
+    let older = site.copy_of(&one, 1);
+    write(&site, "key", 100);
+    drop(one);
+    let data_dir = &site.configs[0].data_dir;
+    let right = data_dir.with_extension("right");
+    std::fs::rename(data_dir, &right).unwrap();
+    std::fs::rename(older.path().join("data"), data_dir).unwrap();
+
+    let [one, _three] = [1, 3].map(|id| site.start(id, &[]));
+    assert_fenced(one);
+    until("all writes at n3", || site.answers(3, "DBSIZE\r\n", ":101"));
+    drop(two);
+    assert_fenced(site.start(1, &[]));
+
+    std::fs::remove_dir_all(data_dir).unwrap();
+    std::fs::rename(right, data_dir).unwrap();
+    let _one = site.start(1, &[]);
+    until("all writes at n1", || site.answers(1, "DBSIZE\r\n", ":101"));
+}
+
 /// Kills all processes, like a power cut of all machines.
 fn kill_all<const N: usize>(processes: [Process; N]) {
     drop(processes);
@@ -61,18 +94,14 @@ fn older_copy_is_refused_after_all_nodes_were_killed() {
 
     site.put_back(&copy, 1);
     let older = site.start(1, &[]);
-    let others = [2, 3].map(|id| site.start(id, &[]));
-    let words = "this is an older copy of its data directory, which must not vote";
-    for other in &others {
-        until("a refusal of the older copy", || other.said().contains(words));
-    }
-    until("a refusal that the older copy hears", || older.said().contains(words));
+    let _others = [2, 3].map(|id| site.start(id, &[]));
+    assert_fenced(older);
     until("a leader without the older copy", || site.has("after99"));
 }
 
 /// An operator replaces the data of n1 by an older copy. n3 still accepts n1, because only n2 knows
 /// the newer data, and n2 is down. So n1 and n3 choose other values for some slots. When n2 comes
-/// back, its history differs from theirs, and it must stop.
+/// back, it fences n1. Its history differs from that of n3, so an operator must choose one.
 #[test]
 fn a_node_with_another_history_stops() {
     let site = Site::format();
@@ -85,7 +114,7 @@ fn a_node_with_another_history_stops() {
     drop((one, two));
 
     site.put_back(&copy, 1);
-    let mut others = [1, 3].map(|id| site.start(id, &[]));
+    let [one, _three] = [1, 3].map(|id| site.start(id, &[]));
     write(&site, "again", 10);
     assert!(!site.has("lost39"), "the copy was not older");
 
@@ -94,9 +123,7 @@ fn a_node_with_another_history_stops() {
     for words in ["the nodes hold different data", "older copy of a disk", "member replace n2"] {
         assert!(said.contains(words), "`{words}` is missing: {said}");
     }
-    // n1 and n3 have the same history and are a majority, so they continue.
-    write(&site, "later", 10);
-    assert!(others.iter_mut().all(Process::is_running) && !site.has("lost39"));
+    assert_fenced(one);
 }
 
 /// If the original sends no heartbeat for 300 ms, the copy is rightly accepted.
@@ -109,7 +136,7 @@ mod alone_on_machine {
     #[test]
     fn copy_of_a_running_node_is_refused() {
         let site = Site::format();
-        let [one, two, three] = [0, 1, 2].map(|place| site.configs[place].listen.peer);
+        let [one, three] = [0, 2].map(|place| site.configs[place].listen.peer);
         let nowhere = SocketAddr::new(one.ip(), 1);
         site.redirect(1, three, nowhere);
         site.redirect(3, one, site.copy_listens(1).peer);
@@ -118,9 +145,6 @@ mod alone_on_machine {
         wait_for_heartbeats(&site, 1, 2);
 
         let copy = site.copy_of(&running[0], 1);
-        let members = copy.path().join("data/members.toml");
-        redirect(&members, nowhere, three);
-        redirect(&members, two, nowhere);
         // n3 must have learned from n2 that the original runs again after its pause.
         wait_for_heartbeats(&site, 1, 2);
         wait_for_heartbeats(&site, 2, 3);

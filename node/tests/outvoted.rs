@@ -69,7 +69,12 @@ fn expect_refused_replay(site: &Site, id: u32) {
 fn skip_first_write(config: &NodeConfig, node: NodeId) {
     for slot in 1..=SLOTS {
         let position = Position { slot, node: node.0.into(), start: 1, batch: 0, index: 0 };
-        skipped::add(&config.data_dir, position).unwrap();
+        skipped::add(
+            &config.data_dir,
+            node::disk::identity::load(config).unwrap().cluster,
+            position,
+        )
+        .unwrap();
     }
 }
 
@@ -131,7 +136,7 @@ fn node_that_finds_writes_of_its_clone_stops() {
     let mut others = [site.start(1, &[]), site.start(2, &[])];
     let (code, said) = site.start(3, &[]).ended();
     assert_eq!(code, Some(EXIT_DATA), "{said}");
-    for words in ["writes from another process of n3", "do not start it again"] {
+    for words in ["writes from another process of this node", "n3 is fenced"] {
         assert!(said.contains(words), "`{words}` is missing: {said}");
     }
     until("a write without n3", || site.set("later"));

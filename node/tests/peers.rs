@@ -3,6 +3,7 @@
 //! can run in parallel.
 
 mod exchange;
+pub(crate) mod fencing;
 mod loss;
 mod refusals;
 mod restarts;
@@ -59,8 +60,10 @@ impl Disk {
     }
 
     fn begin_process(&self) -> Process {
-        let process = identity::next_process(&self.config.data_dir).expect("its number");
-        identity::count_process(&self.config.data_dir, &process).expect("count the start");
+        let process = identity::next_process(&self.config.data_dir, self.identity.owner())
+            .expect("its number");
+        identity::count_process(&self.config.data_dir, self.identity.owner(), &process)
+            .expect("count the start");
         process
     }
 
@@ -149,6 +152,14 @@ impl End {
                 return;
             }
         }
+    }
+
+    /// Waits until this node has a message from `sender`, whose id is `from`. It then remembers this process.
+    async fn hear(&mut self, sender: &End, (from, to): (u32, u32)) {
+        while sender.send(NodeId(to), &Message::Ping) != Sent::Queued {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(self.until_message(NodeId(from)).await, Message::Ping);
     }
 
     /// Closes every connection, as the kernel does when a process ends.

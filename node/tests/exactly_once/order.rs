@@ -148,7 +148,14 @@ pub(crate) fn restored_cluster_can_write() {
     let written = folder.path().join(format!("snapshot-{:020}", below.0));
     std::fs::rename(written, folder.path().join("backup-1")).expect("rename");
     let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(1));
-    backup::install(folder.path(), &FaultyDisk::new(2), &disk, &configuration(3)).expect("install");
+    let journal: Arc<dyn Disk> = Arc::new(FaultyDisk::new(2));
+    backup::install(
+        folder.path(),
+        (&journal, crate::rules::follower::OPTIONS),
+        &disk,
+        &configuration(3),
+    )
+    .expect("install");
 
     let mut new = Cluster::new(3);
     for place in 0..3 {

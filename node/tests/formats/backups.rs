@@ -106,7 +106,9 @@ fn restore(name: &str, store_version: u32) -> Store {
     fs::copy(golden::path(name), folder.path().join(name)).unwrap();
     let initial = Configuration { cluster_uuid: [2; 16], store_version, ..a_configuration() };
     let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(1));
-    backup::install(folder.path(), &FaultyDisk::new(2), &disk, &initial).expect(ADVICE);
+    let journal: Arc<dyn Disk> = Arc::new(FaultyDisk::new(2));
+    backup::install(folder.path(), (&journal, crate::rules::follower::OPTIONS), &disk, &initial)
+        .expect(ADVICE);
     let state = load_newest(&*disk).unwrap().newest.unwrap();
     assert_eq!(state.configuration, initial);
     state.store

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use config::{Listen, Members, NodeConfig};
 use faulty_disk::FaultyDisk;
-use journal::{Disk, Entry, Journal, Options};
+use journal::{Disk, Entry, Journal, Options, Owner};
 use node::consensus::RestoredState;
-use node::disk::identity::{self, FORMER_COUNT, Process};
+use node::disk::identity::{self, ClusterUuid, FORMER_COUNT, Process};
 use node::disk::log_writer::{Append, Appender};
-use node::disk::{retired, skipped};
+use node::disk::{first_members, retired, skipped};
 use node::loading::{Origin, load};
 use node::log::order::{BatchName, Order, ProcessId};
 use node::snapshot::{Done, Files, Job, load_newest};
@@ -65,6 +65,12 @@ const PEER_DISK: PeerDisk = PeerDisk {
     last_slot: Slot(12),
 };
 
+const OWNER: Owner = Owner {
+    cluster: 0x0011_2233_4455_6677_8899_aabb_ccdd_eeff_u128.to_be_bytes(),
+    node: 3,
+    incarnation: 0xabcd,
+};
+
 const OPTIONS: Options = Options {
     segment_bytes: 16 << 10,
     reserve_bytes: 16 << 10,
@@ -90,8 +96,7 @@ fn checkpoint() -> Vec<Record> {
 
 /// Returns a journal that has written three segments, with every kind of record. The first segment
 /// has been deleted.
-fn a_journal() -> FaultyDisk {
-    let disk = FaultyDisk::new(1);
+fn a_journal(disk: FaultyDisk) -> FaultyDisk {
     let journal = Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).unwrap();
     let mut appender = Appender::new(journal);
     let small = one_of_each_record(a_configuration()).into_iter().map(|(_, record)| record);
@@ -136,14 +141,14 @@ fn disk_with(files: &[(String, Vec<u8>)]) -> FaultyDisk {
 
 #[test]
 fn journal_segments_keep_their_format() {
-    let today = segments(&a_journal());
+    let today = segments(&a_journal(FaultyDisk::new(1)));
     assert_eq!(today.len(), 2, "one segment must be full, and one in use");
     let version = u32::from_le_bytes(today[0].1[8..12].try_into().unwrap());
     let name = format!("journal-{version}-{RECORD_VERSION}.hex");
     let text = golden::files(today.iter().map(|(name, bytes)| (&name[..], bytes.clone())));
     golden::check(&name, "VERSION in node/journal/src/segment.rs", &text);
 
-    let kept = disk_with(&golden::read_files(&name));
+    let kept = disk_with(&golden::read_files(&name)).owned_by(OWNER);
     let mut checkpoints = Vec::new();
     let mut records = Vec::new();
     let found = Journal::open(Arc::new(kept.clone()), OPTIONS, &mut |entry| {
@@ -173,6 +178,18 @@ fn journal_segments_keep_their_format() {
     let bytes = encode(&large(10));
     journal.append(journal::Group { records: &[(10, &bytes)], checkpoint: &[] }).unwrap();
     journal.sync().unwrap();
+}
+
+/// Release 0.2 ignores the bytes of the owner, so nothing else may differ.
+#[test]
+fn owner_of_a_segment_keeps_its_format() {
+    let (_, mut owned) = segments(&a_journal(FaultyDisk::new(1).owned_by(OWNER))).remove(0);
+    assert_eq!(
+        golden::hex(&owned[60..88]),
+        "00112233445566778899aabbccddeeff03000000cdab000000000000"
+    );
+    owned[60..88].fill(0);
+    assert!(owned == segments(&a_journal(FaultyDisk::new(1)))[0].1);
 }
 
 fn an_order() -> Order {
@@ -334,15 +351,19 @@ fn starts_file_keeps_its_format() {
     fs::write(&path, [0; 2 * 4096]).unwrap();
     let mut former = [0; FORMER_COUNT];
     (former[0], former[1]) = (0xbeef, 0xcafe);
-    identity::count_process(directory.path(), &Process { starts: 4, nonce: 0xbeef, former })
-        .unwrap();
     let last = Process { starts: 5, nonce: 0xfeed, former };
-    identity::count_process(directory.path(), &last).unwrap();
+    identity::count_process(directory.path(), OWNER, &last).unwrap();
     let today = golden::files([("starts", fs::read(&path).unwrap())]);
-    golden::check("starts-2.hex", "STARTS_VERSION in node/src/disk/identity.rs", &today);
+    golden::check("starts-2-owned.hex", "STARTS_VERSION in node/src/disk/identity.rs", &today);
 
-    let next = identity::next_process(directory.path()).unwrap();
-    assert_eq!((next.starts, next.ancestor(5), next.ancestor(4)), (6, Some(0xfeed), Some(0xbeef)));
+    for name in ["starts-2.hex", "starts-2-owned.hex"] {
+        fs::write(&path, &golden::read_files(name)[0].1).unwrap();
+        let next = identity::next_process(directory.path(), OWNER).unwrap();
+        assert_eq!(
+            (next.starts, next.ancestor(5), next.ancestor(4)),
+            (6, Some(0xfeed), Some(0xbeef))
+        );
+    }
 }
 
 /// Checks that a file of another release is refused. The error must name the file and its version,
@@ -393,22 +414,50 @@ fn outvoted_file_keeps_its_format() {
     {
         assert!(error.contains(words), "{error}");
     }
-    let newer = today.replace("version 1", "version 2");
+    let newer = today.replace("version 1", "version 3");
     fs::write(&path, &newer).unwrap();
-    assert_refused(&refuse().unwrap_err(), &path, "has version 2, but");
+    assert_refused(&refuse().unwrap_err(), &path, "has version 3, but");
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
+}
+
+#[test]
+fn fence_keeps_its_format() {
+    let directory = tempfile::tempdir().unwrap();
+    let error = retired::fence(directory.path(), "n3", "n2 says: it lacks a vote").to_string();
+    let today = fs::read_to_string(directory.path().join("outvoted")).unwrap();
+    golden::check("outvoted-2.txt", "FENCED in node/src/disk/retired.rs", &today);
+    assert_eq!(retired::refuse_start(directory.path(), "n3").unwrap_err().to_string(), error);
+}
+
+#[test]
+fn first_members_keep_their_format() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("members.toml");
+    fs::write(&path, golden::read("members-1.toml")).unwrap();
+    let members = first_members::read(directory.path(), OWNER).unwrap();
+    first_members::write(directory.path(), OWNER, &members).unwrap();
+    let today = fs::read_to_string(&path).unwrap();
+    golden::check("members-1-owned.toml", "the schema of members.toml", &today);
+    assert_eq!(Members::load(&path).unwrap(), members);
 }
 
 #[test]
 fn skipped_file_keeps_its_format() {
     let directory = tempfile::tempdir().unwrap();
+    let (path, cluster) = (directory.path().join("skipped"), ClusterUuid(OWNER.cluster));
     let positions = ["4711.2.1.30.0", "4712.3.5.0.9"].map(|text| text.parse().unwrap());
     for position in positions {
-        skipped::add(directory.path(), position).unwrap();
+        skipped::add(directory.path(), cluster, position).unwrap();
     }
-    let today = fs::read_to_string(directory.path().join("skipped")).unwrap();
-    golden::check("skipped-1.txt", "SKIPPED in node/src/disk/skipped.rs", &today);
-    assert_eq!(skipped::read(directory.path()).unwrap(), positions);
+    let today = fs::read_to_string(&path).unwrap();
+    golden::check("skipped-1-owned.txt", "SKIPPED in node/src/disk/skipped.rs", &today);
+    for text in [&today, &golden::read("skipped-1.txt")] {
+        fs::write(&path, text).unwrap();
+        assert_eq!(skipped::read(directory.path(), cluster).unwrap(), positions);
+    }
+    // After a rollback, release 0.2 adds a request, and leaves the checksum as it is.
+    fs::write(&path, today.replacen('\n', " 5000.1.1.1.0\n", 1)).unwrap();
+    assert_eq!(skipped::read(directory.path(), cluster).unwrap().len(), 3);
 }
 
 #[test]

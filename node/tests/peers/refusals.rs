@@ -175,6 +175,7 @@ fn a_copied_data_directory_is_refused() {
         let mut end_two = two.start_as(original, &listed, two.settings(PeerSecurity::Tls));
         end_one.until(LinkEvent::Connected(NodeId(2))).await;
         end_two.until(LinkEvent::Connected(NodeId(1))).await;
+        end_one.hear(&end_two, (2, 1)).await;
         let name = |process: Process| format!("{:016x}", process.nonce);
 
         // `early` was copied before the original process started. So a process on this copy does
@@ -205,6 +206,7 @@ fn a_copied_data_directory_is_refused() {
         end_two.end().await;
         let end_two = two.start(&listed, PeerSecurity::Tls);
         end_one.until(LinkEvent::Connected(NodeId(2))).await;
+        end_one.hear(&end_two, (2, 1)).await;
         end_two.end().await;
         end_one.until(LinkEvent::Disconnected(NodeId(2))).await;
         for _ in 0..2 {

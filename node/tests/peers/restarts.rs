@@ -16,8 +16,8 @@ fn older_copy_is_refused_after_all_other_nodes_restarted() {
         two.begin_process();
         let mut others = [&one, &three].map(|disk| disk.start(&listed, PeerSecurity::Tls));
         let end_two = two.start(&listed, PeerSecurity::Tls);
-        for other in &mut others {
-            other.until(LinkEvent::Connected(NodeId(2))).await;
+        for (other, id) in others.iter_mut().zip([1, 3]) {
+            other.hear(&end_two, (2, id)).await;
         }
         end_two.end().await;
         let journals = others.each_ref().map(|other| other.links.disks_for_journal(0, false).news);
@@ -71,7 +71,7 @@ fn copy_that_lacks_reported_data_is_refused_after_a_restart() {
             };
             let mut end_one = start(&one, Remembered::default(), Vec::new());
             let end_two = start(&two, Remembered::default(), Vec::new());
-            end_one.until(LinkEvent::Connected(NodeId(2))).await;
+            end_one.hear(&end_two, (2, 1)).await;
             assert_eq!(end_one.links.disks_for_journal(0, false).news.len(), 1, "a new process");
             while end_two.send(NodeId(1), &stated) != Sent::Queued {
                 tokio::time::sleep(Duration::from_millis(1)).await;

@@ -142,7 +142,11 @@ impl Site {
     /// Lets node `id` connect to the address `to` instead of the peer address `from`. This works
     /// only before the first start of the node.
     pub(crate) fn redirect(&self, id: u32, from: SocketAddr, to: SocketAddr) {
-        redirect(&self.file(id, "members.toml"), from, to);
+        let members = self.file(id, "members.toml");
+        let (from, to) = (format!("\"{from}\""), format!("\"{to}\""));
+        let text = read(&members);
+        assert!(text.contains(&from), "{from} is not in {text}");
+        std::fs::write(members, text.replace(&from, &to)).unwrap();
     }
 
     /// Replaces the current data of a node by a copy.
@@ -199,14 +203,6 @@ pub(crate) fn hold_loading(config: &NodeConfig) -> PathBuf {
     let pipe = config.data_dir.join("longest_lease_us");
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     pipe
-}
-
-/// Changes one peer address in a `members.toml`.
-pub(crate) fn redirect(members: &Path, from: SocketAddr, to: SocketAddr) {
-    let (from, to) = (format!("\"{from}\""), format!("\"{to}\""));
-    let text = read(members);
-    assert!(text.contains(&from), "{from} is not in {text}");
-    std::fs::write(members, text.replace(&from, &to)).unwrap();
 }
 
 /// A process that is killed at the end of its test.

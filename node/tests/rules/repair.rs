@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Group, Journal};
+use node::consensus::Effects;
 use node::consensus::marker::MARKER_WITHIN_US;
-use node::consensus::{Effects, RestoredState};
 use node::disk::Damaged;
 use node::log::entry::Head;
 use node::peers::Remembered;
-use node::snapshot::{Files, Job};
+use node::snapshot::backup;
 use node::wire::{self, PeerDisk};
 use paxos::{Ballot, Envelope, Member, Message, NodeId, Now, Record, Slot};
 
@@ -177,16 +177,23 @@ pub(crate) fn marker_keeps_the_promise_and_the_disks_of_peers() {
     assert_eq!(follower.disks.all, [disk]);
 }
 
-/// The journal has recorded five voters, but the list in the data folder has only three of them.
+/// In release 0.2, the list in the data folder has no checksum. It may lack a voter, or have another address.
 #[test]
-pub(crate) fn node_with_a_cut_list_of_members_needs_a_rebuild() {
-    let mut follower = Follower::new();
-    let mut whole = members();
-    whole.members.extend([4, 5].map(|id| (NodeId(id), Member::default())));
-    let bytes = wire::encode_records(&[Record::Configuration(whole)], &[]);
-    follower.appender.journal.append(Group { records: &[(0, &bytes)], checkpoint: &[] }).unwrap();
-    follower.appender.journal.sync().unwrap();
-    follower.assert_needs_rebuild();
+pub(crate) fn node_with_a_changed_list_of_members_needs_a_rebuild() {
+    for id in [3, 4] {
+        let mut follower = Follower::new();
+        let mut whole = members();
+        let client_address = "10.0.0.3:6379".to_owned();
+        whole.members.insert(NodeId(id), Member { client_address, ..Member::default() });
+        let bytes = wire::encode_records(&[Record::Configuration(whole)], &[]);
+        follower
+            .appender
+            .journal
+            .append(Group { records: &[(0, &bytes)], checkpoint: &[] })
+            .unwrap();
+        follower.appender.journal.sync().unwrap();
+        follower.assert_needs_rebuild();
+    }
 }
 
 #[test]
@@ -235,22 +242,13 @@ fn node_without_a_readable_snapshot_fetches_the_trimmed_slots() {
 /// No node has ever voted in the slots of a backup. So a quorum that lost it would find them empty.
 #[test]
 pub(crate) fn restored_node_that_loses_its_snapshot_does_not_vote_in_its_slots() {
-    for has_started in [true, false] {
-        let (journal, snapshots) = (FaultyDisk::new(1), FaultyDisk::new(2));
-        drop(Journal::create(Arc::new(journal.clone()), OPTIONS, &[]).unwrap());
-        let restored = RestoredState { below: Slot(40), ..RestoredState::nothing(members()) };
-        Files::new(Arc::new(snapshots.clone())).work(Job::write(restored));
-        let name = snapshots.list().unwrap().remove(0);
-        journal.kill();
-        if has_started {
-            Follower::start(journal.clone(), snapshots.clone()).turn();
-            journal.kill();
-            snapshots.lose(&name);
-        } else {
-            snapshots.flip(&name, 20, 1);
-        }
-        Follower::start(journal, snapshots).assert_no_vote_in(1);
-    }
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("backup-1"), super::file_of(b"restored").1).unwrap();
+    let journal = FaultyDisk::new(1);
+    let disks: [Arc<dyn Disk>; 2] = [Arc::new(journal.clone()), Arc::new(FaultyDisk::new(2))];
+    backup::install(folder.path(), (&disks[0], OPTIONS), &disks[1], &members()).unwrap();
+    journal.crash_keeping_nothing();
+    Follower::start(journal, FaultyDisk::new(3)).assert_no_vote_in(1);
 }
 
 #[test]

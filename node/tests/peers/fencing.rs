@@ -1,0 +1,124 @@
+//! Which refusals fence a node (DESIGN §3, "Fencing").
+
+use node::peers::Fence;
+use node::wire::PeerDisk;
+
+use super::refusals::copy_of;
+use super::*;
+
+/// Returns the fence of n1 in a cluster of five nodes. It waits until the time 100.
+fn fence() -> Fence {
+    Fence::new((2..=5).map(NodeId).collect(), 100)
+}
+
+fn accusation() -> Refusal {
+    Refusal::new(RefusalCode::OlderCopy, "it lacks a vote")
+}
+
+#[test]
+pub(crate) fn node_waits_for_the_last_member_until_its_deadline() {
+    let mut fence = fence();
+    for id in 2..=5 {
+        assert_eq!([fence.wait_us(40), fence.wait_us(100)], [Some(60), None]);
+        fence.on_welcome(NodeId(id));
+    }
+    assert_eq!(fence.wait_us(40), None);
+}
+
+#[test]
+pub(crate) fn one_accusation_outweighs_all_welcomes() {
+    let mut fence = fence();
+    fence.on_refusal(NodeId(5), &accusation());
+    for id in 2..=5 {
+        fence.on_welcome(NodeId(id));
+    }
+    assert_eq!(fence.reason(), Some("n5 says: it lacks a vote"));
+}
+
+#[test]
+pub(crate) fn restart_and_peer_with_a_wrong_memory_fence_nobody() {
+    let mut fence = fence();
+    fence.on_refusal(NodeId(2), &Refusal::new(RefusalCode::SecondProcess, ""));
+    fence.on_welcome(NodeId(3));
+    fence.on_refusal(NodeId(3), &accusation());
+    assert_eq!(fence.reason(), None);
+}
+
+/// Starts a node that remembers more starts of `accused` than there were.
+fn start_accuser(disk: &Disk, accused: &Disk, listed: &Configuration) -> End {
+    let (node, incarnation) = (accused.id(), accused.identity.incarnation);
+    let peer_disks = vec![PeerDisk { node, incarnation, starts: 99, ..PeerDisk::default() }];
+    let settings = LinkSettings { peer_disks, ..disk.settings(PeerSecurity::Tls) };
+    disk.start_as(disk.begin_process(), listed, settings)
+}
+
+#[test]
+fn accusation_fences_on_a_connection_of_either_node() {
+    run(async {
+        for unreachable in [1, 2] {
+            let ([one, two], mut listed) = format_cluster();
+            let [nowhere] = addresses();
+            listed.members.get_mut(&NodeId(unreachable)).unwrap().peer_address =
+                nowhere.to_string();
+            let accused = one.start(&listed, PeerSecurity::Tls);
+            let accuser = start_accuser(&two, &one, &listed);
+            wait::until("the fence", async || accused.links.fence_reason().is_some()).await;
+            accused.end().await;
+            let (_, older_copy) =
+                accuser.links.refused(NodeId(1)).expect("it still names the cause");
+            assert_eq!(older_copy, Some(node::peers::OlderCopy::OfPeer));
+        }
+    });
+}
+
+#[test]
+pub(crate) fn removed_member_and_key_of_another_member_fence_nobody() {
+    run(async {
+        for is_removed in [true, false] {
+            let ([one, two, three], listed) = format_cluster();
+            let mut of_one = listed.clone();
+            if is_removed {
+                of_one.removed.insert(NodeId(2));
+            } else {
+                of_one.members.get_mut(&NodeId(2)).unwrap().public_key = three.member().public_key;
+                of_one.members.get_mut(&NodeId(3)).unwrap().public_key = two.member().public_key;
+            }
+            let _accuser = start_accuser(&two, &one, &listed);
+            let accused = one.start(&of_one, PeerSecurity::Tls);
+            accused.until_trouble(NodeId(2), &["disk"]).await;
+            assert_eq!(accused.links.fence_reason(), None);
+        }
+    });
+}
+
+/// n1 knows too little to refuse the copy. Another witness fences it, so it sends only handshakes.
+#[test]
+pub(crate) fn right_folder_is_welcome_after_a_copy_that_only_asked() {
+    run(async {
+        let ([one, two], listed) = format_cluster();
+        let _end_one = one.start(&listed, PeerSecurity::Tls);
+        for disk in [&copy_of(&two, two.config.listen.peer), &two] {
+            let end = disk.start(&listed, PeerSecurity::Tls);
+            let is_judged =
+                async || end.links.is_connected(NodeId(1)) || end.links.fence_reason().is_some();
+            wait::until("the verdict of n1", is_judged).await;
+            assert_eq!(end.links.fence_reason(), None);
+            end.end().await;
+        }
+    });
+}
+
+/// A leader may acknowledge many writes between two heartbeats.
+#[test]
+pub(crate) fn proposal_reports_the_earlier_votes_of_the_leader() {
+    run(async {
+        let ([one, two], listed) = format_cluster();
+        let [mut leader, mut follower] =
+            [&one, &two].map(|it| it.start(&listed, PeerSecurity::Tls));
+        leader.until(LinkEvent::Connected(NodeId(2))).await;
+        leader.links.note_durable(Remembered { promised: Ballot::ZERO, last_slot: Slot(7) });
+        leader.send(NodeId(2), &accept(8, 10));
+        follower.until_message(NodeId(1)).await;
+        assert_eq!(follower.links.disks_for_journal(0, true).all[0].last_slot, Slot(7));
+    });
+}
