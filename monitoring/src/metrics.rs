@@ -248,6 +248,9 @@ table! {
     PEER_REFUSED = gauge("paxos_peer_refused",
         "1 while the node and the peer refuse each other's connections because the disk or the \
          process of one of them is a copy.").by(&["peer"]);
+    PEER_OLDER_COPY = gauge("paxos_peer_older_copy",
+        "1 while the node refuses the peer because the peer has forgotten votes. It stays 1 after \
+         the peer has stopped.").by(&["peer"]);
     PEER_ROUND_TRIP = histogram("paxos_peer_round_trip_seconds", SYNC_BUCKETS,
         "Round-trip time to the peer, without the time that the peer waits before it answers.")
         .by(&["peer"]);

@@ -182,8 +182,18 @@ groups:
           description: "Writes take longer; reads do not. {{ $labels.node }} receives data more slowly than clients write, so it would never catch up if the leader did not throttle writers. Check the disk of {{ $labels.node }} and its link to the leader."
           runbook_url: "monitoring/RUNBOOK.md#paxoswritersslowed"
 
+      # A fenced node has stopped, so its peers report it.
+      - alert: PaxosNodeFenced
+        expr: max by (cluster, node) (label_replace(paxos_peer_older_copy, "node", "$1", "peer", "(.*)")) == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} has forgotten votes, and does not count for the quorum"
+          description: "The data folder of {{ $labels.node }} is an older copy. Clients of the other nodes notice nothing while these form a quorum. A restart does not help. Run `paxosctl status`: it names the command that rebuilds the node."
+          runbook_url: "monitoring/RUNBOOK.md#paxosnodefenced"
+
       - alert: PaxosMemberRefused
-        expr: max by (cluster, node, peer) (paxos_peer_refused) == 1
+        expr: max by (cluster, node, peer) (paxos_peer_refused) == 1 unless on (cluster, peer) paxos_peer_older_copy == 1
         for: 30s
         labels: {severity: warning}
         annotations:

@@ -379,6 +379,35 @@ tests:
         eval_time: 5m
         exp_alerts: []
 
+  - name: 'PaxosNodeFenced fires once for a node that two peers refuse'
+    interval: 1m
+    input_series:
+      - {series: 'paxos_peer_older_copy{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '1x60'}
+      - {series: 'paxos_peer_older_copy{cluster="demo",node="n3",host="h-n3",peer="n1"}', values: '1x60'}
+      - {series: 'paxos_peer_older_copy{cluster="demo",node="n2",host="h-n2",peer="n3"}', values: '0x60'}
+      - {series: 'paxos_peer_refused{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '1x60'}
+    alert_rule_test:
+      - alertname: PaxosNodeFenced
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n1}
+            exp_annotations:
+              summary: 'demo: n1 has forgotten votes, and does not count for the quorum'
+              description: 'The data folder of n1 is an older copy. Clients of the other nodes notice nothing while these form a quorum. A restart does not help. Run `paxosctl status`: it names the command that rebuilds the node.'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosnodefenced'
+      - alertname: PaxosMemberRefused
+        eval_time: 5m
+        exp_alerts: []
+
+  - name: 'PaxosNodeFenced stays silent after the rebuild'
+    interval: 1m
+    input_series:
+      - {series: 'paxos_peer_older_copy{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '1x3 0x50'}
+    alert_rule_test:
+      - alertname: PaxosNodeFenced
+        eval_time: 5m
+        exp_alerts: []
+
   - name: 'PaxosMemberRefused fires for a member whose disk is a copy'
     interval: 1m
     input_series:
