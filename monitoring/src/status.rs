@@ -7,6 +7,7 @@
 //! Older and newer releases read this page. So a new field needs a default, and only an enum with
 //! a variant `Other` may get new variants.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -459,9 +460,11 @@ impl NodeStatus {
         self.readiness_for(lag_slots_max, self.can_accept)
     }
 
-    /// Returns whether this node is ready at least for reads and deletions. They work on a full disk.
+    /// Returns whether this node is ready at least for reads and deletions. They work on a full disk,
+    /// and without a data folder.
     pub(crate) fn serves(&self, lag_slots_max: u64) -> bool {
-        self.readiness_for(lag_slots_max, self.can_accept || self.disk_is_full).is_ok()
+        let can_accept = self.can_accept || self.disk_is_full || self.has_lost_data;
+        self.readiness_for(lag_slots_max, can_accept).is_ok()
     }
 
     fn readiness_for(&self, lag_slots_max: u64, can_accept: bool) -> Result<(), String> {
@@ -522,6 +525,23 @@ pub fn newest_configuration<'a>(
 ) -> Option<&'a Configuration> {
     let configurations = statuses.map(|status| &status.configuration);
     configurations.filter(|c| !c.members.is_empty()).max_by_key(|c| c.number)
+}
+
+/// Returns the ids of the members that any member refuses as an older copy. These nodes have forgotten votes.
+/// So they count for no quorum, even if they run and look healthy.
+pub fn older_copies<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> BTreeSet<u32> {
+    let statuses = Vec::from_iter(statuses);
+    let newest = newest_configuration(statuses.iter().copied());
+    let is_member = |id: u32| newest.is_some_and(|newest| newest.member(id).is_some());
+    let mut copies = BTreeSet::new();
+    for witness in statuses.iter().filter(|status| is_member(status.id)) {
+        for name in witness.refused.iter().filter_map(|refused| refused.older_copy.as_ref()) {
+            // During a rebuild, the new node has the same name and a higher id.
+            let named = witness.configuration.members.iter().filter(|member| member.name == *name);
+            copies.extend(named.map(|member| member.id).min().filter(|id| is_member(*id)));
+        }
+    }
+    copies
 }
 
 /// Names the peers for which the leader slows down clients that write, if there are any.

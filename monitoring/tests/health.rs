@@ -205,6 +205,11 @@ golden! {
                 vec![Refused { name: peer.to_owned(), why: "refused".to_owned(), older_copy }];
         }
     };
+    a_fenced_node_is_not_to_be_started: 3, |s| {
+        let older_copy = Some("n3".to_owned());
+        status(s, 1).refused = vec![Refused { name: "n3".to_owned(), why: String::new(), older_copy }];
+        s[2].outcome = Err(Failure::Stopped("no node runs on this host".to_owned()));
+    };
     a_disk_that_is_nearly_full: 3, |s| status(s, 3).disk_free_bytes = 10;
     a_follower_with_a_slow_disk: 3, |s| status(s, 3).sync_p99_us = Some(140_000);
     a_leader_slower_than_its_followers: 3, |s| status(s, LEADER).sync_p99_us = Some(60_000);
@@ -358,6 +363,8 @@ golden! {
     a_majority_without_data_folders: 3, |s| {
         status(s, 1).has_lost_data = true;
         status(s, LEADER).has_lost_data = true;
+        status(s, LEADER).can_accept = false;
+        status(s, LEADER).is_read_only = true;
     };
     a_leader_without_its_data_folder: 3, |s| status(s, LEADER).has_lost_data = true;
     a_frozen_node: 3, |s| failed(s, 3, Failure::Frozen);

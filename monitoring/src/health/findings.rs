@@ -74,13 +74,12 @@ pub(super) fn unreliable(status: &NodeStatus) -> Option<Finding> {
     of_node(status).find(|finding| finding.severity == Severity::Unreliable)
 }
 
-/// Returns the findings about the leader. `followers` are the healthy voters that could replace it.
-pub(super) fn of_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Vec<Finding> {
+/// `followers` are the healthy voters that could replace the leader.
+pub(super) fn slow_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Option<Finding> {
     let has_space = |status: &&NodeStatus| disk(status).is_none();
     let choice: Vec<&NodeStatus> = followers.iter().copied().filter(has_space).collect();
     // Recommend only one new leader.
-    let slow = slow_processor(leader, &choice).or_else(|| slower_disk(leader, &choice));
-    read_only(leader).into_iter().chain(slow).collect()
+    slow_processor(leader, &choice).or_else(|| slower_disk(leader, &choice))
 }
 
 /// PaxosDataFolderLost.
@@ -208,14 +207,25 @@ fn disk(status: &NodeStatus) -> Option<Finding> {
 }
 
 /// PaxosReadOnly.
-fn read_only(leader: &NodeStatus) -> Option<Finding> {
+pub(super) fn read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<Finding> {
+    let has_full_disk = members.iter().any(|status| status.disk_is_full);
+    let (cause, next_step) = if !has_full_disk && members.iter().any(|it| it.has_lost_data) {
+        (
+            "the quorum needs a node without a data folder",
+            "writes work again when a majority runs with its data",
+        )
+    } else {
+        (
+            "disks are full",
+            "delete keys that are not needed (`paxosctl call DEL KEY`), or other files on these \
+             disks. Writes then work again without a restart",
+        )
+    };
     leader.is_read_only.then(|| Finding {
         severity: Severity::RefusesWrites,
-        what: "read-only: disks are full, so only reads and deletions work".to_owned(),
+        what: format!("read-only: {cause}, so only reads and deletions work"),
         needs_up: false,
-        next_step: "delete keys that are not needed (`paxosctl call DEL KEY`), or other files on \
-                    these disks. Writes then work again without a restart"
-            .to_owned(),
+        next_step: next_step.to_owned(),
     })
 }
 

@@ -1,13 +1,12 @@
 //! The hints below the status table: the problems of the cluster and what the operator can do.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::findings::{self, Finding, Severity};
 use super::hint::Hint;
 use super::view::View;
 use super::{Health, Row, State};
-use crate::format::harmless;
 use crate::membership;
 use crate::sample::{Failure, Sample};
 use crate::status::{Ballot, MemberRole, NodeStatus, Refused, Role, writers_slowed};
@@ -35,7 +34,15 @@ impl View<'_> {
         let urgent = findings.partition_point(|finding| finding.severity < Severity::Advice);
         let (urgent, advice) = findings.split_at(urgent);
         hints.extend(self.urgent_hints(urgent));
-        let hint = |(sample, row)| {
+        hints.extend(
+            self.older_copies.iter().map(|id| older_copy_hint(&self.configuration.name_of(*id))),
+        );
+        let hint = |(sample, row): (&Sample, &Row)| {
+            // The hint about an older copy also explains why this node is down or not healthy.
+            if self.older_copies.contains(&row.id) && (row.state == State::Down || row.is_marked())
+            {
+                return None;
+            }
             self.isolation_hint(sample)
                 .map(Hint::from)
                 .or_else(|| node_hint(sample, row, self.is_alive_but_unread(sample)))
@@ -48,7 +55,6 @@ impl View<'_> {
                  the node if fast writes matter more than this copy of the data"
             ).into()
         }));
-        hints.extend(self.older_copy_hints().into_iter().map(Hint::from));
         hints.extend(self.refused_hints().into_iter().map(Hint::from));
         if self.leader.is_some_and(NodeStatus::lacks_users) {
             hints.push(users::NONE_YET.to_owned().into());
@@ -149,22 +155,6 @@ impl View<'_> {
         Some(first..=lost.iter().map(|slots| *slots.end()).max()?)
     }
 
-    /// Returns one hint for each member that runs with an old copy of its data folder.
-    fn older_copy_hints(&self) -> Vec<String> {
-        let refused = self.statuses.iter().flat_map(|status| &status.refused);
-        let copies: BTreeSet<_> =
-            refused.filter_map(|refused| refused.older_copy.as_deref().map(harmless)).collect();
-        let hint = |name| {
-            format!(
-                "the other nodes refuse {name}, because its data folder is an older copy: it lacks \
-                 votes that {name} has given. If the newest data folder still exists, stop the node \
-                 (`paxosctl stop -n {name}`) and put that folder back. If it is lost or damaged, run \
-                 `paxosctl member rebuild {name}`"
-            )
-        };
-        copies.into_iter().map(hint).collect()
-    }
-
     /// Returns one hint for each pair of members that are not connected, because one refuses the
     /// other.
     fn refused_hints(&self) -> Vec<String> {
@@ -262,6 +252,20 @@ impl View<'_> {
             )
         })
     }
+}
+
+/// PaxosNodeFenced.
+fn older_copy_hint(name: &str) -> Hint {
+    Hint::with_up_or_start(
+        format!(
+            "{name} does not count, because its data folder is an older copy and lacks votes that \
+             {name} has given"
+        ),
+        format!(
+            "`paxosctl member rebuild {name}` copies the data from the other nodes. If the newest data \
+             folder still exists, you can instead stop {name}, put that folder back, and start {name}"
+        ),
+    )
 }
 
 fn why_unknown(rows: &[Row]) -> &'static str {

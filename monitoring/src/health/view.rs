@@ -18,6 +18,8 @@ pub(super) struct View<'a> {
     pub(super) leader: Option<&'a NodeStatus>,
     /// The ids of the healthy voters whose status could be read.
     pub(super) healthy: BTreeSet<u32>,
+    /// The result of [`status::older_copies`].
+    pub(super) older_copies: BTreeSet<u32>,
     pub(super) quorum: usize,
     /// Maximum lag of a healthy node, in slots.
     lag_slots_max: u64,
@@ -36,6 +38,7 @@ impl<'a> View<'a> {
             configuration: configuration.cloned().unwrap_or_default(),
             leader,
             healthy: BTreeSet::new(),
+            older_copies: status::older_copies(statuses.iter().copied()),
             quorum: 0,
             lag_slots_max: Some(expect.max_lag_slots)
                 .filter(|slots| *slots > 0)
@@ -75,8 +78,12 @@ impl<'a> View<'a> {
             found.extend(findings::memory(status, refused_ago_ms.filter(|_| is_lowest)));
         }
         if let Some(leader) = self.leader {
+            found.extend(findings::read_only(leader, &Vec::from_iter(members.clone())));
             let follows = |s: &&NodeStatus| s.id != leader.id && self.healthy.contains(&s.id);
-            found.extend(findings::of_leader(leader, &members.filter(follows).collect::<Vec<_>>()));
+            found.extend(findings::slow_leader(
+                leader,
+                &members.filter(follows).collect::<Vec<_>>(),
+            ));
         }
         found.extend(Backups::of(&self.statuses).iter().flat_map(Backups::findings));
         found.sort_by_key(|finding| finding.severity);
@@ -85,6 +92,9 @@ impl<'a> View<'a> {
 
     /// Returns the reason why this node is not healthy, or `None` if it is healthy.
     fn problem(&self, status: &NodeStatus) -> Option<String> {
+        if self.older_copies.contains(&status.id) {
+            return Some("is refused as an older copy".to_owned());
+        }
         if let Some(finding) = findings::unreliable(status) {
             return Some(finding.what);
         }
