@@ -113,6 +113,8 @@ pub enum NodeState {
     CutOff,
     /// The node runs, but its data folder is gone. So its votes do not survive a restart.
     LostData,
+    /// The node runs, but it is one of the [`status::older_copies`].
+    OlderCopy,
     /// An interrupted command has left the node on trial. So the host may soon restart the node.
     OnTrial,
     /// The node runs but does not answer. It may still vote, so the quorum may need it.
@@ -159,6 +161,7 @@ impl fmt::Display for NodeState {
             NodeState::CannotAccept(reason) => write!(f, "cannot accept proposals ({reason})"),
             NodeState::CutOff => f.write_str("has no contact with the leader"),
             NodeState::LostData => f.write_str("has lost its data folder"),
+NodeState::OlderCopy => f.write_str("is refused as an older copy"),
             NodeState::OnTrial => f.write_str(
                 "may soon restart, because an interrupted `up` or `rollback` has left it on trial (run \
                  that command again)",

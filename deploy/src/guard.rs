@@ -43,9 +43,13 @@ pub fn voters(
             .collect(),
     };
     let is_led = statuses().any(|status| status.leader.is_some());
+    let older_copies = status::older_copies(statuses());
     let voter = |(id, name)| {
-        let report = reports.get(&id);
-        let state = report.map_or(NodeState::Unasked, |r| judge(r, goal, slack, is_led));
+        let state = match reports.get(&id) {
+            None => NodeState::Unasked,
+            Some(NodeReport::Running(_)) if older_copies.contains(&id) => NodeState::OlderCopy,
+            Some(report) => judge(report, goal, slack, is_led),
+        };
         Voter { id, name, state }
     };
     members.into_iter().map(voter).collect()

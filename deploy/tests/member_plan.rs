@@ -9,7 +9,7 @@ use deploy::guard;
 use deploy::plan::cluster_settings::{self, ClusterSettings};
 use deploy::plan::{DesiredState, Plan, member};
 use deploy::{Kind, Result};
-use monitoring::status::{Ballot, Configuration, Member, MemberRole, NodeStatus, Role};
+use monitoring::status::{Ballot, Configuration, Member, MemberRole, NodeStatus, Refused, Role};
 
 const LEADER: u32 = 2;
 
@@ -481,4 +481,38 @@ fn name_that_looks_like_an_id_selects_no_other_member() {
     world.inventory.hosts[2].name = "c".to_owned();
     refuses(remove(&world, "n3"), Kind::Usage, &["no member with the name n3"]);
     assert_eq!(remove(&world, "3").unwrap().change.unwrap().leaves.unwrap().name, "c");
+}
+
+/// Lets n3 refuse n1 as an older copy. n1 still follows the leader.
+fn refuse_n1(world: &mut World) {
+    let refused = Refused { name: "n1".into(), why: String::new(), older_copy: Some("n1".into()) };
+    world.of(3).status.as_mut().unwrap().refused = vec![refused];
+}
+
+#[test]
+fn running_older_copy_counts_for_no_quorum_and_is_rebuilt() {
+    let mut world = serving();
+    refuse_n1(&mut world);
+    let voters = guard::voters_in_facts(&world.inventory, &world.facts);
+    let refusal = guard::may_stop(&voters, &[2].into()).unwrap_err();
+    assert!(refusal.starts_with("n1 is refused as an older copy"), "{refusal}");
+    assert_eq!(guard::may_stop(&voters, &[1].into()), Ok(()));
+    let desired =
+        DesiredState { inventory: &world.inventory, releases: &world.releases, fresh_uuid: UUID };
+    assert_eq!(member::id_for_rebuild(&desired, &world.facts, "n1").unwrap(), 10);
+}
+
+#[test]
+fn older_copy_is_not_confused_with_its_replacement_and_needs_a_member_as_witness() {
+    let copies = |world: &World| {
+        Vec::from_iter(monitoring::status::older_copies(deploy::facts::statuses(&world.facts)))
+    };
+    let mut world = serving();
+    members(&mut world, &[1, 2, 3, 4].map(|id| (id, MemberRole::Voter)));
+    refuse_n1(&mut world);
+    world.of(3).status.as_mut().unwrap().configuration.members[3].name = "n1".to_owned();
+    assert_eq!(copies(&world), [1]);
+    members(&mut world, &[1, 2].map(|id| (id, MemberRole::Voter)));
+    refuse_n1(&mut world);
+    assert!(copies(&world).is_empty());
 }

@@ -2,12 +2,12 @@
 //! votes, so only its name and its addresses stay.
 
 use hosts::Host;
-use monitoring::status::NodeStatus;
+use monitoring::status::{NodeStatus, older_copies};
 
 use super::{MembershipPlanner, replacement};
 use crate::cluster_state::NodeState;
 use crate::error::{Kind, Result};
-use crate::facts::{AllFacts, Data, Facts, SETTINGS};
+use crate::facts::{AllFacts, Data, Facts, SETTINGS, statuses};
 use crate::plan::preconditions::{OTHER_FOLDER, TRY_LATER, free_id, has_data_dir_of};
 use crate::plan::{DesiredState, Plan, Step};
 use crate::{guard, layout};
@@ -33,6 +33,7 @@ pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) 
     let is_whole = |status: &NodeStatus| {
         status.leader.is_some()
             && !status.has_lost_data
+            && !older_copies(statuses(facts)).contains(&status.id)
             && status.scrub.is_none_or(|it| it.damaged_count == 0)
     };
     let is_healthy = facts.get(&host.id).is_some_and(|found| {
