@@ -40,8 +40,15 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
         ),
         Cause::ReadOnly => (
             format!("{folder} is read-only: {place} is mounted with the option `ro`"),
-            as_root(format!("mount -o remount,rw {known}"))
-                + ". If `dmesg` shows disk errors, the kernel has made the disk read-only: replace the disk",
+            format!(
+                "{}. If `dmesg` shows disk errors, the kernel has made the disk read-only: replace the \
+                 disk{}",
+                as_root(format!("mount -o remount,rw {known}")),
+                match trouble.folder {
+                    Folder::Data => format!(", and run `paxosctl member rebuild {name}`"),
+                    Folder::Deploy => String::new(),
+                }
+            ),
         ),
         Cause::NoExec => (
             format!("no program can run in {folder}: {place} is mounted with the option `noexec`"),
@@ -110,7 +117,7 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
 
 /// Returns whether a node that is down cannot start with this trouble. The other troubles only
 /// prevent an installation.
-pub(crate) fn prevents_start(trouble: &Trouble) -> bool {
+pub fn prevents_start(trouble: &Trouble) -> bool {
     use Cause::{Closed, NoExec, ReadOnly, Unmounted};
     matches!(trouble.cause, Unmounted | ReadOnly | NoExec | Closed)
 }

@@ -312,7 +312,8 @@ fn risk(setting: &str) -> Option<&'static str> {
 }
 
 /// Returns a hint if another start of this node would fail.
-fn cannot_start(name: &str, found: &facts::Facts) -> Option<Hint> {
+fn cannot_start(host: &Host, found: &facts::Facts) -> Option<Hint> {
+    let name = &host.name;
     if found.has_lost_data() {
         return Some(Hint::with_up_or_start(
             format!("{name} is down, and its data is gone or damaged"),
@@ -322,8 +323,12 @@ fn cannot_start(name: &str, found: &facts::Facts) -> Option<Hint> {
             ),
         ));
     }
-    let reason = &found.refusal()?.reason;
-    Some(format!("{name} is down, because it has refused its data: {reason}").into())
+    if let Some(refusal) = found.refusal() {
+        let reason = &refusal.reason;
+        return Some(format!("{name} is down, because it has refused its data: {reason}").into());
+    }
+    let trouble = found.troubles.iter().find(|trouble| diagnosis::prevents_start(trouble))?;
+    Some(diagnosis::of(host, trouble).to_string().into())
 }
 
 /// Reads all nodes at the same time, over HTTP, or through ssh if the HTTP port cannot be reached.
@@ -365,7 +370,7 @@ impl StatusReader {
         let (deadlines, end) = (Deadlines::within(within), Instant::now() + within);
         let mut samples = scrape::scrape_all(&self.targets, deadlines, self.fallback.clone()).await;
         let mut status = health::judge(&samples, &self.expectations);
-        let ((changed, facts), unfinished) = tokio::join!(
+        let ((mut changed, facts), unfinished) = tokio::join!(
             self.diagnose(&samples, status.verdict, end),
             timeout_at(end.into(), self.unfinished(&status.rows))
         );
@@ -374,7 +379,7 @@ impl StatusReader {
         let cannot_start = Vec::from_iter(
             self.hosts
                 .iter()
-                .filter_map(|host| Some((host, cannot_start(&host.name, facts.get(&host.id)?)?))),
+                .filter_map(|host| Some((host, cannot_start(host, facts.get(&host.id)?)?))),
         );
         if let Some(advice) = crashes::mark(&self.logins.inventory, &mut samples, facts) {
             status = health::judge(&samples, &self.expectations);
@@ -389,9 +394,13 @@ impl StatusReader {
             let what = "the inventory has [backup], but no host sends backups";
             status.hints.push(Hint::with_up_or_start(what, "`paxosctl up` sets them up"));
         }
+        if status.up == 0 && cannot_start.len() == self.hosts.len() {
+            status.hints.iter_mut().for_each(Hint::remove_up_or_start);
+        }
         for (Host { name, .. }, hint) in cannot_start {
             status.replace_advice_to_start(name, hint);
         }
+        changed.retain(|hint| !status.hints.contains(hint));
         status.hints.extend(changed);
         if let Some(hint) = unfinished.ok().flatten().or(lost.filter(|_| status.leader.is_none())) {
             status.hints.iter_mut().for_each(Hint::remove_up_or_start);

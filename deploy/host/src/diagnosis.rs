@@ -43,7 +43,8 @@ fn judge_mounts(folder: Folder, path: &Path, mounts: &str, fstab: &str) -> Optio
         }
     }
     let Mount { place, options, .. } = storage::holder(path, &mounted)?;
-    if options.contains(&"ro") {
+    // After a disk error, the ext4 of newer kernels keeps `rw`, and adds `emergency_ro`.
+    if options.contains(&"ro") || options.contains(&"emergency_ro") {
         return at(folder, place, Cause::ReadOnly);
     }
     if folder == Folder::Deploy && options.contains(&"noexec") {
@@ -168,6 +169,7 @@ mod tests {
         assert_eq!(judge(Folder::Deploy, "", "# /dev/c /opt ext4 rw\n/dev/a / ext4 rw"), None);
         assert_eq!(judge(Folder::Data, "x /opt ext4 ro,relatime", ""), found(Cause::ReadOnly));
         assert_eq!(judge(Folder::Data, "x /opt ext4 ro\nx /opt ext4 errors=remount-ro", ""), None);
+        assert_eq!(judge(Folder::Data, "x /opt ext4 rw,emergency_ro", ""), found(Cause::ReadOnly));
         assert_eq!(judge(Folder::Deploy, "x /opt ext4 rw,noexec", ""), found(Cause::NoExec));
         assert_eq!(judge(Folder::Data, "x /opt ext4 rw,noexec", ""), None);
         assert_eq!(judge(Folder::Data, "", "x /opt ext4 defaults"), found(Cause::Unmounted));
