@@ -1,4 +1,5 @@
-//! Finds out whether the folders of the node will still have their files after a reboot.
+//! Finds out whether the folders of the node will still have their files after a reboot, and what
+//! their file system does when it is full.
 
 use std::fs;
 use std::path::Path;
@@ -7,6 +8,7 @@ use crate::files::{real_path, system_text};
 use crate::protocol::Volatile;
 
 const TYPES_IN_MEMORY: [&str; 3] = ["tmpfs", "ramfs", "devtmpfs"];
+const TYPES_WITH_COPY_ON_WRITE: [&str; 3] = ["btrfs", "zfs", "bcachefs"];
 /// The name of a block device in memory is one of these texts, and a number.
 const DEVICES_IN_MEMORY: [&str; 2] = ["/dev/ram", "/dev/zram"];
 
@@ -62,6 +64,14 @@ fn judge(path: &Path, mounts: &[Mount<'_>]) -> Option<Volatile> {
 fn is_in_memory(mount: &Mount<'_>) -> bool {
     let device = mount.source.trim_end_matches(|c: char| c.is_ascii_digit());
     TYPES_IN_MEMORY.contains(&mount.kind) || DEVICES_IN_MEMORY.contains(&device)
+}
+
+/// Returns whether the file system of `folder` needs free space to overwrite a file.
+pub(crate) fn is_copy_on_write(folder: &Path) -> bool {
+    let table = system_text("/proc/self/mounts");
+    let mounts = mounts(&table);
+    holder(&real_path(folder), &mounts)
+        .is_some_and(|it| TYPES_WITH_COPY_ON_WRITE.contains(&it.kind))
 }
 
 /// Returns whether `folder` is on a disk that neither `/etc/fstab` nor a mount unit names.

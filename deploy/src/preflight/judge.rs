@@ -174,6 +174,13 @@ fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judge
             )));
         }
     }
+    if examined.probe.is_data_copy_on_write {
+        found.push(warn(format!(
+            "{} is on a copy-on-write file system (btrfs, ZFS or bcachefs). If such disks are full, \
+             even deletions and reads stop: prefer ext4 or XFS, or always keep space free",
+            host.data_dir.display()
+        )));
+    }
     found
 }
 

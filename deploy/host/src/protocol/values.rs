@@ -335,6 +335,8 @@ pub struct Probe {
     pub is_refused_by_cron: bool,
     /// The folders on disks that the host would not mount at its next boot.
     pub mounted_by_hand: Vec<Folder>,
+    /// True if the file system of the data folder needs free space to overwrite a file.
+    pub is_data_copy_on_write: bool,
     pub deploy_disk: Option<Disk>,
 }
 
