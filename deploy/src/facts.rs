@@ -135,6 +135,11 @@ impl Facts {
         self.crashes.as_ref()?.refusal.as_ref()
     }
 
+    /// Returns whether the last process has stopped because its data is damaged or an older copy.
+    pub fn has_refused_damage(&self) -> bool {
+        self.refusal().is_some_and(|refusal| refusal.is_damage)
+    }
+
     /// Returns the release that the node runs, or that it would run after a start.
     pub fn runs(&self) -> Option<&str> {
         let running = self.process.as_ref().map(|process| process.release.as_str());

@@ -33,12 +33,15 @@ pub async fn survey(fleet: &Fleet, ids: &[u32]) -> Vec<(Member, Result<Survey>)>
 
 /// Returns the members whose disks are lost. It is an error if a majority of the voters still has
 /// its data, because the cluster can then continue. A voter with a damaged disk does not count for
-/// this majority, because its node may refuse to start.
-pub fn lost(found: &[(u32, &Survey)]) -> Result<Vec<LostMember>> {
+/// this majority, because its node may refuse to start. Neither do the nodes `refusing`, which have
+/// already refused their data: the files of a fenced node are whole.
+pub fn lost(found: &[(u32, &Survey)], refusing: &[u32]) -> Result<Vec<LostMember>> {
     let newest = found.iter().max_by_key(|(_, survey)| survey.configuration);
     let (_, newest) = newest.expect("at least one disk was read");
     let disk = |id: u32| found.iter().find(|(other, _)| *other == id).map(|(_, survey)| *survey);
-    let is_whole = |member: &&SurveyedMember| disk(member.id).is_some_and(|d| d.damage.is_none());
+    let is_whole = |member: &&SurveyedMember| {
+        !refusing.contains(&member.id) && disk(member.id).is_some_and(|d| d.damage.is_none())
+    };
     let voters: Vec<&SurveyedMember> = newest.members.iter().filter(|m| m.votes).collect();
     let left: Vec<&str> =
         voters.iter().copied().filter(is_whole).map(|member| member.name.as_str()).collect();
@@ -51,7 +54,8 @@ pub fn lost(found: &[(u32, &Survey)]) -> Result<Vec<LostMember>> {
             ))
             .hint(format!(
                 "`paxosctl start -n {}` starts these voters; `paxosctl member replace` replaces the \
-                 voters that have lost their data",
+                 voters that have lost their data. If the voters stop because their data differs, \
+                 `paxosctl recover --from NODE` keeps the data of one node",
                 left.join(",")
             )));
     }
@@ -165,9 +169,10 @@ mod tests {
     #[test]
     fn damaged_disks_are_no_majority() {
         let (whole, damaged) = (disk(None), disk(Some("bad checksum")));
-        let refused = lost(&[(2, &whole), (3, &whole)]).unwrap_err();
+        let refused = lost(&[(2, &whole), (3, &whole)], &[]).unwrap_err();
         assert!(refused.hint.unwrap().starts_with("`paxosctl start -n n2,n3`"));
-        let lost = lost(&[(2, &damaged), (3, &whole)]).unwrap();
+        assert!(lost(&[(2, &whole), (3, &whole)], &[2]).is_ok(), "n2 is fenced");
+        let lost = lost(&[(2, &damaged), (3, &whole)], &[]).unwrap();
         let names: Vec<&str> = lost.iter().map(|member| member.name.as_str()).collect();
         assert_eq!(names, ["n1", "n4"]);
     }

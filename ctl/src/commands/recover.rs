@@ -1,3 +1,5 @@
+mod report;
+
 use std::path::{Path, PathBuf};
 
 use deploy::backup::{BackupFile, Copied};
@@ -10,8 +12,9 @@ use deploy::progress::Progress;
 use deploy::run::Run;
 use deploy::survivors;
 use hosts::Inventory;
-use monitoring::backup::{Merged, Survey};
+use monitoring::backup::Survey;
 
+use self::report::Report;
 use super::restore::{self, Restore, Source, Start};
 use crate::backup_file;
 use crate::common::{self, Context};
@@ -21,7 +24,7 @@ use crate::error::{Error, Kind, Result};
 ///
 /// First remove the lost hosts from the inventory, or put new hosts in their places. The command
 /// makes sure that the lost nodes do not run. Then it stops the remaining nodes, reads their disks,
-/// and writes all their data into a backup. It says what may be lost, and asks you to type a
+/// and writes their data into a backup. It says what may be lost, and asks you to type a
 /// phrase. Then it starts a new cluster with this data on all hosts of the inventory. The former
 /// data stays on the hosts, in folders named `replaced-TIME`.
 ///
@@ -31,10 +34,17 @@ pub struct Args {
     /// The new backup file [default: a file in the current folder].
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
+    /// Read only the disks of these nodes, because the other disks hold another history. All hosts
+    /// still join the new cluster [default: all disks].
+    #[arg(long, value_name = "NODE", value_delimiter = ',')]
+    from: Vec<String>,
     /// Accept the loss of data in advance, so that scripts need not answer a question. CLUSTER is
     /// the name of the cluster.
     #[arg(long, value_name = "CLUSTER")]
     accept_data_loss: Option<String>,
+    /// Also accept that a remaining disk is partly unreadable, or that slots are known to be missing.
+    #[arg(long, requires = "accept_data_loss")]
+    accept_damage: bool,
     #[command(flatten)]
     start: Start,
 }
@@ -68,12 +78,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     })?;
     let facts = survey_all(&fleet).await?;
     let paxosctl = &context.ui.paxosctl;
-    let confirm = |question: String| {
-        let (phrase, flag) = (format!("recover {name}"), format!("--accept-data-loss {name}"));
-        match args.accept_data_loss {
-            Some(_) => Ok(()),
-            None => context.ui.confirm_phrase(&question, &phrase, &flag),
+    let confirm = |question: String, has_damage: bool| {
+        if args.accept_data_loss.is_some() && (args.accept_damage || !has_damage) {
+            return Ok(());
         }
+        let more = if has_damage { " --accept-damage" } else { "" };
+        let flags = format!("--accept-data-loss {name}{more}");
+        context.ui.confirm_phrase(&question, &format!("recover {name}"), &flags)
     };
     if let Some(file) = saved_earlier(&series, args.out.as_deref(), &facts)? {
         context.ui.say(format!(
@@ -81,7 +92,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
              like `{paxosctl} restore --set-aside {0}`.",
             file.display()
         ));
-        confirm(format!("Replace the data of {name} by {}?", file.display()))?;
+        confirm(format!("Replace the data of {name} by {}?", file.display()), false)?;
         let args = restore::Args { file, set_aside: true, drill: false, start: args.start };
         return Box::pin(restore::run(args, context)).await;
     }
@@ -103,6 +114,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let recover = Recover {
         desired: &desired,
         former: FormerCluster::of(&inventory, &facts),
+        from: &args.from,
         stopped: &args.start.stopped,
         progress: common::progress(context),
     };
@@ -111,6 +123,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     recover.refuse_living(&fleet, &lost_members::without_data(&facts)).await?;
     let holders: Vec<&str> = plan.hosts.iter().map(|host| host.name.as_str()).collect();
     let listed = holders.join(", ");
+    if let Some(other) = args.from.iter().find(|name| !holders.contains(&name.as_str())) {
+        return Err(Error::usage(format!(
+            "--from names {other}, which has no data of the cluster"
+        ))
+        .hint(format!("choose from {listed}")));
+    }
     if context.global.dry_run {
         context.ui.say(format!(
             "dry run: nothing was changed. `recover` would stop {listed} and read the data"
@@ -123,9 +141,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let read = async |fleet: &Fleet| recover.stop_and_read(fleet, &plan, &path).await;
     let what = "recover: read the remaining disks";
     let lock = &args.start.lock;
-    let (_, (explained, lost)) =
+    let (_, (explained, report)) =
         lock.hold(context, &inventory, &fleet, what, &recover.progress, read).await?;
     context.ui.say_lines(&explained);
+    let damage = report.damage();
+    if let Some(damage) = &damage {
+        context.ui.warn(damage);
+    }
     let start_former = format!("start -n {}", holders.join(","));
     let restore = Restore {
         command: "recover",
@@ -134,14 +156,15 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         set_aside: true,
         start: &args.start,
         confirm: &|| {
-            confirm(format!(
+            let question = format!(
                 "`{paxosctl} {start_former}` starts the former nodes again. Start a new cluster \
                  {name} with this data and its users instead?"
-            ))?;
+            );
+            confirm(question, damage.is_some())?;
             let mark = backup_file::unfinished_mark(&path);
             common::write_atomically(&mark, "")
         },
-        lost,
+        lost: report.lost,
         former: recover.former,
         source: Source::Stopped(None),
         still_runs: STILL_RUNS,
@@ -182,6 +205,8 @@ fn saved_earlier(series: &str, out: Option<&Path>, facts: &AllFacts) -> Result<O
 struct Recover<'a> {
     desired: &'a DesiredState<'a>,
     former: FormerCluster,
+    /// The nodes whose disks are read. Empty for all nodes with data.
+    from: &'a [String],
     /// Members that do not run, according to the user.
     stopped: &'a [String],
     progress: Progress,
@@ -193,15 +218,16 @@ impl Recover<'_> {
     }
 
     /// Stops the nodes, and writes the data of their disks into the new file `path`. Returns a text
-    /// that says which data is saved and lost, and the lost members. After an error, starts the
+    /// that says which data is saved and lost, and its report. After an error, starts the
     /// nodes again. `shown` is the plan that the user has confirmed.
     async fn stop_and_read(
         &self,
         fleet: &Fleet,
         shown: &Plan,
         path: &Path,
-    ) -> Result<(String, Vec<LostMember>)> {
-        let now = plan::read_disks(self.desired, &survey_all(fleet).await?)?;
+    ) -> Result<(String, Report)> {
+        let hosts = survey_all(fleet).await?;
+        let now = plan::read_disks(self.desired, &hosts)?;
         let ids = |plan: &Plan| plan.hosts.iter().map(|host| host.id).collect::<Vec<u32>>();
         if ids(&now) != ids(shown) || now.exceeds(shown) {
             return Err(plan::outdated());
@@ -212,19 +238,15 @@ impl Recover<'_> {
         let read = async {
             let run = Run::new(self.desired.inventory, &now, fleet, &self.progress);
             run.execute().await?;
-            let found = self.survey(fleet, &ids(&now)).await?;
-            let disks: Vec<(u32, &Survey)> = found.iter().map(|(m, s)| (m.host.id, s)).collect();
-            let lost = survivors::lost(&disks)?;
-            let unknown = self.refuse_living(fleet, &lost).await?;
+            let (found, report) = self.survey(fleet, &now, &hosts).await?;
             let folder = local_file::folder_of(path);
             let (Copied { facts, .. }, merged) =
                 survivors::merge(&found, folder, &mut file, &self.progress).await?;
             backup_file::finish(partial, file, path, &facts, self.desired.releases).await?;
             let place = format!("{} ({} keys)", path.display(), facts.keys);
-            let from: Vec<&str> = found.iter().map(|(m, _)| m.host.name.as_str()).collect();
-            let time = backup_file::last_write(&facts);
-            let explained = explain(&place, time, &from.join(", "), &lost, &unknown, merged);
-            Ok((explained + &backup_file::returning_users(Some(&facts)), lost))
+            let report = Report { merged, ..report };
+            let explained = report.explain(&place, backup_file::last_write(&facts));
+            Ok((explained + &backup_file::returning_users(Some(&facts)), report))
         };
         match read.await {
             Ok(done) => Ok(done),
@@ -232,9 +254,30 @@ impl Recover<'_> {
         }
     }
 
-    async fn survey(&self, fleet: &Fleet, holders: &[u32]) -> Result<Vec<(Member, Survey)>> {
+    /// Reads the chosen disks of the nodes that the plan `done` has stopped. Returns an error if the former
+    /// cluster can continue.
+    async fn survey(
+        &self,
+        fleet: &Fleet,
+        done: &Plan,
+        facts: &AllFacts,
+    ) -> Result<(Vec<(Member, Survey)>, Report)> {
+        let mut report = Report::default();
+        let (mut chosen, mut refusing) = (Vec::new(), Vec::new());
+        for host in &done.hosts {
+            if !self.from.is_empty() && !self.from.contains(&host.name) {
+                report.left_out.push(host.name.clone());
+                continue;
+            }
+            chosen.push(host.id);
+            report.from.push(host.name.clone());
+            if facts[&host.id].has_refused_damage() {
+                refusing.push(host.id);
+                report.refusing.push(host.name.clone());
+            }
+        }
         let mut found = Vec::new();
-        for (member, outcome) in survivors::survey(fleet, holders).await {
+        for (member, outcome) in survivors::survey(fleet, &chosen).await {
             let name = &member.host.name;
             let survey = outcome.map_err(|error| {
                 error.and_hint(&format!(
@@ -245,10 +288,14 @@ impl Recover<'_> {
             self.progress.step(name, format!("holds data up to slot {}", survey.last_slot));
             if let Some(damage) = &survey.damage {
                 self.progress.step(name, format!("a part of its data is damaged: {damage}"));
+                report.damages.push((name.clone(), damage.clone()));
             }
             found.push((member, survey));
         }
-        Ok(found)
+        let disks = Vec::from_iter(found.iter().map(|(member, disk)| (member.host.id, disk)));
+        report.lost = survivors::lost(&disks, &refusing)?;
+        report.unknown = self.refuse_living(fleet, &report.lost).await?;
+        Ok((found, report))
     }
 }
 
@@ -284,81 +331,11 @@ async fn start_again(inventory: &Inventory, fleet: &Fleet, done: &Plan, error: E
     })
 }
 
-/// Says which data is saved and lost. `from` names the nodes whose disks were read.
-fn explain(
-    place: &str,
-    time: Option<String>,
-    from: &str,
-    lost: &[LostMember],
-    unknown: &[String],
-    merged: Merged,
-) -> String {
-    let time = time.map_or_else(String::new, |time| format!(" ({time})"));
-    let lost: Vec<&str> = lost.iter().map(|member| member.name.as_str()).collect();
-    let lost = lost.join(", ");
-    let Merged { below, missing, missing_last, unusable, unconfirmed, .. } = merged;
-    let last = below.saturating_sub(1).saturating_sub(missing_last);
-    let mut text = format!("Saved in {place}: all data of {from}, up to slot {last}{time}.\n");
-    text += &match lost.as_str() {
-        "" => "These writes are lost permanently, because disks are damaged:".to_owned(),
-        lost => format!("Without the disks of {lost}, these writes are lost permanently:"),
-    };
-    text += &format!(" all writes after slot {last}");
-    text += &match missing_last {
-        0 => ", if there were any".to_owned(),
-        slots => format!(" (at least {slots} slots)"),
-    };
-    text += &match missing - missing_last {
-        0 => ".\n".to_owned(),
-        slots => format!(", and the writes in {slots} earlier slots.\n"),
-    };
-    if unusable > 0 {
-        text += &format!(
-            "{unusable} of these slots are on the remaining disks, but cannot be used, because an \
-             earlier change of the members or settings is lost.\n"
-        );
-    }
-    if unconfirmed > 0 {
-        text += &format!(
-            "The last {unconfirmed} slots may contain writes whose clients got no reply.\n"
-        );
-    }
-    if !unknown.is_empty() {
-        text += &format!(
-            "It is unknown whether {0} still run. Neither this machine nor the other hosts got a clear \
-             answer from their addresses. They may still serve clients behind a network failure. Make \
-             sure that {0} do not run.\n",
-            unknown.join(", ")
-        );
-    }
-    if !lost.is_empty() {
-        text += &format!(
-            "Never start {lost} again with the former data, because they could continue the former \
-             cluster beside the new one.\n"
-        );
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use deploy::facts::Facts;
 
     use super::*;
-
-    #[test]
-    fn missing_slots_at_the_end_are_not_called_saved() {
-        let say = |merged| explain("x.paxos", None, "n3", &[], &[], merged);
-        let complete = Merged { below: 500, ..Merged::default() };
-        let said = say(complete);
-        assert!(
-            said.contains("up to slot 499.") && said.contains("after slot 499, if there were any.")
-        );
-        let said = say(Merged { below: 1_000, missing: 503, missing_last: 500, ..complete });
-        assert!(said.contains("all data of n3, up to slot 499."), "{said}");
-        let lost = "after slot 499 (at least 500 slots), and the writes in 3 earlier slots.";
-        assert!(said.contains(lost), "{said}");
-    }
 
     #[test]
     fn clusters_of_one_name_do_not_find_the_files_of_each_other() {

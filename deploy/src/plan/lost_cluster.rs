@@ -48,8 +48,7 @@ pub fn advice(host_count: usize, facts: &AllFacts) -> Option<String> {
 /// in memory. A node with whole files does not count either, because another release may start from them.
 pub fn advice_for_majority(inventory: &Inventory, facts: &AllFacts) -> Option<String> {
     let is_lost = |found: &&Facts| {
-        let is_damaged = found.refusal().is_some_and(|refusal| refusal.is_damage);
-        found.process.is_none() && (found.has_lost_data() || is_damaged)
+        found.process.is_none() && (found.has_lost_data() || found.has_refused_damage())
     };
     let lost = inventory.voters().filter_map(|host| facts.get(&host.id)).filter(is_lost);
     (2 * lost.count() >= inventory.voters().count()).then(|| {
