@@ -280,6 +280,23 @@ impl Site {
         eventually("the node runs again", || nodes().into_iter().find(|pid| !before.contains(pid)));
     }
 
+    /// Writes `count` keys at the node of a host, each in its own slot. The value of the key `a7` begins with
+    /// `<a7-begin>`, and ends with `<a7-end>`.
+    pub(crate) fn write_keys(&self, host: &str, prefix: &str, count: usize) {
+        let client = redis::Client::open((self.address(host), 6379)).unwrap();
+        let mut connection = client.get_connection().unwrap();
+        for number in 0..count {
+            let key = format!("{prefix}{number}");
+            let value = format!("<{key}-begin>{}<{key}-end>", "v".repeat(500));
+            redis::cmd("SET").arg(key).arg(value).exec(&mut connection).unwrap();
+        }
+    }
+
+    pub(crate) fn key_count(&self, inventory: &Path, host: &str) -> usize {
+        let said = self.ctl(inventory, &["call", "-n", host, "DBSIZE"]).expect(0);
+        said.stdout.trim().parse().unwrap()
+    }
+
     pub(crate) fn status(&self, inventory: &Path) -> serde_json::Value {
         self.ctl(inventory, &["status", "-o", "json"]).json()
     }

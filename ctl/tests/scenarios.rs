@@ -18,6 +18,7 @@ mod members;
 mod monitor;
 mod nemesis;
 mod odd_hosts;
+mod older_copies;
 mod operations;
 mod operators;
 mod packages;

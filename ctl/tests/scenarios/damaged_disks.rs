@@ -80,7 +80,67 @@ fn start_repairs_a_majority_and_status_names_the_remedy_for_the_rest() {
     ctl("start --settle 1s");
     site.until_said(&inventory, 5, &["too few voters can start", "recover` starts"]);
     ctl("stop --all --yes").expect(0);
-    ctl("recover --yes").expect(2).says("lost permanently, because disks are damaged");
+    let said = ctl(&format!("recover --yes --accept-data-loss {}", site.lab.name())).expect(2);
+    said.says("lost permanently, because disks are damaged").never_says("all data");
+}
+
+const MOUNT_IMAGE: &str = "mount -o loop /var/lib/image /var/lib/paxos";
+
+/// Flips one bit of the value of `key` in the image of a stopped node. btrfs then answers `EIO` for this block.
+fn flip_bit(site: &Site, host: &str, key: &str) {
+    eventually("the disk is free", || site.lab.output(host, "umount /var/lib/paxos").ok());
+    // The border of a block may divide one of the two marks. The image also has former versions of the block.
+    let flip = format!(
+        "cd /var/lib; find_mark() {{ LC_ALL=C grep -Fabo \"<{key}-$1>\" image; }}; \
+         {{ find_mark begin || find_mark end; }} | while IFS=: read -r at _; do \
+         printf = | dd bs=1 seek=$at conv=notrunc of=image; done; \
+         {MOUNT_IMAGE} && ! cat paxos/journal/segment-* > /dev/null"
+    );
+    site.lab.output(host, &flip).unwrap();
+}
+
+#[test]
+fn unreadable_blocks_of_btrfs_cost_no_key() {
+    let Some(site) = Site::new("btrfs", 3) else { return };
+    let format = format!(
+        "mkdir /var/lib/paxos && truncate -s 96M /var/lib/image && \
+         mkfs.btrfs -q --mixed /var/lib/image && {MOUNT_IMAGE}"
+    );
+    for host in ["n1", "n2", "n3"] {
+        if let Err(error) = site.lab.output(host, &format) {
+            return crate::skipped(&format!("cannot mount btrfs (Debian: btrfs-progs): {error}"));
+        }
+    }
+    let inventory = site.open_inventory_with(SMALL_FILES);
+    let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
+    ctl("check -n n1").says("/var/lib/paxos is on a copy-on-write file system");
+    ctl("up").expect(0);
+    site.write_keys("n1", "a", 300);
+    for host in ["n2", "n3"] {
+        assert_eq!(site.key_count(&inventory, host), 300);
+    }
+    ctl("stop --all --yes").expect(0);
+    for (host, key) in [("n1", "a50"), ("n2", "a150"), ("n3", "a250")] {
+        flip_bit(&site, host, key);
+    }
+    let recover = format!("recover --yes --accept-data-loss {}", site.lab.name());
+    let said = ctl(&format!("{recover} --out first.paxos")).expect(2).never_says("all data");
+    said.says("(300 keys)").says("Unreadable on n2: ").says("segment-").says("--accept-damage");
+    ctl(&format!("{recover} --accept-damage")).expect(0).says("n1, n2, n3 is unreadable");
+    assert_eq!(site.key_count(&inventory, "n1"), 300);
+
+    // While one disk is whole, the other nodes repair themselves.
+    site.write_keys("n3", "b", 300);
+    for host in ["n1", "n2"] {
+        assert_eq!(site.key_count(&inventory, host), 600);
+    }
+    ctl("stop --all --yes").expect(0);
+    for host in ["n1", "n2"] {
+        flip_bit(&site, host, "b50");
+    }
+    ctl("start").expect(0);
+    site.until_said(&inventory, 0, &["n1 has repaired 1 damaged file"]);
+    assert_eq!(site.key_count(&inventory, "n1"), 600);
 }
 
 #[test]

@@ -111,6 +111,7 @@ fn status_is_correct_and_suggests_the_next_step() {
     builds_differ_in_the_version(&cluster);
     what_cannot_be_read_is_not_called_dead(&cluster);
     a_dead_host_and_a_dead_node_need_different_help(&cluster);
+    read_only_disk_needs_more_than_a_start(&cluster);
     disks_are_judged_by_the_last_minute(&cluster);
     plans_beside_another_operators_restart_do_no_harm(&cluster);
     an_older_copy_of_a_disk_is_named(&cluster);
@@ -193,6 +194,20 @@ fn a_dead_host_and_a_dead_node_need_different_help(cluster: &Cluster) {
     cluster.ctl(&HEALTHY).expect(0);
 }
 
+fn read_only_disk_needs_more_than_a_start(cluster: &Cluster) {
+    let remedy = "mount -o remount,rw /var/lib/paxos";
+    cluster.kill("n3");
+    eventually("no file is open for writing", || {
+        cluster.site.lab.output("n3", "mount -o remount,ro /var/lib/paxos").ok()
+    });
+    cluster.until(12, &["DOWN", "/var/lib/paxos is read-only"]);
+    let said = cluster.ctl(&["status"]).never_says(" start -n");
+    assert_eq!(said.stdout.matches(remedy).count(), 1, "{said:?}");
+    cluster.on("n3", remedy);
+    cluster.until(12, &[" start -n n3`"]);
+    cluster.ctl(&["start", "-n", "n3"]).expect(0);
+}
+
 fn disks_are_judged_by_the_last_minute(cluster: &Cluster) {
     let free = "df -Pk /var/lib/paxos | awk 'NR==2 {print int($4 * 1024 - $2 * 1024 * 0.07)}'";
     cluster.on("n3", &format!("fallocate -l $({free}) /var/lib/paxos/trace/filler"));
@@ -259,8 +274,8 @@ fn an_older_copy_of_a_disk_is_named(cluster: &Cluster) {
     cluster.kill("n2");
     cluster.on("n2", "cd /var/lib; mv paxos newer; mv older paxos");
     cluster.start("n2");
-    cluster.until(12, &["the other nodes refuse n2", FOLLOWER_COPY, "put that folder back"]);
-    cluster.kill("n2");
+    cluster.until(12, &["DOWN", "n2 does not count", FOLLOWER_COPY, "put that folder back"]);
+    cluster.site.kill_node("n2");
     cluster.on("n2", "cd /var/lib; mv paxos older; mv newer paxos");
     cluster.start("n2");
     cluster.ctl(&HEALTHY).expect(0);
