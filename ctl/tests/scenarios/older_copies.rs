@@ -25,9 +25,7 @@ fn fenced_nodes_come_back_with_all_keys() {
 impl Cluster {
     fn ctl(&self, line: &str) -> Said {
         let line = line.replace("NAME", self.site.lab.name());
-        let said = self.site.ctl(&self.inventory, &Vec::from_iter(line.split(' ')));
-        crate::show(&format!("$ {line}\n{}{}", said.stdout, said.stderr));
-        said
+        self.site.ctl(&self.inventory, &Vec::from_iter(line.split(' ')))
     }
 
     fn on(&self, host: &str, script: &str) -> String {
@@ -109,14 +107,15 @@ impl Cluster {
         eventually("the nodes notice their difference", || {
             self.site.ctl(&self.inventory, &["logs"]).stdout.find("the same data")
         });
-        self.ctl("status");
 
         self.ctl("stop --all --yes").expect(0);
         self.ctl("recover --yes --accept-data-loss NAME").expect(7).says("recover --from NODE");
         self.ctl("recover --yes --from n4").expect(2).says("choose from n1, n2, n3");
         self.ctl("recover --yes --from n3 --out other.paxos").expect(2).says("(350 keys)");
-        let said = self.ctl("recover --yes --from n2 --accept-data-loss NAME").expect(0);
-        said.says("leaves out n1, n3");
-        self.expect_keys(300);
+        // n2 may have accepted a later slot from n3 before it stopped. Its log then has a gap.
+        let recover = "recover --yes --from n2 --accept-data-loss NAME --accept-damage";
+        self.ctl(recover).expect(0).says("leaves out n1, n3");
+        assert_eq!(self.ctl("call KEYS c*").stdout.lines().count(), 100);
+        assert_eq!(self.ctl("call EXISTS d0").stdout.trim(), "0");
     }
 }
