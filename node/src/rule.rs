@@ -107,6 +107,7 @@ rules::names! {
     OnlyOlderCopyFences,
     OnlyMembersFence,
     WelcomeIsFinal,
+    HistoriesAreNotMixed,
     LeaderReportsItsVotes,
     FenceSurvivesRestart,
     OnlyActiveProcessIsRemembered,

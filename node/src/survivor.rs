@@ -145,6 +145,8 @@ struct Stream<F> {
     /// The entries from the slot `next` on.
     rest: Log,
     next: Slot,
+    /// The [`fingerprint`] of each value that was passed on. The last one is that of the slot before `next`.
+    passed: Vec<u32>,
     piece: Vec<(Slot, Value)>,
     piece_bytes: u64,
     take: F,
@@ -152,10 +154,25 @@ struct Stream<F> {
 
 impl<F: FnMut(Vec<(Slot, Value)>) -> Result<()>> Stream<F> {
     fn new(from: Slot, take: F) -> Stream<F> {
-        Stream { rest: Log::default(), next: from, piece: Vec::new(), piece_bytes: 0, take }
+        Stream {
+            rest: Log::default(),
+            next: from,
+            passed: Vec::new(),
+            piece: Vec::new(),
+            piece_bytes: 0,
+            take,
+        }
     }
 
     fn add(&mut self, record: Record) -> Result<()> {
+        if let Record::Chosen { slot, value } = &record
+            && self.contradicts(*slot, value)
+        {
+            bail!(
+                "the disks hold two histories, because they have different chosen values in slot {slot}. \
+                 Choose one with `paxosctl recover --from NODE`"
+            );
+        }
         self.rest.add(record);
         while let Some(first) = self.rest.entries.first_entry() {
             let (slot, (evidence, _)) = (*first.key(), first.get());
@@ -165,6 +182,7 @@ impl<F: FnMut(Vec<(Slot, Value)>) -> Result<()>> Stream<F> {
             let (_, value) = first.remove();
             if slot == self.next {
                 self.next = slot.next();
+                self.passed.push(fingerprint(&value));
                 self.piece_bytes += paxos::entry_bytes(&value);
                 self.piece.push((slot, value));
             }
@@ -176,11 +194,24 @@ impl<F: FnMut(Vec<(Slot, Value)>) -> Result<()>> Stream<F> {
         Ok(())
     }
 
+    /// Whether another value was passed on for this slot.
+    fn contradicts(&self, slot: Slot, value: &Value) -> bool {
+        let first = self.next.0 - self.passed.len() as u64;
+        let passed = slot.0.checked_sub(first).and_then(|index| self.passed.get(index as usize));
+        rules::rule!(HistoriesAreNotMixed, passed.is_some_and(|it| *it != fingerprint(value)))
+    }
+
     /// Passes on the last piece. Returns the entries after it.
     fn finish(mut self) -> Result<Log> {
         (self.take)(self.piece)?;
         Ok(self.rest)
     }
+}
+
+/// Distinguishes batches by their ids, because `paxosctl skip` may have changed a payload on only one disk.
+fn fingerprint(value: &Value) -> u32 {
+    let Value::Batch { id, .. } = value else { return 0 };
+    crc32fast::hash([id.incarnation, id.counter].map(u64::to_le_bytes).as_flattened())
 }
 
 struct StoppedJournal {

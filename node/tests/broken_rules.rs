@@ -17,7 +17,9 @@ use crate::exactly_once::{
     resuming, sessions, time, tracking, users, waiting,
 };
 #[cfg(feature = "mutants")]
-use crate::{follower_reads, peers::fencing, rules, rules::owners, rules::repair, rules::replay};
+use crate::{
+    follower_reads, peers::fencing, rules, rules::owners, rules::repair, rules::replay, survivors,
+};
 #[cfg(feature = "mutants")]
 use gateway_core::Rule as GatewayRule;
 #[cfg(feature = "mutants")]
@@ -147,6 +149,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     AllWitnessesAreAsked: fencing::node_waits_for_the_last_member_until_its_deadline,
     OneWitnessFences: fencing::one_accusation_outweighs_all_welcomes,
     OnlyOlderCopyFences: fencing::restart_and_peer_with_a_wrong_memory_fence_nobody,
+    HistoriesAreNotMixed: survivors::disks_with_different_chosen_values_are_not_combined,
     WelcomeIsFinal: fencing::restart_and_peer_with_a_wrong_memory_fence_nobody,
     OnlyMembersFence: fencing::removed_member_and_key_of_another_member_fence_nobody,
     OnlyActiveProcessIsRemembered: fencing::right_folder_is_welcome_after_a_copy_that_only_asked,

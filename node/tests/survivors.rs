@@ -83,3 +83,18 @@ fn journal_of_a_disk_with_damaged_snapshots_is_saved() {
     let merged = survivor::merge(config, &path, &[], &into).unwrap();
     assert_eq!((merged.below, merged.missing, merged.unconfirmed), (3, 0, 2));
 }
+
+#[test]
+pub(crate) fn disks_with_different_chosen_values_are_not_combined() {
+    let site = Site::format();
+    let base = &site.configs[0];
+    let [path, log, into] =
+        ["node.toml", "log", "recovered"].map(|name| base.data_dir.with_file_name(name));
+    let chosen = |slot, value| Record::Chosen { slot: Slot(slot), value };
+    fs::create_dir_all(base.data_dir.join(SNAPSHOT_DIR)).unwrap();
+    append(base, (1..=3).map(|slot| chosen(slot, set(slot, 0, 10))));
+    fs::write(&log, wire::encode_records(&[chosen(1, set(1, 0, 10)), chosen(2, Value::Noop)], &[]))
+        .unwrap();
+    let error = survivor::merge(base, &path, &[log], &into).unwrap_err().to_string();
+    assert!(error.contains("in slot 2") && error.contains("--from"), "{error}");
+}

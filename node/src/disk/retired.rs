@@ -46,7 +46,8 @@ pub enum RetiredError {
          agree, these members continue. If {name} then stops again, keep {data_dir}, because this \
          folder may hold writes that the other members have lost. Then rebuild {name} from the \
          other members under a new id: paxosctl member replace {name} NEW. If the other members are \
-         no quorum, because one is fenced, see \"Two histories\" in the guide for operators"
+         no quorum, because one is fenced, choose whose data stays: `paxosctl stop --all`, then \
+         `paxosctl recover --from NODE`"
     )]
     Divided { name: String, data_dir: PathBuf, contradiction: String },
 }

@@ -35,11 +35,11 @@ impl SmallFile {
         let (path, ours) = (path.display(), self.version);
         match line.strip_prefix(VERSION_LINE).and_then(|version| version.parse::<u32>().ok()) {
             Some(found) if found == ours => Ok(Some(content.trim_end().into())),
-            Some(found) => bail!(
+            Some(found) => bail!(Damaged(format!(
                 "{path} has version {found}, but this release reads only version {ours}; nothing \
                  was changed. Start the release that wrote it. If no other release has run here, the file \
                  is damaged: run `paxosctl member rebuild`"
-            ),
+            ))),
             None => bail!(Damaged(format!(
                 "{path} is damaged: it ends with `{line}` instead of a version; nothing was \
                  changed. Replace the node under a new id with `paxosctl member rebuild`"
