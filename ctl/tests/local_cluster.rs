@@ -173,7 +173,7 @@ pub(crate) fn own_address() -> IpAddr {
         // Concurrent tests often have neighbouring process ids. The multiplication spreads them
         // over all addresses. Addresses 127.0.x.x are left out, because other programs may use
         // them.
-        let mixed = (std::process::id() ^ count << 20).wrapping_mul(0x9E37_79B1);
+        let mixed = std::process::id().wrapping_add(count * 100_003).wrapping_mul(0x9E37_79B1);
         let [_, b, c, d] = mixed.to_be_bytes();
         let address = Ipv4Addr::new(127, b.clamp(1, 254), c, d.clamp(1, 254));
         if TcpListener::bind((address, 7379)).is_ok() {
