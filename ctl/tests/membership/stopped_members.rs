@@ -11,8 +11,7 @@ use proof::load::Load;
 
 use super::{CLOSE_SLOTS, add, change, fill, start_another, start_load, stops_for_good, verify};
 use crate::local_cluster::{
-    SOON, TestCluster, copy_dir, current_leader, description, member, start, status_of,
-    wait_for_writes,
+    SOON, TestCluster, copy_dir, description, member, start, status_of, wait_for_writes,
 };
 use wait::until;
 
@@ -146,9 +145,9 @@ async fn member_that_knows_only_removed_peers_can_be_introduced() {
 }
 
 /// PITFALLS 10: a member starts with an older copy of its data, so it has forgotten its newer
-/// promises. Its peers must refuse it until it has its own data back.
+/// promises. It must exit at each start, until it has its own data back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn member_with_an_older_copy_of_its_data_is_refused() {
+async fn member_with_an_older_copy_of_its_data_is_fenced() {
     let mut cluster = start(3, |spec| spec.peers = PeerSecurity::Tls).await;
     let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
     let victim = leader % 3 + 1;
@@ -162,17 +161,17 @@ async fn member_with_an_older_copy_of_its_data_is_refused() {
     cluster.node(victim).kill();
     fs::rename(&data, &newer).unwrap();
     copy_dir(&older, &data);
-    let _ = fs::remove_file(cluster.node(victim).log_path());
-    cluster.node(victim).start().unwrap();
-    until("the message about the older copy", async || {
-        last_lines(&cluster.node(victim).log_path(), 200).contains("was copied")
-    })
-    .await;
-    fill(&cluster, 20, 100).await;
-    let status = status_of(&cluster, victim).await;
-    assert_eq!(status.leader, None, "its peers accepted it");
-    assert_ne!(current_leader(&cluster).await, Some(victim));
-    cluster.node(victim).kill();
+    for _ in 0..2 {
+        let node = cluster.node(victim);
+        fs::remove_file(node.log_path()).unwrap();
+        node.start().unwrap();
+        until("the end of the fenced node", async || node.has_ended()).await;
+        let said = last_lines(&node.log_path(), 5);
+        assert_eq!(node.exit_status().unwrap().code(), Some(74), "{said}");
+        assert!(said.contains("is fenced") && said.contains("member rebuild"), "{said}");
+        assert!(data.join("outvoted").exists());
+        fill(&cluster, 20, 100).await;
+    }
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&newer, &data).unwrap();
     cluster.node(victim).start().unwrap();
