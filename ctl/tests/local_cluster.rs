@@ -287,6 +287,22 @@ pub(crate) async fn request_snapshot(cluster: &TestCluster, at: u32) {
     admin(cluster, at, &format!("snapshot {}", slot + 1)).unwrap();
 }
 
+/// Returns the number of files that a node has repaired since its start.
+pub(crate) async fn repaired_count(cluster: &LocalCluster, id: u32) -> u64 {
+    status_of(cluster, id).await.scrub.unwrap().repaired_count
+}
+
+/// Lets a node check all its files, and waits until they are whole. Returns its [`repaired_count`].
+pub(crate) async fn scrub(cluster: &LocalCluster, id: u32) -> u64 {
+    let answer: Value = serde_json::from_str(&admin(cluster, id, "scrub").unwrap()).unwrap();
+    until("the files are whole", async || {
+        let now = status_of(cluster, id).await.scrub.unwrap();
+        Some(now.finished_count) >= answer["finished_count"].as_u64() && now.damaged_count == 0
+    })
+    .await;
+    repaired_count(cluster, id).await
+}
+
 /// Lets these nodes trim their logs up to the present slot. This takes two snapshots.
 pub(crate) async fn trim_logs(cluster: &TestCluster, nodes: &[u32]) {
     let mut client = Client::new(cluster.target(), 0);

@@ -7,6 +7,7 @@ mod cannot_serve;
 mod chaos;
 mod clients;
 mod compatibility;
+mod damage;
 mod dev_tools;
 mod disk_trouble;
 mod failover;

@@ -1,4 +1,5 @@
 //! Nodes find and repair damage to any of their files, while clients use a gateway.
+//! `damage/table.rs` has the outcome for each file.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +15,8 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use wait::until;
 
-use crate::local_cluster::{SOON, TestCluster, start, status_of, wait_for_writes};
+use crate::damage::folder::used_offsets;
+use crate::local_cluster::{SOON, TestCluster, scrub, start, wait_for_writes};
 
 /// The beginnings of the paths of all files that a start needs.
 const KINDS: [&str; 6] = [
@@ -38,8 +40,7 @@ fn files(data_dir: &Path, kind: &str) -> Vec<PathBuf> {
 /// Harms a byte within the first `percent` of the content.
 fn spoil(path: &Path, harm: &str, percent: usize, random: &mut SmallRng) {
     let bytes = fs::read(path).unwrap();
-    // Zeroes may be padding. A reused segment has old bytes behind its content, which no start reads.
-    let used = Vec::from_iter((0..content_len(&bytes)).filter(|at| bytes[*at] != 0));
+    let used = used_offsets(&bytes);
     let at = *used[..(used.len() * percent).div_ceil(100)].choose(random).unwrap();
     let file = fs::File::options().write(true).open(path).unwrap();
     match harm {
@@ -47,19 +48,6 @@ fn spoil(path: &Path, harm: &str, percent: usize, random: &mut SmallRng) {
         "cut" => file.set_len(at as u64).unwrap(),
         _ => fs::remove_file(path).unwrap(),
     }
-}
-
-/// For a segment, returns the end of the groups with its number (`journal/src/frame.rs`).
-fn content_len(file: &[u8]) -> usize {
-    if !file.starts_with(b"JOURNAL") {
-        return file.len();
-    }
-    let mut end = 4096;
-    while file.get(end + 16..end + 24) == Some(&file[16..24]) {
-        let body_bytes = u32::from_le_bytes(file[end + 8..end + 12].try_into().unwrap());
-        end += 48 + (body_bytes as usize).next_multiple_of(8);
-    }
-    end
 }
 
 fn copy_folder(from: &Path, to: &Path) {
@@ -86,23 +74,8 @@ impl Trial {
         let load = Load::start(Spec::new(gateway.target(), 2));
         wait_for_writes(&load, 50).await;
         let random = SmallRng::seed_from_u64(seed);
-        let mut trial = Trial { cluster, load, _gateway: gateway, random, counts: BTreeMap::new() };
-        assert_eq!(trial.scrub(leader).await, 0);
-        trial
-    }
-
-    /// Returns the number of files that the node has repaired since its start.
-    async fn scrub(&mut self, id: u32) -> u64 {
-        let answer = self.cluster.node(id).command("admin scrub").unwrap();
-        let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
-        let mut repaired_count = 0;
-        until("the files are whole", async || {
-            let now = status_of(&self.cluster, id).await.scrub.unwrap();
-            repaired_count = now.repaired_count;
-            Some(now.finished_count) >= answer["finished_count"].as_u64() && now.damaged_count == 0
-        })
-        .await;
-        repaired_count
+        assert_eq!(scrub(&cluster, leader).await, 0);
+        Trial { cluster, load, _gateway: gateway, random, counts: BTreeMap::new() }
     }
 
     /// A node without a snapshot gets its journal damaged instead.
@@ -114,11 +87,11 @@ impl Trial {
     }
 
     async fn damage_running(&mut self, id: u32, kind: &'static str, harm: &str) {
-        let before = self.scrub(id).await;
+        let before = scrub(&self.cluster, id).await;
         let (kind, path) = self.choose_file(id, kind);
         // The end of a segment may not be synced yet.
         spoil(&path, harm, 50, &mut self.random);
-        assert_eq!(self.scrub(id).await, before + 1, "{} was {harm}", path.display());
+        assert_eq!(scrub(&self.cluster, id).await, before + 1, "{} was {harm}", path.display());
         *self.counts.entry(("running, repaired", kind)).or_default() += 1;
         wait_for_writes(&self.load, 20).await;
     }
@@ -144,17 +117,16 @@ impl Trial {
             self.cluster.node(id).start().unwrap();
         }
         self.cluster.wait_until_close(SOON, 100).await.unwrap();
-        self.scrub(id).await;
+        scrub(&self.cluster, id).await;
         let outcome = if needs_rebuild { "stopped, needs rebuild" } else { "stopped, repaired" };
         *self.counts.entry((outcome, kind)).or_default() += 1;
         wait_for_writes(&self.load, 20).await;
     }
 
-    /// Returns false when the node serves, and true when it or its peers say that it needs a rebuild.
+    /// Returns false when the node serves, and true when it exits because it needs a rebuild.
     async fn start_damaged(&mut self, id: u32) -> bool {
         let node = self.cluster.node(id);
         node.start().unwrap();
-        let mut needs_rebuild = true;
         until("a verdict on the disk", async || {
             if node.has_ended() {
                 let said = last_lines(&node.log_path(), 20);
@@ -166,11 +138,12 @@ impl Trial {
                 return true;
             }
             let Some(status) = node.status().await else { return false };
-            needs_rebuild = status.refused.iter().any(|refused| refused.older_copy.is_some());
-            needs_rebuild || status.cannot_serve.is_none() && status.leader.is_some()
+            // A single peer can still fence the node.
+            let is_accepted = status.peers.iter().all(|peer| peer.connected);
+            is_accepted && status.cannot_serve.is_none() && status.leader.is_some()
         })
         .await;
-        needs_rebuild
+        node.has_ended()
     }
 
     /// No client has noticed anything, and all nodes start from their disks.
@@ -193,21 +166,22 @@ impl Trial {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_file_is_repaired_or_needs_a_rebuild() {
+async fn clients_notice_no_repair_at_any_node() {
     let mut trial = Trial::start(1).await;
     for (id, harm) in (1..).zip(HARMS) {
-        for kind in KINDS {
+        for kind in &KINDS[..2] {
             trial.damage_running(id, kind, harm).await;
         }
     }
-    let before = trial.scrub(1).await;
+    let before = scrub(&trial.cluster, 1).await;
     fs::remove_dir_all(trial.cluster.node(1).data_dir().join("snapshots")).unwrap();
-    assert_eq!(trial.scrub(1).await, before + 2, "the folder of the snapshots was removed");
-    for (number, kind) in (0..).zip(KINDS) {
-        trial
-            .damage_stopped(1 + number % 3, kind, HARMS[number as usize % 3], number % 2 == 1)
-            .await;
-    }
+    assert_eq!(
+        scrub(&trial.cluster, 1).await,
+        before + 2,
+        "the folder of the snapshots was removed"
+    );
+    trial.damage_stopped(2, KINDS[0], "changed", false).await;
+    trial.damage_stopped(3, KINDS[1], "cut", true).await;
     trial.finish().await;
 }
 

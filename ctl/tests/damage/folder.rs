@@ -1,0 +1,115 @@
+//! Lists and changes the files of a real data folder.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+/// The purpose of a file in a data folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    Identity,
+    Starts,
+    Members,
+    Skipped,
+    LongestLease,
+    OpenSegment,
+    ClosedSegment,
+    SpareSegment,
+    JournalLock,
+    NewestSnapshot,
+    FormerSnapshot,
+    SpareSnapshot,
+    SnapshotLock,
+    Applying,
+    LeaderChanges,
+    RecentStarts,
+    Trace,
+    AdminSocket,
+}
+
+/// Returns one file of each kind that the folder has. Panics if a file is of no known kind.
+pub(super) fn list(data_dir: &Path) -> BTreeMap<Kind, PathBuf> {
+    let mut paths = files_below(data_dir);
+    paths.sort();
+    let mut found = BTreeMap::new();
+    // The highest numbers come first.
+    for path in paths.into_iter().rev() {
+        let name = path.strip_prefix(data_dir).unwrap().to_str().unwrap();
+        let kind = match name.replace(|letter: char| letter.is_ascii_digit(), "").as_str() {
+            "identity" => Kind::Identity,
+            "starts" => Kind::Starts,
+            "members.toml" => Kind::Members,
+            "skipped" => Kind::Skipped,
+            "longest_lease_us" => Kind::LongestLease,
+            "journal/segment-" if found.contains_key(&Kind::OpenSegment) => Kind::ClosedSegment,
+            "journal/segment-" => Kind::OpenSegment,
+            "journal/spare-" => Kind::SpareSegment,
+            "journal/lock" => Kind::JournalLock,
+            "snapshots/snapshot-" if found.contains_key(&Kind::NewestSnapshot) => {
+                Kind::FormerSnapshot
+            }
+            "snapshots/snapshot-" => Kind::NewestSnapshot,
+            "snapshots/spare.part" => Kind::SpareSnapshot,
+            "snapshots/lock" => Kind::SnapshotLock,
+            "applying" => Kind::Applying,
+            "leader_changes" => Kind::LeaderChanges,
+            "recent_starts" => Kind::RecentStarts,
+            "trace/node..log" => Kind::Trace,
+            "admin.sock" => Kind::AdminSocket,
+            // A file has such a name only while the node writes it.
+            "journal/filling-" | "snapshots/snapshot-.part" => continue,
+            _ => panic!("the file `{name}` is new: give it a kind, and a row in damage/table.rs"),
+        };
+        found.entry(kind).or_insert(path);
+    }
+    found
+}
+
+fn files_below(dir: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() { files.extend(files_below(&path)) } else { files.push(path) }
+    }
+    files
+}
+
+/// Returns the offsets of the bytes that surely have a meaning. Zeroes may be padding. A reused segment
+/// has old bytes behind its content, which no start reads.
+pub(crate) fn used_offsets(file: &[u8]) -> Vec<usize> {
+    (0..content_len(file)).filter(|offset| file[*offset] != 0).collect()
+}
+
+/// For a segment, returns the end of the groups with its number (`journal/src/frame.rs`).
+fn content_len(file: &[u8]) -> usize {
+    if !file.starts_with(b"JOURNAL") {
+        return file.len();
+    }
+    let mut end = 4096;
+    while file.get(end + 16..end + 24) == Some(&file[16..24]) {
+        let body_bytes = u32::from_le_bytes(file[end + 8..end + 12].try_into().unwrap());
+        end += 48 + (body_bytes as usize).next_multiple_of(8);
+    }
+    end
+}
+
+/// Returns the offset of a byte in the middle of the content.
+pub(super) fn middle_of(path: &Path) -> usize {
+    let bytes = fs::read(path).unwrap();
+    let used = used_offsets(&bytes);
+    used.get(used.len() / 2).copied().unwrap_or(bytes.len() / 2)
+}
+
+/// Returns the last place at which the content of a file has this text.
+pub(super) fn offset_of(path: &Path, text: &str) -> Option<usize> {
+    let bytes = fs::read(path).unwrap();
+    bytes[..content_len(&bytes)].windows(text.len()).rposition(|found| found == text.as_bytes())
+}
+
+pub(super) fn flip_bit(path: &Path, offset: usize) {
+    let file = File::options().read(true).write(true).open(path).unwrap();
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, offset as u64).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], offset as u64).unwrap();
+}
