@@ -173,7 +173,7 @@ pub(crate) fn own_address() -> IpAddr {
         // Concurrent tests often have neighbouring process ids. The multiplication spreads them
         // over all addresses. Addresses 127.0.x.x are left out, because other programs may use
         // them.
-        let mixed = (std::process::id() ^ count << 20).wrapping_mul(0x9E37_79B1);
+        let mixed = std::process::id().wrapping_add(count * 100_003).wrapping_mul(0x9E37_79B1);
         let [_, b, c, d] = mixed.to_be_bytes();
         let address = Ipv4Addr::new(127, b.clamp(1, 254), c, d.clamp(1, 254));
         if TcpListener::bind((address, 7379)).is_ok() {
@@ -285,6 +285,22 @@ pub(crate) fn admin(cluster: &LocalCluster, at: u32, words: &str) -> Result<Stri
 pub(crate) async fn request_snapshot(cluster: &TestCluster, at: u32) {
     let slot = status_of(cluster, at).await.applied_slot;
     admin(cluster, at, &format!("snapshot {}", slot + 1)).unwrap();
+}
+
+/// Returns the number of files that a node has repaired since its start.
+pub(crate) async fn repaired_count(cluster: &LocalCluster, id: u32) -> u64 {
+    status_of(cluster, id).await.scrub.unwrap().repaired_count
+}
+
+/// Lets a node check all its files, and waits until they are whole. Returns its [`repaired_count`].
+pub(crate) async fn scrub(cluster: &LocalCluster, id: u32) -> u64 {
+    let answer: Value = serde_json::from_str(&admin(cluster, id, "scrub").unwrap()).unwrap();
+    until("the files are whole", async || {
+        let now = status_of(cluster, id).await.scrub.unwrap();
+        Some(now.finished_count) >= answer["finished_count"].as_u64() && now.damaged_count == 0
+    })
+    .await;
+    repaired_count(cluster, id).await
 }
 
 /// Lets these nodes trim their logs up to the present slot. This takes two snapshots.

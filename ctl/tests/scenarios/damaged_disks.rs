@@ -108,7 +108,7 @@ fn unreadable_blocks_of_btrfs_cost_no_key() {
     );
     for host in ["n1", "n2", "n3"] {
         if let Err(error) = site.lab.output(host, &format) {
-            return crate::skipped(&format!("cannot mount btrfs (Debian: btrfs-progs): {error}"));
+            return crate::skipped(&format!("cannot mount a btrfs (Debian: btrfs-progs): {error}"));
         }
     }
     let inventory = site.open_inventory_with(SMALL_FILES);
