@@ -22,11 +22,14 @@ fn backup(words: &[&str]) -> Vec<String> {
     ["backup"].iter().chain(words).map(|word| (*word).to_owned()).collect()
 }
 
-pub async fn survey(fleet: &Fleet, ids: &[u32]) -> Vec<(Member, Result<Survey>)> {
+/// Reads the disks of the nodes `ids`. An outvoted node gives an error, unless it is in `trusted`.
+pub async fn survey(fleet: &Fleet, ids: &[u32], trusted: &[u32]) -> Vec<(Member, Result<Survey>)> {
     let read = async |member: Member| {
-        member
-            .ask_node("read the data of the stopped node", backup(&["survey"]), READ_SECONDS_MAX)
-            .await
+        let mut arguments = backup(&["survey"]);
+        if trusted.contains(&member.host.id) {
+            arguments.push("--even-if-outvoted".to_owned());
+        }
+        member.ask_node("read the data of the stopped node", arguments, READ_SECONDS_MAX).await
     };
     fleet.each(|host| ids.contains(&host.id), read).await
 }

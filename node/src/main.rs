@@ -15,7 +15,7 @@ use node::consensus::replay_check::ReplayDiffers;
 use node::consensus_thread::admin::{self, Refusal};
 use node::disk::identity::{self, Identity, Unformatted};
 use node::disk::retired::RetiredError::{Outvoted, Removed};
-use node::disk::{Damaged, MEMBERS_COPY, last_refusal, skipped};
+use node::disk::{Damaged, MEMBERS_COPY, last_refusal, retired, skipped};
 use node::snapshot::backup;
 use node::{skipping, startup, survivor};
 use paxos::Slot;
@@ -96,7 +96,11 @@ enum BackupVerb {
     /// Wait for the turn of this host, and send one backup. Only `paxos-host watch` runs this.
     Job,
     /// Print as JSON which part of the log a stopped node holds.
-    Survey,
+    Survey {
+        /// Also accept a node that has stopped because its data differs from that of the others.
+        #[arg(long)]
+        even_if_outvoted: bool,
+    },
     /// Print the log entries of a stopped node from SLOT on, in the same format as `send`.
     Log { slot: u64 },
     /// Combine the data of a stopped node with the log entries of other nodes. Write a snapshot of
@@ -271,7 +275,12 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
         }
         BackupVerb::Job => return node::backup_job::run(config, path),
         BackupVerb::Log { slot } => return survivor::send_log(config, Slot(slot), &mut out),
-        BackupVerb::Survey => serde_json::to_string(&survivor::survey(config, path)?)?,
+        BackupVerb::Survey { even_if_outvoted } => {
+            if !even_if_outvoted {
+                retired::refuse(&config.data_dir, &config.name)?;
+            }
+            serde_json::to_string(&survivor::survey(config, path)?)?
+        }
         BackupVerb::Merge { into, logs } => {
             serde_json::to_string(&survivor::merge(config, path, &logs, &into)?)?
         }

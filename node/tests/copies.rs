@@ -119,11 +119,16 @@ fn a_node_with_another_history_stops() {
     assert!(!site.has("lost39"), "the copy was not older");
 
     let (code, said) = site.start(2, &[]).ended();
-    assert!(code.is_some_and(|code| code != 0), "{code:?}: {said}");
+    assert_eq!(code, Some(74), "{said}");
     for words in ["the nodes hold different data", "older copy of a disk", "member replace n2"] {
         assert!(said.contains(words), "`{words}` is missing: {said}");
     }
     assert_fenced(one);
+    // n2 has the only copy of the lost writes, so no snapshot of n3 must replace its data.
+    let (code, said) = site.start(2, &[]).ended();
+    assert!(code == Some(74) && said.contains("n1 has run on an older copy"), "{said}");
+    assert!(!site.ask(2, &["backup", "survey"]).status.success());
+    assert!(site.ask(2, &["backup", "survey", "--even-if-outvoted"]).status.success());
 }
 
 /// If the original sends no heartbeat for 300 ms, the copy is rightly accepted.

@@ -263,7 +263,7 @@ impl Recover<'_> {
         facts: &AllFacts,
     ) -> Result<(Vec<(Member, Survey)>, Report)> {
         let mut report = Report::default();
-        let (mut chosen, mut refusing) = (Vec::new(), Vec::new());
+        let (mut chosen, mut refusing, mut trusted) = (Vec::new(), Vec::new(), Vec::new());
         for host in &done.hosts {
             if !self.from.is_empty() && !self.from.contains(&host.name) {
                 report.left_out.push(host.name.clone());
@@ -274,10 +274,12 @@ impl Recover<'_> {
             if facts[&host.id].has_refused_damage() {
                 refusing.push(host.id);
                 report.refusing.push(host.name.clone());
+            } else if facts[&host.id].refusal().is_some() && !self.from.is_empty() {
+                trusted.push(host.id);
             }
         }
         let mut found = Vec::new();
-        for (member, outcome) in survivors::survey(fleet, &chosen).await {
+        for (member, outcome) in survivors::survey(fleet, &chosen, &trusted).await {
             let name = &member.host.name;
             let survey = outcome.map_err(|error| {
                 error.and_hint(&format!(

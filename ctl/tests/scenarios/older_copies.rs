@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use rustix::process::{Pid, Signal, kill_process};
-use wait::blocking::eventually;
 
 use crate::lab_site::{HEALTHY, SMALL_FILES, Said, Site};
 
@@ -104,12 +103,14 @@ impl Cluster {
         self.ctl("start -n n1,n3").expect(0);
         self.site.write_keys("n3", "d", 150);
         self.ctl("start -n n2 --settle 5s");
-        eventually("the nodes notice their difference", || {
-            self.site.ctl(&self.inventory, &["logs"]).stdout.find("the same data")
-        });
+        self.site.until_said(
+            &self.inventory,
+            5,
+            &["n1 has run on an older copy", "recover --from NODE"],
+        );
 
         self.ctl("stop --all --yes").expect(0);
-        self.ctl("recover --yes --accept-data-loss NAME").expect(7).says("recover --from NODE");
+        self.ctl("recover --yes --accept-data-loss NAME").expect(4).says("recover --from NODE");
         self.ctl("recover --yes --from n4").expect(2).says("choose from n1, n2, n3");
         self.ctl("recover --yes --from n3 --out other.paxos").expect(2).says("(350 keys)");
         // n2 may have accepted a later slot from n3 before it stopped. Its log then has a gap.

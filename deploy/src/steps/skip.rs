@@ -24,7 +24,7 @@ pub(crate) async fn check(
 
     // The inventory may lack a member. While no node runs, only the disks know the members.
     let ids = Vec::from_iter(hosts.iter().map(|host| host.id));
-    let disks = survivors::survey(run.fleet, &ids).await.into_iter().map(|(_, disk)| disk);
+    let disks = survivors::survey(run.fleet, &ids, &[]).await.into_iter().map(|(_, disk)| disk);
     let disks = disks.collect::<Result<Vec<_>>>().map_err(start_again)?;
     crashes::refuse_confirmed(&disks, position).map_err(start_again)?;
     let newest = disks.iter().max_by_key(|disk| disk.configuration).expect("a step has a host");

@@ -18,6 +18,7 @@ use crate::disk::recent_starts;
 use crate::disk::retired::{self, Outvoted, RetiredError};
 use crate::mailboxes::{Order, REFUSES_AFTER_US};
 use crate::os::{clock, program};
+use crate::peers::OlderCopy;
 
 /// A stopping leader waits at most this long for a new leader.
 const LEAVE_US_MAX: u64 = 2_000_000;
@@ -205,9 +206,27 @@ impl ConsensusThread {
         }
         if let Some(divergence) = self.consensus.divergence.divided(now.mono_us) {
             let ((name, data_dir), contradiction) = (own(), divergence.to_string());
+            // After a restart, a snapshot of the other side could replace the last copy of lost writes.
+            if let Some(copy) = self.peer_with_older_copy() {
+                let contradiction =
+                    format!("{copy} has run on an older copy of its disk, and {contradiction}");
+                let confirmed = self.consensus.first_unpassed().previous();
+                let mark = Outvoted { release: program::RELEASE.clone(), confirmed, contradiction };
+                if let Err(error) = mark.write(&data_dir) {
+                    tracing::error!(%error, "cannot record this on disk; do not start this node again");
+                }
+                return Err(mark.into_error(&data_dir, &name));
+            }
             bail!(RetiredError::Divided { name, data_dir, contradiction });
         }
         Ok(())
+    }
+
+    /// Returns the name of a member that this node has refused as an older copy.
+    fn peer_with_older_copy(&self) -> Option<String> {
+        let is_copy =
+            |id: &&NodeId| matches!(self.links.refused(**id), Some((_, Some(OlderCopy::OfPeer))));
+        self.consensus.configuration().members.keys().find(is_copy).map(|id| self.member_name(*id))
     }
 
     /// Syncs the last records of a node that has not failed. Returns an error, unless the node was

@@ -28,14 +28,13 @@ pub enum RetiredError {
     )]
     Removed { path: PathBuf, text: String },
     #[error(
-        "the data of {name} differs from the data of the other members: {contradiction}. More than \
-         half of the members agree with each other, but not with this node. So this node stops, and \
-         it will not start again with the same release. If the others run another release, install \
-         theirs (`paxosctl rollback` or `paxosctl up`). Otherwise the memory, disk or program of \
-         this node is faulty, or the others continued from an older copy of a disk. In the last \
-         case, this node holds writes that the others have lost. Keep {data_dir} until the cause is \
-         known. Then rebuild the node from its peers under a new id: \
-         paxosctl member replace {name} NEW"
+        "the data of {name} differs from the data of the other members: {contradiction}. So this node \
+         stops, and it will not start again with the same release. Keep {data_dir} until the cause is \
+         known. If the others have continued from an older copy of a disk, this node holds writes that \
+         they have lost: `paxosctl stop --all` and `paxosctl recover --from NODE` keep the data of one \
+         side. If they run another release, install theirs (`paxosctl rollback` or `paxosctl up`). \
+         Otherwise the memory, disk or program of this node is faulty. Then rebuild the node from its \
+         peers under a new id: paxosctl member replace {name} NEW"
     )]
     Outvoted { name: String, data_dir: PathBuf, contradiction: String },
     #[error(
@@ -46,7 +45,7 @@ pub enum RetiredError {
          agree, these members continue. If {name} then stops again, keep {data_dir}, because this \
          folder may hold writes that the other members have lost. Then rebuild {name} from the \
          other members under a new id: paxosctl member replace {name} NEW. If the other members are \
-         no quorum, because one is fenced, choose whose data stays: `paxosctl stop --all`, then \
+         no quorum, choose whose data stays: `paxosctl stop --all`, then \
          `paxosctl recover --from NODE`"
     )]
     Divided { name: String, data_dir: PathBuf, contradiction: String },
@@ -72,7 +71,7 @@ pub fn refuse(data_dir: &Path, name: &str) -> Result<()> {
     Outvoted::read(data_dir)?.map_or(Ok(()), |outvoted| Err(outvoted.into_error(data_dir, name)))
 }
 
-fn refuse_removed(data_dir: &Path) -> Result<()> {
+pub(crate) fn refuse_removed(data_dir: &Path) -> Result<()> {
     match TOMBSTONE.read(data_dir)? {
         Some(text) => bail!(RetiredError::Removed { path: TOMBSTONE.path(data_dir), text }),
         None => Ok(()),
@@ -109,8 +108,8 @@ fn fence_reason(data_dir: &Path) -> Option<String> {
 fn fence_error(data_dir: &Path, name: &str, reason: &str) -> Damaged {
     Damaged(format!(
         "{name} is fenced, because its data folder lacks votes that it has given ({reason}). It does not \
-         start on this folder again. If the newest folder still exists, put it in the place of {}. \
-         Otherwise rebuild the node from its peers: paxosctl member rebuild {name}",
+         start on this folder again. If it has never served on it, you can put the newest folder in the \
+         place of {}. Otherwise rebuild the node from its peers: paxosctl member rebuild {name}",
         data_dir.display()
     ))
 }
@@ -120,7 +119,8 @@ pub fn mark_removed(data_dir: &Path, number: u32) -> io::Result<()> {
     TOMBSTONE.write(data_dir, &format!("removed by configuration {number}"))
 }
 
-/// The content of the file `outvoted`: the data of this node differs from the data of a majority.
+/// The content of the file `outvoted`: the data of this node differs from the data of a majority, or
+/// from that of nodes which have voted with an older copy.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Outvoted {
     /// The release that has computed this data.
@@ -160,7 +160,7 @@ impl Outvoted {
         OUTVOTED.remove(data_dir).with_context(failure)
     }
 
-    fn into_error(self, data_dir: &Path, name: &str) -> anyhow::Error {
+    pub(crate) fn into_error(self, data_dir: &Path, name: &str) -> anyhow::Error {
         let (name, data_dir) = (name.to_owned(), data_dir.to_owned());
         RetiredError::Outvoted { name, data_dir, contradiction: self.contradiction }.into()
     }
