@@ -60,7 +60,7 @@ impl Broken {
         (Broken::SpeaksBeforeSync, 1),
         (Broken::ForgetsLastSync, 5),
         (Broken::RepliesBeforeApply, 0),
-        (Broken::ReadsWithoutRound, 13),
+        (Broken::ReadsWithoutRound, 2),
         (Broken::LostDiskStarts, 15),
         (Broken::ForeignDiskStarts, 6),
         (Broken::CopiesAdmitted, 35),
@@ -69,7 +69,7 @@ impl Broken {
         (Broken::FullDiskTakesPart, 33),
         (Broken::StopsWithoutHandover, 48),
         (Broken::ContentForEver, 3),
-        (Broken::ResendsBlindly, 19),
+        (Broken::ResendsBlindly, 3),
         (Broken::WatchesNothing, 9),
     ];
 

@@ -184,6 +184,7 @@ fn mutants_of_fencing_are_detected() {
 }
 
 /// Expects that one of the runs shows this harm of the broken `rule`.
+#[expect(clippy::print_stderr, reason = "`make mutants` shows these lines as a table")]
 fn expect_harm(
     mut runs: impl Iterator<Item = (u64, Outcome)>,
     rule: impl std::fmt::Debug,
