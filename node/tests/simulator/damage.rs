@@ -131,6 +131,12 @@ impl Simulation {
     fn damage_file(&mut self, node: NodeId) {
         let copy = self.machines[&node].after_power_cut();
         let Some(damage) = self.draw_damage(node, &copy) else { return };
+        // Only a note in the segment before shows that the newest one exists. If earlier damage has hit this
+        // note, the removal is a loss of the newest records, which only peers notice (`fencing.rs`).
+        let is_newest = files(&copy.journal).last() == Some(&damage.file);
+        if damage.harm == Harm::Removed && is_newest && self.damaged.contains(&node) {
+            return;
+        }
         damage.apply(&copy);
         if !damage.looks_unfinished(&copy.journal) && self.can_bear(node, copy) {
             self.trace(|| format!("{node}: {damage:?}"));

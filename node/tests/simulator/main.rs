@@ -230,7 +230,7 @@ fn every_mutant_of_forwarding_is_detected() {
     for (rule, known) in [
         (BatchIsExecutedOnce, 9),
         (NoBatchIsSkipped, 7),
-        (ProcessBeginsWithFirstBatch, 41),
+        (ProcessBeginsWithFirstBatch, 52),
         (SnapshotContainsOrder, 0),
         (BatchesAreSentAgain, 5),
     ] {
