@@ -282,6 +282,12 @@ impl Recover<'_> {
         for (member, outcome) in survivors::survey(fleet, &chosen, &trusted).await {
             let name = &member.host.name;
             let survey = outcome.map_err(|error| {
+                if facts[&member.host.id].refusal().is_some_and(|refusal| !refusal.is_damage) {
+                    return error.and_hint(&format!(
+                        "the data of {name} differs from that of other nodes. Choose whose data stays, \
+                         with `paxosctl recover --from NODE`"
+                    ));
+                }
                 error.and_hint(&format!(
                     "the disk of {name} may hold the last writes. If its data is lost permanently, \
                      remove {name} from the inventory, then run `paxosctl recover` again"
