@@ -161,7 +161,7 @@ impl fmt::Display for NodeState {
             NodeState::CannotAccept(reason) => write!(f, "cannot accept proposals ({reason})"),
             NodeState::CutOff => f.write_str("has no contact with the leader"),
             NodeState::LostData => f.write_str("has lost its data folder"),
-NodeState::OlderCopy => f.write_str("is refused as an older copy"),
+            NodeState::OlderCopy => f.write_str("is refused as an older copy"),
             NodeState::OnTrial => f.write_str(
                 "may soon restart, because an interrupted `up` or `rollback` has left it on trial (run \
                  that command again)",

@@ -16,6 +16,7 @@
 //! - If no state has such a majority, the nodes with different states wait [`DISPUTE_US`] for the
 //!   other members, then stop. Without a quorum with the same state, the cluster could not serve
 //!   clients anyway. The nodes may be started again, until enough members are running to decide.
+//!   Only a node that has refused a peer as an older copy stays down (DESIGN §3, "Fencing").
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

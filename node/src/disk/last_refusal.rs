@@ -1,5 +1,5 @@
-//! The file with the reason why the last process has refused its data. Only `paxosctl status` needs it, so
-//! that it does not advise another start. So the file is not synced, and errors are ignored.
+//! The file with the reason why the last process has refused its data. `paxosctl status` and `recover` read
+//! it. Each refused start writes it again. So the file is not synced, and errors are ignored.
 
 use std::fs;
 use std::path::Path;
