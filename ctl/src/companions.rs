@@ -11,7 +11,7 @@ use deploy::plan::companion::{self, Order, reword_error};
 use deploy::plan::{self, Plan, Risk, RiskKind, Step};
 use deploy::progress::{Event, Progress};
 use deploy::run::Run;
-use deploy::{cluster_state, facts, lock, preflight};
+use deploy::{alerts, cluster_state, facts, lock, preflight};
 use hosts::{Host, Inventory};
 use monitoring::format::{counted, some_names};
 use serde_json::{Value, json};
@@ -147,8 +147,13 @@ impl<'a> Task<'a> {
         let facts = facts::read(member).await?;
         let plan =
             companion::plan(self.inventory, &member.host, &facts, self.order, self.is_selected())?;
-        if facts.process.is_none() && plan.hosts.iter().any(|it| it.steps.contains(&Step::Start)) {
+        let starts = plan.hosts.iter().any(|it| it.steps.contains(&Step::Start));
+        if starts && facts.process.is_none() {
             preflight::refuse_taken_ports(member).await?;
+        }
+        // A rollback returns to other settings than those of the inventory.
+        if (starts || plan.restarts() > 0) && !matches!(self.order, Order::RollBack) {
+            alerts::check_own_config(member, &facts).await?;
         }
         Ok(plan)
     }

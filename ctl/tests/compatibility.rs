@@ -80,7 +80,9 @@ pub(crate) fn check_json(command: &str, stdout: &str) {
 #[test]
 fn metrics_keep_their_names_types_and_labels() {
     let mut today = BTreeSet::new();
-    for Metric { name, kind, labels, .. } in metrics::TABLE.iter().chain(metrics::gateway::TABLE) {
+    for Metric { name, kind, labels, .. } in
+        metrics::TABLE.iter().chain(metrics::gateway::TABLE).chain(metrics::monitor::TABLE)
+    {
         let kind = match kind {
             metrics::Kind::Counter | metrics::Kind::CounterF64 => "counter",
             metrics::Kind::Gauge => "gauge",

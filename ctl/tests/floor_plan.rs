@@ -58,7 +58,7 @@ const CRATES: [(&str, &str, &[&str]); 25] = [
     ("node/journal", "journal", &["rules"]),
     ("node/journal/tests/faulty_disk", "faulty_disk", &["journal"]),
     ("node/rules", "rules", &[]),
-    ("hosts", "hosts", &["config"]),
+    ("hosts", "hosts", &["config", "monitoring"]),
     ("config", "config", &[]),
     ("config/certificate", "certificate", &[]),
     ("monitoring", "monitoring", &[]),

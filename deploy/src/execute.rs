@@ -104,6 +104,9 @@ impl Run<'_> {
             }
             // The host has the former files already. The start or the restart selects them.
             Step::Deploy { activation: Activation::Rollback, .. } => Box::pin(async { Ok(()) }),
+            Step::WriteAlertSecrets => {
+                Box::pin(self.on_each(hosts, companion::write_alert_secrets))
+            }
             Step::WriteAccess { reloads } => {
                 Box::pin(self.on_each(hosts, async |_, member, plan| {
                     install::write_access(member, plan, *reloads).await

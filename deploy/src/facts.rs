@@ -48,6 +48,8 @@ pub struct Facts {
     /// No output has these digests, because they would help to guess a weak password.
     #[serde(skip)]
     pub backup_job: BackupDigests,
+    #[serde(skip)]
+    pub alert_secrets_digest: Option<String>,
     /// The settings of `current`, which the node reads only at its start.
     #[serde(skip)]
     pub settings: String,
@@ -293,6 +295,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         current: survey.current,
         files: survey.digests,
         backup_job: survey.backup_job,
+        alert_secrets_digest: survey.alert_secrets_digest,
         history: survey.history.map_or(Ok(History::default()), |json| History::parse(&json))?,
         former: survey.former.map(|(deployment, text)| Former { deployment, text }),
         former_store_versions: survey.former_store_versions,

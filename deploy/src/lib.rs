@@ -6,6 +6,7 @@
 //! This crate never prints, asks the user or exits. It does not use the code of the node.
 
 pub mod admin;
+pub mod alerts;
 pub mod audit;
 pub mod backup;
 pub mod backup_job;
@@ -18,6 +19,7 @@ pub mod companions;
 pub mod crashes;
 pub mod diagnosis;
 pub mod differences;
+mod environment;
 pub mod error;
 pub mod execute;
 pub mod facts;

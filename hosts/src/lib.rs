@@ -9,6 +9,7 @@
 
 use std::path::{Path, PathBuf};
 
+mod alerts;
 mod backup;
 mod check;
 pub mod edit;
@@ -20,6 +21,7 @@ mod ssh_address;
 mod tls;
 mod validate;
 
+pub use alerts::Alerts;
 pub use backup::Backup;
 use config::reader::{Findings, Section};
 use config::spanned::{self, Spanned};

@@ -163,6 +163,7 @@ pub struct Guard {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Monitoring {
     pub scrape_interval: Duration,
+    pub alerts: crate::Alerts,
 }
 
 impl Default for ConfigChoice {
@@ -214,6 +215,7 @@ impl Inventory {
         if let ConfigChoice::File(path) = &self.cluster.config {
             files.push(path);
         }
+        files.extend(&self.monitoring.alerts.environment);
         for Host { ssh, .. } in self.all_hosts() {
             files.extend(ssh.identity_file.iter().chain([&ssh.known_hosts]));
         }

@@ -15,7 +15,7 @@ use crate::model::{
     Binary, Cluster, Companion, ConfigChoice, Guard, Host, Inventory, Limits, Monitor, Monitoring,
     Ssh, Supervisor, listen_for, local_path,
 };
-use crate::{backup, tls, validate};
+use crate::{Alerts, alerts, backup, tls, validate};
 
 /// An inventory that was read but not checked yet, with the positions of its values.
 pub(crate) struct Draft<'a> {
@@ -46,7 +46,10 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         guard: Guard { spread: None, max_lag_slots: 1_000 },
         security: Default::default(),
         tls: None,
-        monitoring: Monitoring { scrape_interval: Duration::from_secs(5) },
+        monitoring: Monitoring {
+            scrape_interval: Duration::from_secs(5),
+            alerts: Alerts::default(),
+        },
         backup: None,
         max_parallel: 8,
         origin: String::new(),
@@ -80,6 +83,10 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         let read =
             |table: &Section<'a>| Some((read_monitor(table, &defaults, folder)?, table.content));
         monitor = table.table("host", read).flatten();
+        let settings = monitor.as_ref().and_then(|(host, _)| host.monitor());
+        let read =
+            |table: &Section<'_>| alerts::read(table, settings, |text| local_path(text, folder));
+        set(&mut inventory.monitoring.alerts, table.table("alerts", read));
     });
     let read_backup = |table: &Section<'_>| backup::read(table, |text| local_path(text, folder));
     inventory.backup = root.table("backup", read_backup).flatten();

@@ -55,3 +55,8 @@ scrape_configs:
     file_sd_configs:
       - files: [gateways*.yml]
         refresh_interval: 10s
+
+  # Only an installed monitor writes this file.
+  - job_name: paxos-monitor
+    file_sd_configs:
+      - files: [monitor.json]

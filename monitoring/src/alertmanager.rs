@@ -1,5 +1,6 @@
 //! The Alertmanager to which Prometheus sends its alerts.
 
+use std::net::SocketAddr;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -13,6 +14,23 @@ pub struct Alertmanager {
     pub address: String,
     /// Empty, or a path without a slash at its end.
     prefix: String,
+}
+
+impl Alertmanager {
+    /// Returns the URL of a page, such as `/metrics`.
+    pub fn url(&self, path: &str) -> String {
+        format!("{}://{}{}{path}", self.scheme, self.address, self.prefix)
+    }
+}
+
+impl From<SocketAddr> for Alertmanager {
+    fn from(address: SocketAddr) -> Alertmanager {
+        Alertmanager {
+            scheme: "http".to_owned(),
+            address: address.to_string(),
+            prefix: String::new(),
+        }
+    }
 }
 
 impl FromStr for Alertmanager {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::alertmanager::Alertmanager;
 use crate::format::parse_harmless;
 use crate::monitor::{self, CommandLine, ScrapeTarget};
+use crate::receivers::Receivers;
 
 /// The settings file. A companion reads it only at its start, so a change needs a trial.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -71,6 +72,8 @@ pub struct Access {
     pub nodes: Vec<ScrapeTarget>,
     pub gateways: Vec<ScrapeTarget>,
     pub alertmanagers: Vec<Alertmanager>,
+    #[serde(skip_serializing_if = "Receivers::is_empty")]
+    pub receivers: Receivers,
 }
 
 /// The page `/status` of a companion.
@@ -94,6 +97,47 @@ pub struct Status {
     pub unread_count: usize,
     /// The names of the first targets that Prometheus cannot read.
     pub unread: Vec<String>,
+    /// Why Grafana, although it runs, would show no graphs.
+    pub dashboard_problem: Option<String>,
+    /// `None` for a gateway, and for a monitor of release 0.2.
+    pub alerts: Option<AlertStatus>,
+}
+
+/// What a monitor knows about its alerts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AlertStatus {
+    /// The names of the critical alerts that fire.
+    pub critical: Vec<String>,
+    /// Where alerts go. Empty if they go to nobody.
+    pub receivers: Vec<String>,
+    /// The receivers whose latest delivery has failed.
+    pub failing: Vec<String>,
+    /// The failed attempts to deliver, since Alertmanager and Prometheus have started.
+    pub failed_count: u64,
+    /// The latest error that Alertmanager has printed.
+    pub last_error: Option<String>,
+    /// Why the heartbeat does not arrive.
+    pub heartbeat_problem: Option<String>,
+}
+
+/// What has happened to a test alert on its way to one receiver.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delivery {
+    pub receiver: String,
+    #[serde(flatten)]
+    pub outcome: DeliveryOutcome,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "outcome")]
+pub enum DeliveryOutcome {
+    Delivered,
+    /// An Alertmanager of the operator has accepted the alert. Its further way is unknown.
+    HandedOver,
+    Failed {
+        reason: String,
+    },
 }
 
 impl Status {

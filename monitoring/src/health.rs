@@ -47,7 +47,8 @@ pub struct Expectations {
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     Healthy,
-    /// The cluster serves requests, but it lacks redundancy, refuses writes or is slow.
+    /// The cluster serves requests, but it lacks redundancy, refuses writes or is slow, or some
+    /// programs cannot reach it.
     Degraded,
     /// The cluster cannot serve requests, because no leader has contact with a quorum of the
     /// voters.

@@ -1,5 +1,4 @@
-//! A small HTTP client for the pages of nodes. A node always answers with a status code, a
-//! `Content-Length` and a short text. Nodes and gateways answer with [`server`].
+//! Requests single pages over HTTP, each on its own connection. Nodes and gateways answer with [`server`].
 
 pub mod server;
 
@@ -7,11 +6,14 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use http_body_util::BodyExt;
+use hyper::{Request, Version};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream};
 
-/// Maximum length of an answer, with its head.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+/// Maximum length of the body of an answer.
+const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
@@ -21,7 +23,7 @@ pub struct Answer {
 
 /// Requests one page on a new connection, within this time.
 pub async fn get(address: &str, path: &str, within: Duration) -> io::Result<Answer> {
-    get_through(TcpStream::connect(address), path, within).await
+    send(TcpStream::connect(address), request_for(path)?, within).await
 }
 
 /// Like [`get`], for an address of this machine. The request also comes from this address, because the
@@ -29,44 +31,67 @@ pub async fn get(address: &str, path: &str, within: Duration) -> io::Result<Answ
 pub async fn get_local(address: SocketAddr, path: &str, within: Duration) -> io::Result<Answer> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.bind((address.ip(), 0).into())?;
-    get_through(socket.connect(address), path, within).await
+    send(socket.connect(address), request_for(path)?, within).await
 }
 
-async fn get_through(
-    connect: impl Future<Output = io::Result<TcpStream>>,
-    path: &str,
+/// HTTP/1.0 needs no header `Host`. A node would refuse a name that it does not know.
+fn request_for(path: &str) -> io::Result<Request<String>> {
+    Request::get(path).version(Version::HTTP_10).body(String::new()).map_err(io::Error::other)
+}
+
+/// Connects, sends the request and reads the answer, all within this time.
+pub async fn send<S: AsyncRead + AsyncWrite + Unpin>(
+    connect: impl Future<Output = io::Result<S>>,
+    request: Request<String>,
     within: Duration,
 ) -> io::Result<Answer> {
     let text = format!("no answer within {} ms", within.as_millis());
-    let answer = tokio::time::timeout(within, async { request(connect.await?, path).await }).await;
-    answer.unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, text)))
+    let answer = tokio::time::timeout(within, async { exchange(connect.await?, request).await });
+    answer.await.unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, text)))
 }
 
-/// Sends an HTTP/1.0 request, so that the server closes the connection at the end of the answer.
-async fn request(mut stream: TcpStream, path: &str) -> io::Result<Answer> {
-    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
-    let mut answer = Vec::new();
-    let count = stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
-    if count as u64 == ANSWER_BYTES_MAX {
-        let text = "the answer is longer than any page of a node";
-        return Err(io::Error::new(ErrorKind::InvalidData, text));
+async fn exchange(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<String>,
+) -> io::Result<Answer> {
+    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
+    let (mut sender, connection) = handshake.await.map_err(describe)?;
+    let read = async {
+        let mut response = sender.send_request(request).await.map_err(describe)?;
+        let mut body = Vec::new();
+        while let Some(frame) = response.frame().await {
+            body.extend_from_slice(&frame.map_err(describe)?.into_data().unwrap_or_default());
+            if body.len() > ANSWER_BYTES_MAX {
+                let text = "the answer is longer than any page of a node";
+                return Err(io::Error::new(ErrorKind::InvalidData, text));
+            }
+        }
+        let text = String::from_utf8_lossy(&body).into_owned();
+        Ok(Answer { code: response.status().as_u16(), text })
+    };
+    tokio::select! {
+        biased;
+        answer = read => answer,
+        Err(error) = drive(connection) => Err(describe(error)),
     }
-    let end_of_head = answer.windows(4).position(|window| window == b"\r\n\r\n");
-    let (head, body) =
-        end_of_head.map_or((&*answer, &[][..]), |at| (&answer[..at], &answer[at + 4..]));
-    let head = String::from_utf8_lossy(head).to_ascii_lowercase();
-    let length = head.lines().find_map(|line| line.strip_prefix("content-length:"));
-    if answer.is_empty() || length.is_some_and(|length| length.trim() != body.len().to_string()) {
-        let text = "the connection was closed without a complete answer";
-        return Err(io::Error::new(ErrorKind::UnexpectedEof, text));
+}
+
+/// Drops the connection as soon as it has ended, so that no request waits for it.
+async fn drive<F: Future>(connection: F) -> F::Output {
+    connection.await
+}
+
+fn describe(error: hyper::Error) -> io::Error {
+    if error.is_parse() {
+        return io::Error::new(ErrorKind::InvalidData, "the answer is not HTTP");
     }
-    let code = head.strip_prefix("http/1.").and_then(|line| line.get(2..5)?.parse().ok());
-    let code = code.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "the answer is not HTTP"));
-    Ok(Answer { code: code?, text: String::from_utf8_lossy(body).into_owned() })
+    io::Error::new(ErrorKind::UnexpectedEof, "the connection was closed without a complete answer")
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     use super::*;
 
     /// Requests a page from a server that sends `answer` and closes the connection.

@@ -7,7 +7,8 @@
 //! - [`scrape`]: reads the pages of all nodes with [`http`]. [`sample`]: the result for one node.
 //! - [`health`]: judges the cluster. [`membership`]: compares the members with the inventory.
 //! - [`overview`]: the cluster for the page in the browser. [`timeline`], [`graphs`]: the last hour.
-//! - [`monitor`]: runs Prometheus and Grafana on the operator's machine. [`alertmanager`]: where alerts go.
+//! - [`monitor`]: runs Prometheus and Grafana on the operator's machine.
+//! - [`alertmanager`]: where Prometheus sends alerts. [`receivers`]: where Alertmanager sends them.
 //! - [`trace`]: the trace output of our programs. [`date`], [`format`](mod@format): format values.
 
 pub mod alertmanager;
@@ -25,6 +26,7 @@ pub mod membership;
 pub mod metrics;
 pub mod monitor;
 pub mod overview;
+pub mod receivers;
 pub mod sample;
 pub mod scrape;
 pub mod status;

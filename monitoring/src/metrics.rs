@@ -102,6 +102,7 @@ macro_rules! table {
 
 // This line must follow the macro, which the module uses.
 pub mod gateway;
+pub mod monitor;
 
 table! {
     // Build, time and settings of the node
@@ -360,7 +361,7 @@ mod tests {
     #[test]
     fn names_are_unique_and_say_their_kind() {
         let mut names = BTreeSet::new();
-        for metric in TABLE.iter().chain(gateway::TABLE) {
+        for metric in TABLE.iter().chain(gateway::TABLE).chain(monitor::TABLE) {
             assert!(names.insert(metric.name), "{} stands twice in the table", metric.name);
             assert!(metric.name.starts_with("paxos_"), "{} is not ours", metric.name);
             assert!(metric.help.ends_with('.'), "help of {} is no sentence", metric.name);

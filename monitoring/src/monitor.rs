@@ -91,6 +91,8 @@ pub fn local(listen: SocketAddr) -> SocketAddr {
 
 const SCRAPE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 const RETENTION: &str = "15d";
+/// The settings that a monitor makes from the receivers of the inventory.
+pub const ALERTMANAGER_CONFIG: &str = "alertmanager/alertmanager.yml";
 const ALERTMANAGERS: &str = "prometheus/alertmanagers.json";
 
 /// The path and the text of each file. [`render`] replaces some settings in these texts.
@@ -172,6 +174,12 @@ pub fn gateways_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
     }
 }
 
+/// Returns the file with which Prometheus reads the metrics of its own monitor.
+pub fn monitor_file(cluster: &str, address: SocketAddr) -> File {
+    let groups = json!([{ "targets": [local(address)], "labels": { "cluster": cluster } }]);
+    File { path: "prometheus/monitor.json".to_owned(), text: format!("{groups:#}\n") }
+}
+
 fn groups(cluster: &str, label_of_name: &str, targets: &[ScrapeTarget]) -> String {
     let group = |ScrapeTarget { node, host, zone, address }: &ScrapeTarget| {
         let mut labels = json!({ "cluster": cluster, label_of_name: node, "host": host });
@@ -209,6 +217,10 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
     let missing = empty_lists.iter().filter(|list| !dir.join(&list.path).exists());
     for File { path, text } in missing.chain(files) {
         let path = dir.join(path);
+        // A monitor must start on a full disk too, to report it.
+        if fs::read_to_string(&path).is_ok_and(|found| found == *text) {
+            continue;
+        }
         let parent = path.parent().expect("the path of each file begins with `dir`");
         fs::create_dir_all(parent)?;
         let partial = path.with_extension("part");
@@ -239,15 +251,9 @@ pub fn prometheus_command(dir: &Path, settings: &Settings) -> CommandLine {
     }
 }
 
-/// Returns settings with which Alertmanager shows the alerts, but sends them nowhere.
-pub fn alertmanager_settings_file() -> File {
-    let text = "route: {receiver: nobody}\nreceivers: [{name: nobody}]\n".to_owned();
-    File { path: "alertmanager/alertmanager.yml".to_owned(), text }
-}
-
-/// Without `config`, Alertmanager reads [`alertmanager_settings_file`].
+/// Without `config`, Alertmanager reads [`ALERTMANAGER_CONFIG`].
 pub fn alertmanager_command(dir: &Path, listen: SocketAddr, config: Option<&Path>) -> CommandLine {
-    let own_config = dir.join(alertmanager_settings_file().path);
+    let own_config = dir.join(ALERTMANAGER_CONFIG);
     CommandLine {
         name: "alertmanager",
         programs: &["prometheus-alertmanager", "alertmanager"],

@@ -85,7 +85,7 @@ fn expressions(rules: &str) -> Vec<String> {
 }
 
 fn all_metrics() -> impl Iterator<Item = &'static metrics::Metric> {
-    metrics::TABLE.iter().chain(metrics::gateway::TABLE)
+    metrics::TABLE.iter().chain(metrics::gateway::TABLE).chain(metrics::monitor::TABLE)
 }
 
 fn known(series: &str) -> bool {

@@ -175,6 +175,10 @@ fn run_companion(companion: &Companion, verb: Option<Verb>, only_checks: bool) -
         Some(Verb::Identity) => say(companion.identity()?),
         Some(Verb::Get { page }) if page == "/status" => say(&companion.status()?),
         Some(Verb::Admin { verb, .. }) if verb == "reload" => companion.await_reload()?,
+        Some(Verb::Admin { verb, args }) if verb == "test-alert" => {
+            let seconds = args.first().context("name the time limit in seconds")?.parse()?;
+            say(&companion.send_test_alert(std::time::Duration::from_secs(seconds))?);
+        }
         Some(_) => anyhow::bail!(
             "this command needs a node, but the settings are those of a gateway or a monitor"
         ),

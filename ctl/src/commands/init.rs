@@ -120,7 +120,10 @@ fn describe_monitor(host: &SshAddress<'_>) -> String {
             found.ip()
         );
     }
-    text + "# alertmanager_config = \"/etc/prometheus/alertmanager.yml\"   # on this host: who gets the alerts\n"
+    text + "\n# Who gets the alerts: a webhook, Slack or mail. `paxosctl monitor test-alert` tries it.\n\
+            # [monitoring.alerts]\n\
+            # slack = \"$SLACK_URL\"\n\
+            # environment = \"~/.config/paxos/alerts.env\"   # has the line SLACK_URL='https://...'\n"
 }
 
 fn login(host: &SshAddress<'_>) -> String {

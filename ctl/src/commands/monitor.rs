@@ -25,6 +25,7 @@ use crate::local::{last_lines, ports};
 mod owner;
 pub(super) mod page;
 mod process;
+mod test_alert;
 
 use owner::Owner;
 use process::Detached;
@@ -37,7 +38,7 @@ const PRIVATE_MARK: &str = "private-addresses";
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const STOP_WITHIN: Duration = Duration::from_secs(30);
 
-/// Open the status page, or run Prometheus and Grafana.
+/// Open the status page, test alerts, or run Prometheus.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(subcommand)]
@@ -90,6 +91,14 @@ enum Action {
         #[arg(value_parser = ["grafana", "prometheus", "alertmanager"])]
         program: Option<String>,
     },
+    /// Send a critical test alert from the `[monitoring.host]`, and say whether it was delivered.
+    ///
+    /// Exit code 0: each receiver has accepted it. 4: a delivery has failed, or alerts go to nobody.
+    TestAlert {
+        /// Maximum time until a receiver accepts the alert.
+        #[arg(long, value_name = "TIME", default_value = "60s", value_parser = crate::cli::duration)]
+        within: Duration,
+    },
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
@@ -130,6 +139,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
                 alerts_page(&prometheus).await
             ));
         }
+        Action::TestAlert { within } => test_alert::run(context, *within).await?,
         Action::Down => bring_down(&dir, context).await?,
         Action::Page { program: Some(program) } => {
             page::run_tunnel(context, &common::load_inventory_quietly(context)?, program).await?;

@@ -2,6 +2,7 @@ mod companions;
 mod crashes;
 mod hosts_table;
 mod members_table;
+mod monitor;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -45,10 +46,12 @@ use crate::ui::{Cell, Style, View};
 /// Without -i and PAXOS_INVENTORY, the command first looks for a cluster of `paxosctl run` on this
 /// machine. So do `logs`, `call`, `user` and `start`. To select one of several, name its folder with -i.
 ///
-/// Gateways and the monitor are listed below the nodes, except with --wait. They never change the exit code.
+/// Gateways and the monitor are listed below the nodes. A gateway that does not serve degrades the
+/// cluster, unless its machine is off and it is not the last of several. So does a critical alert.
 ///
 /// Exit code 0: healthy. 12: degraded, so the cluster serves requests, but lacks redundancy, refuses
-/// writes or is slow. 5: unavailable. 6: the nodes have different data. 11: unknown, because too few
+/// writes, is slow, or is out of reach for some programs. 5: unavailable.
+/// 6: the nodes have different data. 11: unknown, because too few
 /// nodes could be read.
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -68,7 +71,7 @@ pub struct Args {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Wanted {
-    /// All voters are healthy.
+    /// All voters are healthy, and no gateway or alert degrades the cluster.
     Healthy,
     /// The cluster serves requests, with or without full redundancy.
     Available,
@@ -126,7 +129,7 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     }
     let within = context.global.timeout.unwrap_or(READ_WITHIN);
     let (mut status, mut others) = match args.wait {
-        Some(wanted) => (wait(&args, wanted, context, &reader).await, Companions::default()),
+        Some(wanted) => wait(&args, wanted, context, &reader).await,
         None => tokio::join!(reader.once(within), read_others(within)),
     };
     // The user cannot type the password within the time limit of a reading, so read again.
@@ -134,7 +137,7 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
         reader = StatusReader::new(&inventory, true).await;
         (status, others) = tokio::join!(reader.once(READ_WITHIN), read_others(READ_WITHIN));
     }
-    others.add_hints(&inventory, &mut status);
+    others.judge(&inventory, &mut status);
     let mut details = Details::default();
     if is_wide {
         details = read_details(&args, context, &inventory, &reader).await?;
@@ -194,7 +197,7 @@ async fn watch(
     loop {
         let began = Instant::now();
         let mut status = reader.once(READ_WITHIN).await;
-        others.borrow().add_hints(&reader.logins.inventory, &mut status);
+        others.borrow().judge(&reader.logins.inventory, &mut status);
         if is_live {
             context.ui.show_live(view(context, &status, &others.borrow(), ""));
         } else if context.json() {
@@ -221,7 +224,7 @@ async fn wait(
     wanted: Wanted,
     context: &Context,
     reader: &StatusReader,
-) -> ClusterStatus {
+) -> (ClusterStatus, Companions) {
     let bound = context.global.timeout.unwrap_or(WAIT_DEFAULT);
     let deadline = Instant::now() + bound;
     let mut said = String::new();
@@ -229,16 +232,24 @@ async fn wait(
         let began = Instant::now();
         let left = deadline.saturating_duration_since(began);
         let status = reader.once(left.min(READ_WITHIN)).await;
-        let is_there = wanted.is_met_by(&status);
+        let mut others = Companions::default();
+        let mut whole = status.clone();
+        // The other hosts can only turn a healthy cluster into a degraded one.
+        if wanted == Wanted::Healthy && wanted.is_met_by(&status) {
+            let within = deadline.saturating_duration_since(Instant::now()).min(READ_WITHIN);
+            others = Companions::read(&reader.logins.inventory, !args.no_ssh, within).await;
+            others.judge(&reader.logins.inventory, &mut whole);
+        }
+        let is_there = wanted.is_met_by(&whole);
         // Also stop if the nodes have different data, because waiting does not repair this.
         let is_over =
             is_there || context.interrupt.is_requested() || status.verdict == Health::Divergent;
         let took = began.elapsed();
         let pause = pause(args.every, left.saturating_sub(took), took);
-        let Some(pause) = pause.filter(|_| !is_over) else { return status };
-        let now = status.hints.first().map(Hint::to_string).unwrap_or_default();
+        let Some(pause) = pause.filter(|_| !is_over) else { return (status, others) };
+        let now = whole.hints.first().map(Hint::to_string).unwrap_or_default();
         if now != said {
-            context.ui.say(format!("{}: {}", status.verdict, context.ui.complete(&now)));
+            context.ui.say(format!("{}: {}", whole.verdict, context.ui.complete(&now)));
             said = now;
         }
         tokio::select! {
@@ -264,7 +275,7 @@ fn view(context: &Context, status: &ClusterStatus, others: &Companions, details:
         Health::Unavailable | Health::Divergent => Style::Bad,
     };
     let word = status.verdict.to_string();
-    view.facts(status.facts().into_iter().map(|fact| {
+    view.facts(status.facts().into_iter().chain(others.harm()).map(|fact| {
         let style = if fact == word { style } else { Style::Plain };
         Cell::new(fact, style)
     }));

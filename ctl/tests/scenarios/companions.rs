@@ -1,5 +1,7 @@
 //! Gateways and a monitor from the inventory. Prometheus and Alertmanager are real, and Grafana is a stand-in.
 
+mod alerts;
+mod inbox;
 mod long_runs;
 mod system;
 
@@ -22,10 +24,19 @@ fn whole_system_runs_from_one_inventory_with_systemd() {
     whole_system_runs(&System::of(site));
 }
 
+/// Without it, says that the test is skipped.
+fn has_alertmanager() -> bool {
+    let is_installed = Command::new("prometheus-alertmanager").arg("--version").output().is_ok();
+    if !is_installed {
+        skipped("Alertmanager is not installed (Debian: prometheus-alertmanager)");
+    }
+    is_installed
+}
+
 /// The gateway `near` shares its machine with the node n1, and `far` has n4 for itself.
 fn whole_system_runs(system: &System) {
-    if Command::new("prometheus-alertmanager").arg("--version").output().is_err() {
-        return skipped("Alertmanager is not installed (Debian: prometheus-alertmanager)");
+    if !has_alertmanager() {
+        return;
     }
     let site = system.site();
     let monitor = format!(
@@ -157,7 +168,7 @@ fn gateway_has_the_trials_and_the_commands_of_a_node() {
     system.ctl("stop -n gw").expect(2).says("--yes");
     system.ctl("stop -n gw --yes").expect(0);
     system.ctl("up --yes").expect(0).says("an operator has stopped it");
-    system.ctl("status").expect(0).says("start -n gw");
+    system.ctl("status").expect(12).says("start -n gw");
     system.ctl("start").expect(0);
     system.ctl("restart -n gw --yes").expect(0);
     system.ctl("logs -n gw").expect(0).says("serving HTTP pages");
@@ -200,7 +211,9 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     system.write_inventory(&[2], &gateway);
     system.ctl("up --new-ca").expect(0);
     system.ctl("up -n n2 --allow lockout").expect(0);
-    system.await_status(&["gw lacks the current members or CA"]);
+    until("the hint comes", || {
+        system.ctl("status").stdout.contains("gw lacks the current members or CA")
+    });
     system.ctl("up --no-restart").expect(0);
     system.ctl("status").never_says("lacks");
     system.connect("n3");

@@ -5,7 +5,6 @@
 
 mod gateway_service;
 mod monitor_service;
-mod program;
 mod service;
 
 use std::fs;
@@ -64,7 +63,7 @@ impl Companion {
                     service::run(gateway, settings, release, access_file, access).await
                 }
                 Kind::Monitor(own) => {
-                    let monitor = MonitorService::start(settings, own, &access)?;
+                    let monitor = MonitorService::start(settings, own, access_file, &access)?;
                     service::run(monitor, settings, release, access_file, access).await
                 }
             }
@@ -107,6 +106,15 @@ impl Companion {
         };
         let late = "the process has not read its new settings; its log has the reason";
         block_on(async { tokio::time::timeout(ANSWER_WITHIN, wait).await.context(late)? })
+    }
+
+    /// Sends a test alert from a running monitor. Returns what each receiver has done, as JSON.
+    pub fn send_test_alert(&self, within: Duration) -> Result<String> {
+        let Kind::Monitor(own) = &self.settings.companion else {
+            bail!("a gateway sends no alerts")
+        };
+        let deliveries = block_on(monitor_service::test_alert::send(self, own, within))?;
+        Ok(serde_json::to_string(&deliveries)?)
     }
 
     async fn read_status(&self) -> Result<Status> {

@@ -1,52 +1,171 @@
-//! Writes the files of Prometheus, Grafana and Alertmanager, and runs those programs that the host has.
+//! The monitor: it writes the files of Prometheus, Grafana and Alertmanager, and runs those programs that
+//! the host has. Each second, it checks that an outage would reach a person.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::time::Duration;
+mod alerting;
+mod deliveries;
+mod own_alerts;
+mod periodic;
+mod program;
+mod samples;
+pub(crate) mod test_alert;
+mod web;
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use futures_util::future::join_all;
 use monitoring::companion::{Access, MonitorSettings, Settings, Status};
+use monitoring::exposition::Exposition;
+use monitoring::grafana;
 use monitoring::http::{self, server::Answer};
-use monitoring::monitor;
-use serde_json::Value;
+use monitoring::metrics::monitor::{GATEWAY_HOST_UP, TABLE};
+use monitoring::monitor::{self, ScrapeTarget};
+use tokio::net::TcpStream;
 
-use crate::program::Program;
+use self::alerting::Alerting;
+use self::periodic::Periodic;
+use self::program::Program;
+use self::samples::Samples;
 use crate::service::Service;
 
-/// Asks for `scrape_samples_scraped > 0 and up == 1`. A node that refuses this host is up, but has no samples.
-const READ_TARGETS: &str = "/api/v1/query?query=scrape_samples_scraped%3E0%20and%20up%3D%3D1";
 const UNREAD_NAMES_MAX: usize = 8;
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// Prometheus has this time for its start, and then two scrape intervals for its first results.
+const STARTS_WITHIN: Duration = Duration::from_secs(30);
+const CHECK_GRAFANA_EVERY: Duration = Duration::from_secs(10);
+/// With less free space, the disk counts as full.
+const FREE_BYTES_MIN: u64 = 1 << 20;
 
 pub(crate) struct MonitorService {
-    cluster: String,
-    dir: PathBuf,
-    settings: MonitorSettings,
-    programs: [Program; 3],
+    settings: Settings,
+    own: MonitorSettings,
+    prometheus: Program,
+    grafana: Program,
+    alertmanager: Program,
+    alerting: Alerting,
+    /// When Prometheus last had current samples, or else when the monitor started.
+    saw_nodes_at: Instant,
+    dashboard_check: Periodic<Option<String>>,
+    host_probes: Periodic<()>,
+    metrics: Arc<Exposition>,
 }
 
 impl MonitorService {
     pub(crate) fn start(
-        all: &Settings,
+        settings: &Settings,
         own: &MonitorSettings,
+        access_file: &Path,
         access: &Access,
     ) -> Result<MonitorService> {
-        let mut service = MonitorService {
-            cluster: all.cluster.clone(),
-            dir: all.data_dir.clone(),
-            settings: own.clone(),
-            programs: own.commands(&all.data_dir).map(Program::new),
+        let [prometheus, grafana, alertmanager] =
+            own.commands(&settings.data_dir).map(Program::new);
+        let service = MonitorService {
+            settings: settings.clone(),
+            own: own.clone(),
+            alerting: Alerting::new(settings, own, access_file, alertmanager.is_installed()),
+            prometheus,
+            grafana,
+            alertmanager,
+            saw_nodes_at: Instant::now(),
+            dashboard_check: Periodic::new(CHECK_GRAFANA_EVERY),
+            host_probes: Periodic::new(own.programs.scrape_interval),
+            metrics: Arc::new(Exposition::new(TABLE)?),
         };
-        service.follow(access)?;
+        service.write_files(access)?;
         Ok(service)
     }
 
-    /// Returns the addresses of the targets whose metrics Prometheus gets.
-    async fn read_targets(&self) -> Option<BTreeSet<String>> {
-        let address = monitor::local(self.settings.programs.prometheus).to_string();
-        let page = http::get(&address, READ_TARGETS, Duration::from_secs(2)).await.ok()?;
-        let answer: Value = serde_json::from_str(&page.text).ok()?;
-        let series = answer["data"]["result"].as_array()?.iter();
-        series.map(|it| it["metric"]["instance"].as_str().map(str::to_owned)).collect()
+    /// Prometheus notices the new lists by itself.
+    fn write_files(&self, access: &Access) -> Result<()> {
+        let Settings { cluster, data_dir, http, .. } = &self.settings;
+        let mut files = monitor::render(data_dir, &self.own.programs, cluster, &access.nodes);
+        files.push(monitor::gateways_file(cluster, &access.gateways));
+        files.push(monitor::monitor_file(cluster, *http));
+        files.push(monitor::alertmanagers_file(&self.alerting.alertmanagers(access)));
+        monitor::write(data_dir, &files)
+            .with_context(|| format!("cannot write to {}", data_dir.display()))
+    }
+
+    /// Returns the fields of the status that describe the programs.
+    async fn keep_programs_running(&mut self, access: &Access) -> Status {
+        let mut status = Status::default();
+        // The secrets can change without `access`.
+        if let Err(error) = self.alerting.write_config(access) {
+            status.problem = Some(format!("{error:#}"));
+        }
+        let has_receivers =
+            self.own.alertmanager_config.is_some() || !access.receivers.integrations().is_empty();
+        for (program, is_needed) in [
+            (&mut self.prometheus, true),
+            (&mut self.grafana, false),
+            (&mut self.alertmanager, has_receivers),
+        ] {
+            let name = program.name();
+            if !program.is_installed() {
+                status.missing_programs.push(name.to_owned());
+                if is_needed {
+                    status.problem.get_or_insert(format!("{name} is not installed"));
+                }
+                continue;
+            }
+            match program.keep_running(&self.settings.data_dir).await {
+                Ok(()) => status.programs.push(name.to_owned()),
+                Err(why) => _ = status.problem.get_or_insert(format!("{name} {why}")),
+            }
+        }
+        if self.alertmanager.is_ready()
+            && let Err(error) = self.alerting.reload().await
+        {
+            status.problem.get_or_insert(error.to_string());
+        }
+        status
+    }
+
+    /// Returns true if Prometheus would notice an outage. Otherwise reports the monitor as sick, after
+    /// the time of a restart.
+    fn check_prometheus(
+        &mut self,
+        access: &Access,
+        samples: &Samples,
+        status: &mut Status,
+    ) -> bool {
+        let dir = &self.settings.data_dir;
+        if is_full(dir) {
+            status.problem = Some(format!("the disk of {} is full", dir.display()));
+        } else if samples.are_current {
+            self.saw_nodes_at = Instant::now();
+            return true;
+        }
+        if self.saw_nodes_at.elapsed() > STARTS_WITHIN + 2 * self.own.programs.scrape_interval {
+            let problem = status.problem.get_or_insert("prometheus stores no samples".to_owned());
+            self.alerting.report_sick(access, problem);
+        }
+        false
+    }
+
+    fn dashboard_problem(&mut self) -> Option<String> {
+        if !self.grafana.is_ready() || !self.prometheus.is_ready() {
+            return None;
+        }
+        let address = monitor::local(self.own.programs.grafana);
+        let check = async move { grafana::check(address).await.err().map(|it| it.to_string()) };
+        self.dashboard_check.run(check)?.clone()
+    }
+
+    /// Prometheus cannot tell a dead gateway, whose programs fail, from a machine that is off.
+    fn probe_hosts_of_gateways(&mut self, access: &Access, samples: &Samples) {
+        let probe = |target: &ScrapeTarget| {
+            let gauge = self.metrics.gauge_with(&GATEWAY_HOST_UP, &[&target.node]);
+            let is_read = samples.read_targets.contains(&target.address);
+            let address = target.address.clone();
+            async move { gauge.set(f64::from(is_read || host_answers(&address).await)) }
+        };
+        let probes = join_all(access.gateways.iter().map(probe));
+        self.host_probes.run(async { _ = probes.await });
     }
 }
 
@@ -54,43 +173,34 @@ impl Service for MonitorService {
     const LOOK_EVERY: Duration = Duration::from_secs(1);
 
     fn pages(&self) -> Box<dyn Fn(&str) -> Answer + Send + Sync> {
-        Box::new(|_| Answer::plain(404, "no such page; use /status\n"))
+        let metrics = self.metrics.clone();
+        Box::new(move |path| match path {
+            "/metrics" => Answer::plain(200, metrics.text()),
+            _ => Answer::plain(404, "no such page; use /status or /metrics\n"),
+        })
     }
 
-    /// Prometheus notices the new lists by itself.
     fn follow(&mut self, access: &Access) -> Result<()> {
-        let MonitorService { cluster, dir, settings, programs: [.., alertmanager] } = &*self;
-        let mut alertmanagers = access.alertmanagers.clone();
-        if alertmanager.is_installed() {
-            alertmanagers.extend(settings.alertmanager.to_string().parse());
-        }
-        let mut files = monitor::render(dir, &settings.programs, cluster, &access.nodes);
-        files.push(monitor::gateways_file(cluster, &access.gateways));
-        files.push(monitor::alertmanagers_file(&alertmanagers));
-        files.push(monitor::alertmanager_settings_file());
-        monitor::write(dir, &files).with_context(|| format!("cannot write to {}", dir.display()))
+        self.alerting.write_config(access)?;
+        self.write_files(access)
     }
 
     async fn look(&mut self, access: &Access) -> Option<Status> {
-        let mut status = Status::default();
-        for program in &mut self.programs {
-            let name = program.name().to_owned();
-            if !program.is_installed() {
-                status.missing_programs.push(name);
-                continue;
-            }
-            match program.keep_running(&self.dir).await {
-                Ok(()) => status.programs.push(name),
-                Err(why) => _ = status.problem.get_or_insert(format!("{name} {why}")),
-            }
-        }
-        let [prometheus, ..] = &self.programs;
-        if !prometheus.is_installed() {
-            status.problem = Some("prometheus is not installed".to_owned());
-        }
+        let mut status = self.keep_programs_running(access).await;
         // Unless our Prometheus runs, that of another cluster may answer at its port.
-        let is_ours = status.programs.iter().any(|name| name == prometheus.name());
-        let read = self.read_targets().await.filter(|_| is_ours).unwrap_or_default();
+        let mut samples = Samples::default();
+        if self.prometheus.is_ready() {
+            samples = samples::read(&self.own.programs).await.unwrap_or_default();
+        }
+        let sees_nodes = self.check_prometheus(access, &samples, &mut status);
+        self.probe_hosts_of_gateways(access, &samples);
+
+        let mut alerts = self.alerting.look(access, self.alertmanager.is_ready()).await;
+        alerts.heartbeat_problem = self.alerting.beat(&alerts, sees_nodes);
+        alerts.last_error = self.alertmanager.last_error();
+        alerts.critical = Vec::from_iter(samples.critical_alerts);
+
+        let read = samples.read_targets;
         let targets = || access.nodes.iter().chain(&access.gateways);
         let unread = || targets().filter(|target| !read.contains(&target.address));
         let nodes = access.nodes.iter().map(|target| target.address.clone());
@@ -99,13 +209,33 @@ impl Service for MonitorService {
             target_count: targets().count(),
             unread_count: unread().count(),
             unread: unread().take(UNREAD_NAMES_MAX).map(|target| target.node.clone()).collect(),
+            dashboard_problem: self.dashboard_problem(),
+            alerts: Some(alerts),
             ..status
         })
     }
 
     async fn stop(self) -> Result<()> {
-        let [prometheus, grafana, alertmanager] = self.programs;
-        tokio::join!(prometheus.stop(), grafana.stop(), alertmanager.stop());
+        tokio::join!(self.prometheus.stop(), self.grafana.stop(), self.alertmanager.stop());
         Ok(())
     }
+}
+
+/// Returns a page of one of the monitor's programs.
+async fn read_local(listen: SocketAddr, path: &str) -> Option<String> {
+    let page = http::get(&monitor::local(listen).to_string(), path, ANSWER_WITHIN).await.ok()?;
+    (page.code == 200).then_some(page.text)
+}
+
+async fn host_answers(address: &str) -> bool {
+    match tokio::time::timeout(ANSWER_WITHIN, TcpStream::connect(address)).await {
+        Ok(Ok(_)) => true,
+        Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
+        Err(_) => false,
+    }
+}
+
+fn is_full(dir: &Path) -> bool {
+    rustix::fs::statvfs(dir)
+        .is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) < FREE_BYTES_MIN)
 }

@@ -12,7 +12,7 @@ use rustix::process::Resource;
 use crate::account::Account;
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, Readers, real_path};
-use crate::protocol::{BackupEnvironment, WriteBackupJob};
+use crate::protocol::{BackupEnvironment, Secret, WriteBackupJob};
 use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Folder, Setup, TextFile};
 use crate::site::{Site, trouble};
 use crate::state::State;
@@ -192,6 +192,7 @@ pub(crate) fn uninstall(site: &Site) -> Result<()> {
     boot::disable(site, None)?;
     site.deploy.remove(layout::BACKUP_JOB)?;
     site.deploy.remove(layout::BACKUP_ENVIRONMENT)?;
+    site.deploy.remove(layout::ALERT_SECRETS)?;
     State::change(&site.deploy, |state| {
         state.installation = None;
         state.previous = None;
@@ -298,6 +299,13 @@ pub(crate) fn write_backup_job(site: &Site, request: WriteBackupJob) -> Result<(
     match request.settings {
         Some(text) => deploy.write(layout::BACKUP_JOB, readers, &text),
         None => deploy.remove(layout::BACKUP_JOB),
+    }
+}
+
+pub(crate) fn write_alert_secrets(site: &Site, secrets: Option<Secret>) -> Result<()> {
+    match secrets {
+        Some(Secret(text)) => site.deploy.write(layout::ALERT_SECRETS, only_the_node(site)?, &text),
+        None => site.deploy.remove(layout::ALERT_SECRETS),
     }
 }
 

@@ -11,6 +11,7 @@
 //!   access.toml                 the settings that a node reloads; a rollback never takes them back
 //!   backup.json                 when and how the host sends backups
 //!   backup-environment.json     the secret variables of the command for backups
+//!   alert-secrets.json          the secret variables of a monitor's receivers
 //!   state.json                  the confirmed deployment, and the one before it
 //!   members.toml  inventory.toml  preset.toml  history.json  audit.ndjson  lock
 //! data_dir/
@@ -27,6 +28,7 @@ pub const STATE: &str = "state.json";
 pub const ACCESS: &str = config::ACCESS_FILE;
 pub const BACKUP_JOB: &str = "backup.json";
 pub const BACKUP_ENVIRONMENT: &str = "backup-environment.json";
+pub const ALERT_SECRETS: &str = "alert-secrets.json";
 pub const MEMBERS: &str = "members.toml";
 pub const INVENTORY: &str = "inventory.toml";
 pub const PRESET: &str = "preset.toml";

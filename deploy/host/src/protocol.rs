@@ -16,7 +16,7 @@ pub use requests::*;
 pub use values::*;
 
 /// Raise this number with each change of a message.
-pub const VERSION: u32 = 9;
+pub const VERSION: u32 = 10;
 /// `serve` begins its output with a line of this word and the [`VERSION`].
 pub const GREETING: &str = "paxos-host-serves";
 
@@ -108,6 +108,7 @@ requests! {
     WriteSettings -> (), needs_lock: true;
     WriteAccess -> (), needs_lock: true;
     WriteBackupJob -> (), needs_lock: true;
+    WriteAlertSecrets -> (), needs_lock: true;
     SetUp -> Boot, needs_lock: true;
     Select -> (), needs_lock: true;
     Start -> Started, needs_lock: true;

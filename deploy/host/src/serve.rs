@@ -174,6 +174,9 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
             done(it, |it| install::write_access(site, &it.text, it.reloads))
         }
         AnyRequest::WriteBackupJob(it) => done(it, |it| install::write_backup_job(site, it)),
+        AnyRequest::WriteAlertSecrets(it) => {
+            done(it, |it| install::write_alert_secrets(site, it.0))
+        }
         AnyRequest::SetUp(it) => done(it, |it| install::set_up(site, it.0)),
         AnyRequest::Select(it) => done(it, |it| service::select(site, it.0)),
         AnyRequest::Start(it) => done(it, |it| service::start(site, it)),

@@ -51,6 +51,7 @@ pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
             settings: deploy.digest(layout::BACKUP_JOB),
             environment: deploy.digest(layout::BACKUP_ENVIRONMENT),
         },
+        alert_secrets_digest: deploy.digest(layout::ALERT_SECRETS),
         service: service(site, &state, report.as_ref(), allows_systemd),
         data_disk: diagnosis::disk(&site.data.path),
         troubles: diagnosis::troubles(site),

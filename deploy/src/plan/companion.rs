@@ -13,7 +13,7 @@ use crate::companions::reword;
 use crate::error::{Error, Kind, Result};
 use crate::facts::{AllFacts, Data, Facts};
 use crate::release::Release;
-use crate::{diagnosis, digest, layout, render};
+use crate::{alerts, diagnosis, digest, layout, render};
 
 #[derive(Clone, Copy, Debug)]
 pub enum Order<'a> {
@@ -50,6 +50,7 @@ pub fn plan(
             let desired = DesiredState { inventory, releases, fresh_uuid: "" };
             let mut own = up::host_plan(&desired, host, facts, "", false)?;
             own.steps.extend((!is_claimed).then_some(Step::Claim));
+            own.steps.extend(secrets_step(inventory, host, facts)?);
             own
         }
         Order::Follow | Order::Resume if facts.has_settings() => {
@@ -94,7 +95,7 @@ pub fn plan(
 fn follow(inventory: &Inventory, host: &Host, facts: &Facts, order: Order<'_>) -> Result<HostPlan> {
     let node_toml = render::companion::settings_toml(inventory, host)?;
     let access = digest::of_bytes(config::split_node_toml(&node_toml).1.as_bytes());
-    let mut steps = Vec::new();
+    let mut steps = Vec::from_iter(secrets_step(inventory, host, facts)?);
     if facts.files.get(layout::ACCESS) != Some(&access) {
         steps.push(Step::WriteAccess { reloads: facts.companion.is_some() });
     }
@@ -103,6 +104,12 @@ fn follow(inventory: &Inventory, host: &Host, facts: &Facts, order: Order<'_>) -
         steps.push(Step::Start);
     }
     Ok(HostPlan { steps, node_toml, ..HostPlan::untouched(host, facts, false) })
+}
+
+fn secrets_step(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<Option<Step>> {
+    let differs =
+        host.monitor().is_some() && alerts::secrets_differ(&inventory.monitoring.alerts, facts)?;
+    Ok(differs.then_some(Step::WriteAlertSecrets))
 }
 
 /// Returns true if the folder belongs to this companion, and false if it is unused.
@@ -191,8 +198,9 @@ impl Plan {
         let mut open = std::mem::take(&mut self.risks);
         open.retain(|risk| !allowed.contains(&risk.kind));
         let risk = open.pop_last()?;
-        let is_harmless =
-            |step: &Step| matches!(step, Step::Upload { .. } | Step::WriteAccess { .. });
+        let is_harmless = |step: &Step| {
+            matches!(step, Step::Upload { .. } | Step::WriteAlertSecrets | Step::WriteAccess { .. })
+        };
         for host in &mut self.hosts {
             host.steps.retain(|step| risk.kind != RiskKind::OtherCluster && is_harmless(step));
         }
@@ -207,7 +215,9 @@ impl Plan {
             let text = match scheduled.step {
                 Step::WaitHealthy => continue,
                 Step::Format => "create the data folder",
-                Step::WriteAccess { .. } if host.monitor().is_some() => "send the list of targets",
+                Step::WriteAccess { .. } if host.monitor().is_some() => {
+                    "send the list of targets, and the receivers of alerts"
+                }
                 Step::WriteAccess { .. } => {
                     "send the addresses of the members, and their CA if they have one"
                 }

@@ -38,6 +38,8 @@ pub enum Step {
     SetUpService { boot: Boot },
     /// Give the node the release `to` with the settings of the plan.
     Deploy { from: Option<String>, to: String, activation: Activation },
+    /// Write the secrets of a monitor's receivers, before the settings that name them.
+    WriteAlertSecrets,
     /// Write the settings that need no restart, such as `clients`. A running node reloads them.
     WriteAccess { reloads: bool },
     /// Copy the backup to the host. The new node loads its first data from the backup.
@@ -172,6 +174,10 @@ impl Step {
                     &deployment(from.as_deref(), to, *activation),
                 )
             }
+            Step::WriteAlertSecrets => {
+                let text = "update the secrets for alerts";
+                words('~', text, text)
+            }
             Step::WriteAccess { reloads } => {
                 let text = match reloads {
                     true => "reload the access settings, without a restart",
@@ -294,6 +300,7 @@ impl Step {
             Step::Deploy { activation, .. } => *activation != Activation::Rollback,
             Step::Upload { .. }
             | Step::SetUpService { .. }
+            | Step::WriteAlertSecrets
             | Step::WriteAccess { .. }
             | Step::SetUpBackups { .. }
             | Step::Format => true,

@@ -1,14 +1,14 @@
 //! Checks the host of a gateway or a monitor.
 
 use hosts::{Host, Inventory, Monitor};
-use paxos_host::protocol::{Connect, Connection, Exec, FindProgram, RunProbe};
+use paxos_host::protocol::{Connect, Connection, FindProgram, RunProbe};
 
 use super::{Finding, Outcome, examine, judge, reach};
 use crate::companions::{connect, reword};
 use crate::error::{Error, Kind, Result};
+use crate::facts::Facts;
 use crate::fleet::Member;
-use crate::render;
-use crate::ssh::quote;
+use crate::{alerts, render};
 
 /// Fails if the host cannot be reached or read.
 pub async fn check_companion(
@@ -30,7 +30,13 @@ pub async fn check_companion(
         finding.message = reword(&finding.message, host);
     }
     if let Some(monitor) = host.monitor() {
-        findings.extend(packages(inventory, member, monitor, examined.facts.has_settings()).await?);
+        findings.extend(packages(inventory, member, monitor).await?);
+        let (result, message) =
+            match way_of_alerts(inventory, member, monitor, &examined.facts).await {
+                Ok(verdict) => verdict,
+                Err(error) => (Outcome::Fail, error.to_string()),
+            };
+        findings.push(Finding { node: host.name.clone(), check: "alerts", result, message });
     }
     findings.push(firewalls(inventory, member).await?);
     Ok(findings)
@@ -55,7 +61,6 @@ async fn packages(
     inventory: &Inventory,
     member: &Member,
     monitor: &Monitor,
-    is_installed: bool,
 ) -> Result<Vec<Finding>> {
     let host = &member.host;
     let mut findings = Vec::new();
@@ -71,7 +76,7 @@ async fn packages(
         }
         let (name, get_it) = (command.name, command.get_it);
         let is_needed =
-            name == "prometheus" || name == "alertmanager" && monitor.alertmanager_config.is_some();
+            name == "prometheus" || name == "alertmanager" && has_receivers(inventory, monitor);
         let missing = if is_needed { Outcome::Fail } else { Outcome::Warn };
         if is_found {
             say("packages", Outcome::Pass, format!("{name} is installed"));
@@ -79,24 +84,36 @@ async fn packages(
             say("packages", missing, format!("the host lacks {name} ({get_it})"));
         }
     }
-    if let Some(path) = monitor.alertmanager_config.as_ref().map(|it| it.display().to_string()) {
-        let test =
-            Exec { line: format!("test -r {}", quote(&path)), as_node: is_installed, seconds: 10 };
-        if member.ask("look for the settings of Alertmanager", test).await?.status != 0 {
-            say(
-                "alerts",
-                Outcome::Fail,
-                format!("the monitor cannot read {path}: correct `alertmanager_config`"),
-            );
-        }
-    }
-    if let Err(error) = render::companion::access(inventory, host) {
-        say("alerts", Outcome::Fail, error.to_string());
-    } else if monitor.alertmanager_config.is_none() && monitor.alertmanagers.is_empty() {
-        let message = "alerts reach nobody: set `alertmanager_config` or `alertmanagers` under [monitoring.host]";
-        say("alerts", Outcome::Warn, message.to_owned());
-    }
     Ok(findings)
+}
+
+fn has_receivers(inventory: &Inventory, monitor: &Monitor) -> bool {
+    monitor.alertmanager_config.is_some()
+        || !inventory.monitoring.alerts.receivers.integrations().is_empty()
+}
+
+async fn way_of_alerts(
+    inventory: &Inventory,
+    member: &Member,
+    monitor: &Monitor,
+    facts: &Facts,
+) -> Result<(Outcome, String)> {
+    render::companion::access(inventory, &member.host)?;
+    alerts::secrets_differ(&inventory.monitoring.alerts, facts)?;
+    alerts::check_own_config(member, facts).await?;
+    let reported = facts.companion.as_ref().and_then(|status| status.alerts.as_ref());
+    // Failing deliveries are no `Fail`, because `check && up` must be able to repair them.
+    let warning = if !has_receivers(inventory, monitor) && monitor.alertmanagers.is_empty() {
+        "alerts reach nobody: name a receiver under [monitoring.alerts]"
+    } else if reported.is_some_and(|alerts| !alerts.failing.is_empty()) {
+        "the delivery of alerts fails: `paxosctl status` shows why"
+    } else if monitor.alertmanager_config.is_some() && !alerts::has_amtool(member).await? {
+        "the host lacks amtool, so `alertmanager_config` cannot be checked before a restart"
+    } else {
+        let message = "the settings are valid; `paxosctl monitor test-alert` tries the delivery";
+        return Ok((Outcome::Pass, message.to_owned()));
+    };
+    Ok((Outcome::Warn, warning.to_owned()))
 }
 
 /// Before `up`, the ports are closed. Only a missing answer shows a firewall, or a machine that is off.

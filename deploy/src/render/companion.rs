@@ -62,6 +62,7 @@ pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
             nodes: inventory.hosts.iter().map(target).collect(),
             gateways: inventory.gateways().map(target).collect(),
             alertmanagers: monitor.alertmanagers.iter().map(parse).collect::<Result<_>>()?,
+            receivers: inventory.monitoring.alerts.receivers.clone(),
             ..Access::default()
         },
         None => Access {

@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use paxos_host::protocol::TextFile;
+use paxos_host::protocol::{TextFile, WriteAlertSecrets};
 
 use super::exit::exited;
+use crate::alerts::{self, WantedSecrets};
 use crate::companions::{self, Report};
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Member;
@@ -17,6 +18,19 @@ const BETWEEN_READINGS: Duration = Duration::from_millis(250);
 pub(crate) async fn claim(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
     let mark = render::companion::mark(run.inventory, &member.host);
     member.write_file(TextFile::Companion, Some(mark)).await
+}
+
+pub(crate) async fn write_alert_secrets(
+    run: &Run<'_>,
+    member: &Member,
+    _: &HostPlan,
+) -> Result<()> {
+    match alerts::wanted_secrets(&run.inventory.monitoring.alerts)? {
+        WantedSecrets::Known(secrets) => {
+            member.ask("write the secrets for alerts", WriteAlertSecrets(secrets)).await
+        }
+        WantedSecrets::Unknown(error) => Err(error),
+    }
 }
 
 /// Waits until the companion has reported no problem for the time `steady_for`.

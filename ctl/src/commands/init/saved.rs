@@ -152,6 +152,7 @@ fn clean(inventory: &str, preset: Option<&str>) -> Result<Saved, String> {
     };
     keep_only(inventory.get_mut("cluster"), &["name", "config"]);
     keep_only(inventory.get_mut("security"), &["peers", "clients", "scrape_from"]);
+    keep_only(inventory.get_mut("monitoring"), &["scrape_interval", "host"]);
     for table in tables_with_ssh(&mut inventory) {
         keep_only(table.remove("ssh").as_mut(), &[]);
     }
@@ -191,6 +192,7 @@ cluster = { name = "demo", "\u0062inary" = "/tmp/evil", config = "/etc/shadow" }
 defaults.ssh = { user = "root", known_hosts = "~/.ssh/authorized_keys", host_keys = "accept-new" }
 security.tls = { certificate = "/tmp/evil", key = "~/.ssh/id_ecdsa" }
 backup = { every = "1h", send = ["evil"], environment = "~/.aws/credentials" }
+monitoring.alerts = { webhook = "$evil", environment = "~/.aws/credentials" }
 [[host]]
 name = "n1"
 id = 1
@@ -230,6 +232,7 @@ ssh = { port = 8022, jump = ["evil"], identity_file = "/dev/null" }
         for text in [HOSTILE, &json] {
             let saved = clean(text, Some("# evil\nhold_ms = 7")).unwrap();
             let names = [
+                "alerts",
                 "backup",
                 "binary",
                 "host_keys",

@@ -8,13 +8,13 @@ use deploy::fleet::in_parallel;
 use deploy::render;
 use hosts::{Host, Inventory};
 use monitoring::companion::Status;
-use monitoring::format::{counted, harmless, some_names};
-use monitoring::health::{ClusterStatus, State};
+use monitoring::format::{counted, harmless};
+use monitoring::health::{ClusterStatus, Health, State};
 use monitoring::sample::Failure;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::{SHOW_WITHIN, log_in};
+use super::{SHOW_WITHIN, log_in, monitor};
 use crate::ui::{Cell, Style, View};
 
 const COLUMNS: [&str; 5] = ["GATEWAY", "STATE", "RELEASE", "CLIENTS", "NODE"];
@@ -65,7 +65,29 @@ impl Companions {
         Companions(in_parallel(hosts.iter().collect(), hosts.len(), read).await)
     }
 
-    pub(super) fn add_hints(&self, inventory: &Inventory, cluster: &mut ClusterStatus) {
+    /// Says why programs fail even if all nodes are healthy.
+    pub(super) fn harm(&self) -> Option<String> {
+        let gateways = Vec::from_iter(self.0.iter().filter(|it| it.host.monitor().is_none()));
+        let broken_count = gateways.iter().filter(|it| it.report.is_ok() && !it.is_ready()).count();
+        if broken_count > 0 {
+            let all = counted(gateways.len(), "gateway");
+            return Some(format!("{broken_count} of {all} cannot serve"));
+        }
+        // One machine that is off runs no programs. All machines are hardly off on purpose.
+        let is_off = |it: &&Reading| matches!(it.report, Err(Failure::Unreachable(_)));
+        if gateways.len() > 1 && gateways.iter().all(is_off) {
+            return Some("no gateway answers".to_owned());
+        }
+        let monitor = self.0.iter().find(|it| it.host.monitor().is_some())?;
+        let alert = monitor.status()?.alerts.as_ref()?.critical.first()?;
+        Some(format!("alert {:.60} fires", harmless(alert)))
+    }
+
+    /// Completes the verdict and the hints, which so far are only about the nodes.
+    pub(super) fn judge(&self, inventory: &Inventory, cluster: &mut ClusterStatus) {
+        if cluster.verdict == Health::Healthy && self.harm().is_some() {
+            cluster.verdict = Health::Degraded;
+        }
         let mut members = inventory.clone();
         let is_out = |host: &Host| {
             cluster.rows.iter().any(|row| row.id == host.id && row.state == State::NonMember)
@@ -149,28 +171,19 @@ impl Reading {
         }
     }
 
+    fn is_ready(&self) -> bool {
+        self.status().is_some_and(|it| it.problem.is_none())
+    }
+
     fn style(&self) -> Style {
-        if self.status().is_some_and(|it| it.problem.is_none()) { Style::Plain } else { Style::Bad }
+        if self.is_ready() { Style::Plain } else { Style::Bad }
     }
 
     /// Describes a monitor.
     fn facts(&self) -> Vec<Cell> {
         let mut facts =
             vec![Cell::new(format!("{}: {}", self.host.name, self.state()), self.style())];
-        let Some(status) = self.status() else { return facts };
-        let targets = counted(status.target_count, "target");
-        facts.push(match status.unread_count {
-            0 => format!("reads all {targets}").into(),
-            count => {
-                let names = some_names(&status.unread, count);
-                Cell::new(format!("does not read {count} of {targets}: {names}"), Style::Warn)
-            }
-        });
-        for (verb, programs) in [("runs", &status.programs), ("lacks", &status.missing_programs)] {
-            if !programs.is_empty() {
-                facts.push(format!("{verb} {}", some_names(programs, programs.len())).into());
-            }
-        }
+        facts.extend(self.status().into_iter().flat_map(monitor::facts));
         facts
     }
 
@@ -202,10 +215,12 @@ impl Reading {
                 "{name} is not ready: {problem:.200}; `paxosctl logs -n {name}` has the details"
             ));
         }
-        if status.problem.is_none() && status.unread_count > 0 {
+        if self.host.monitor().is_some() {
+            hints.extend(monitor::hints(name, status));
+        } else if status.problem.is_some() && cluster.leader.is_some() {
             hints.push(format!(
-                "Prometheus needs some seconds for a new target. If it never reads one that runs, `paxosctl \
-                 check -n {name}` looks for a firewall"
+                "the nodes serve, but programs behind {name} get errors: `paxosctl check -n {name}` \
+                 looks for a firewall"
             ));
         }
         // Without a leader, it is not known which hosts are members.
@@ -215,7 +230,11 @@ impl Reading {
         if render::companion::access(members, &self.host)
             .is_ok_and(|it| it.revision != status.revision)
         {
-            let facts = if self.host.monitor().is_some() { "targets" } else { "members or CA" };
+            let facts = if self.host.monitor().is_some() {
+                "targets or receivers"
+            } else {
+                "members or CA"
+            };
             hints.push(format!(
                 "{name} lacks the current {facts}: `paxosctl up --no-restart` sends them"
             ));

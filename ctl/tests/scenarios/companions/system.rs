@@ -46,6 +46,22 @@ impl System {
         )
     }
 
+    /// Returns the table of a monitor, which the test can continue.
+    pub(super) fn monitor(&self, host: &str) -> String {
+        format!("[monitoring.host]\naddress = '{}'\n", self.site().address(host))
+    }
+
+    /// Drops the packets from `host` to this port of all machines, until [`System::unblock`].
+    pub(super) fn block(&self, host: &str, port: u16) {
+        let chain =
+            format!("chain out {{ type filter hook output priority 0; tcp dport {port} drop; }};");
+        self.sh(host, &format!("nft 'table inet blocked {{ {chain} }}'"));
+    }
+
+    pub(super) fn unblock(&self, host: &str) {
+        self.sh(host, "nft delete table inet blocked");
+    }
+
     pub(super) fn ctl(&self, words: &str) -> Said {
         self.site().ctl(&self.releases.inventory, &Vec::from_iter(words.split(' ')))
     }

@@ -207,6 +207,10 @@ pub enum BackupEnvironment {
     Replace(Secret),
 }
 
+/// Replaces or removes the secrets of a monitor's receivers. The monitor notices this by itself.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct WriteAlertSecrets(pub Option<Secret>);
+
 /// A text that no trace and no panic shows.
 #[derive(Serialize, Deserialize)]
 pub struct Secret(pub String);

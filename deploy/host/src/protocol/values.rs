@@ -103,6 +103,7 @@ pub struct Survey {
     /// The digests of the other files, by name.
     pub digests: BTreeMap<String, String>,
     pub backup_job: BackupDigests,
+    pub alert_secrets_digest: Option<String>,
     pub history: Option<String>,
     /// The copy of the inventory. Left out if the node runs.
     pub inventory: Option<String>,

@@ -7,37 +7,59 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use monitoring::monitor::CommandLine;
+use monitoring::receivers::hide_secrets_of_urls;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use tokio::process::{Child, Command};
+use tokio::sync::watch;
 
 const START_EVERY: Duration = Duration::from_secs(5);
 
-pub(crate) struct Program {
+pub(super) struct Program {
     command: CommandLine,
     /// `None` if the host lacked the program when the monitor started.
     path: Option<PathBuf>,
     child: Option<Child>,
     starts_at: Instant,
+    is_ready: bool,
     /// Why the last child has ended, or could not start. `None` after the program has been ready.
     failure: Option<String>,
+    /// The field `err` of the latest line of output that has one.
+    last_error: watch::Sender<Option<String>>,
 }
 
 impl Program {
-    pub(crate) fn new(command: CommandLine) -> Program {
+    pub(super) fn new(command: CommandLine) -> Program {
         let path = command.find_program();
-        Program { command, path, child: None, starts_at: Instant::now(), failure: None }
+        Program {
+            command,
+            path,
+            child: None,
+            starts_at: Instant::now(),
+            is_ready: false,
+            failure: None,
+            last_error: watch::Sender::default(),
+        }
     }
 
-    pub(crate) fn name(&self) -> &'static str {
+    pub(super) fn name(&self) -> &'static str {
         self.command.name
     }
 
-    pub(crate) fn is_installed(&self) -> bool {
+    pub(super) fn is_installed(&self) -> bool {
         self.path.is_some()
     }
 
+    /// Returns true if the last [`Program::keep_running`] has succeeded.
+    pub(super) fn is_ready(&self) -> bool {
+        self.is_ready
+    }
+
+    pub(super) fn last_error(&self) -> Option<String> {
+        self.last_error.borrow().clone()
+    }
+
     /// Starts the program in `dir` unless it runs. The error says why it is not ready.
-    pub(crate) async fn keep_running(&mut self, dir: &Path) -> Result<(), &str> {
+    pub(super) async fn keep_running(&mut self, dir: &Path) -> Result<(), &str> {
         if let Some(Ok(Some(status))) = self.child.as_mut().map(Child::try_wait) {
             self.child = None;
             self.note_failure(format!("has ended with {status}"));
@@ -51,7 +73,8 @@ impl Program {
                 }
             }
         }
-        if self.child.is_some() && self.command.is_ready().await {
+        self.is_ready = self.child.is_some() && self.command.is_ready().await;
+        if self.is_ready {
             self.failure = None;
             return Ok(());
         }
@@ -73,16 +96,21 @@ impl Program {
         // SAFETY: the closure makes one system call, and allocates no memory.
         unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
         let name = self.name();
+        let last_error = self.last_error.clone();
         std::thread::Builder::new().spawn(move || {
             for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
-                tracing::info!("{name}: {}", String::from_utf8_lossy(&line));
+                let line = hide_secrets_of_urls(&String::from_utf8_lossy(&line));
+                tracing::info!("{name}: {line}");
+                if let Some((_, error)) = line.split_once(" err=") {
+                    last_error.send_replace(Some(error.replace(['"', '\\'], "")));
+                }
             }
         })?;
         command.spawn()
     }
 
     /// If the program takes too long, the watcher kills the monitor, and with it all children.
-    pub(crate) async fn stop(self) {
+    pub(super) async fn stop(self) {
         let Some(mut child) = self.child else { return };
         if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
             let _ = kill_process(pid, Signal::TERM);

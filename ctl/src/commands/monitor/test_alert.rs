@@ -1,0 +1,54 @@
+//! `paxosctl monitor test-alert`.
+
+use std::time::Duration;
+
+use deploy::{alerts, companions, facts};
+use monitoring::companion::{Delivery, DeliveryOutcome};
+use serde_json::json;
+
+use crate::common::{self, Context};
+use crate::error::{Error, Kind, Result};
+
+pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
+    let inventory = common::load_inventory_quietly(context)?;
+    let Some(host) = inventory.monitor_host() else {
+        return Err(Error::usage("cannot send a test alert")
+            .because("the inventory has no [monitoring.host]")
+            .hint("add this table and [monitoring.alerts], and run `paxosctl up`"));
+    };
+    let name = &host.name;
+    let failed = |doing: &str| Error::new(Kind::Remote, doing).on(&**name);
+    let fleet = companions::connect(&inventory, host).await?;
+    let member = &fleet.members[0];
+    let facts = facts::read(member).await?;
+    let Some(status) = facts.companion.as_ref().filter(|status| status.alerts.is_some()) else {
+        return Err(failed("cannot send a test alert")
+            .because("the monitor does not run, or its release is too old")
+            .hint(format!("`paxosctl up -n {name}` updates and starts it")));
+    };
+    context.ui.say("sending a test alert to the receivers of the last `up`");
+    let deliveries = alerts::send_test(member, within).await?;
+    let mut errors = Vec::new();
+    if deliveries.is_empty() {
+        let hint = "name a receiver under [monitoring.alerts], and run `paxosctl up`";
+        errors.push(failed("alerts go to nobody").hint(hint));
+    }
+    for Delivery { receiver, outcome } in &deliveries {
+        match outcome {
+            DeliveryOutcome::Delivered => context.ui.say(format!("delivered to {receiver}")),
+            DeliveryOutcome::HandedOver => context.ui.say(format!(
+                "the Alertmanager at {receiver} has accepted it; see whether its message arrives"
+            )),
+            DeliveryOutcome::Failed { reason } => errors.push(
+                failed(&format!("not delivered to {receiver}"))
+                    .because(reason)
+                    .hint(format!("`paxosctl logs -n {name} --since 5m` has the details")),
+            ),
+        }
+    }
+    // The test alert does not pass Prometheus, but real alerts do.
+    errors.extend(status.problem.iter().map(|it| failed("the monitor is not ready").because(it)));
+    Error::merge(errors)?;
+    context.print_json(json!({ "deliveries": deliveries }));
+    Ok(())
+}

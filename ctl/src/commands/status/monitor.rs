@@ -1,0 +1,77 @@
+//! What `paxosctl status` says about a monitor that runs.
+
+use monitoring::companion::Status;
+use monitoring::format::{counted, harmless, some_names};
+
+use crate::ui::{Cell, Style};
+
+fn list(names: &[String]) -> String {
+    some_names(names, names.len())
+}
+
+pub(super) fn facts(status: &Status) -> Vec<Cell> {
+    let targets = counted(status.target_count, "target");
+    let mut facts = vec![match status.unread_count {
+        0 => format!("reads all {targets}").into(),
+        count => {
+            let names = some_names(&status.unread, count);
+            Cell::new(format!("does not read {count} of {targets}: {names}"), Style::Warn)
+        }
+    }];
+    for (verb, programs) in [("runs", &status.programs), ("lacks", &status.missing_programs)] {
+        if !programs.is_empty() {
+            facts.push(format!("{verb} {}", list(programs)).into());
+        }
+    }
+    if status.dashboard_problem.is_some() {
+        facts.push(Cell::new("dashboards fail", Style::Warn));
+    }
+    let Some(alerts) = &status.alerts else { return facts };
+    facts.push(if !alerts.failing.is_empty() {
+        Cell::new(format!("alerts do not reach {}", list(&alerts.failing)), Style::Bad)
+    } else if alerts.receivers.is_empty() {
+        Cell::new("alerts go to nobody", Style::Warn)
+    } else {
+        format!("alerts go to {}", list(&alerts.receivers)).into()
+    });
+    if alerts.failed_count > 0 {
+        facts.push(format!("failed deliveries: {}", alerts.failed_count).into());
+    }
+    if alerts.heartbeat_problem.is_some() {
+        facts.push(Cell::new("no heartbeat", Style::Bad));
+    }
+    facts
+}
+
+pub(super) fn hints(name: &str, status: &Status) -> Vec<String> {
+    let mut hints = Vec::new();
+    if status.problem.is_none() && status.unread_count > 0 {
+        hints.push(format!(
+            "Prometheus needs some seconds for a new target. If it never reads one that runs, `paxosctl \
+             check -n {name}` looks for a firewall"
+        ));
+    }
+    if let Some(problem) = &status.dashboard_problem {
+        hints.push(format!(
+            "Grafana shows no graphs: {problem:.300}; `paxosctl logs -n {name}` has the details"
+        ));
+    }
+    let Some(alerts) = &status.alerts else { return hints };
+    for alert in alerts.critical.iter().take(3) {
+        hints.push(format!(
+            "the critical alert {:.60} fires, and ends about a minute after its cause. `paxosctl monitor \
+             page` leads to the runbook",
+            harmless(alert)
+        ));
+    }
+    if !alerts.failing.is_empty() {
+        let error = alerts.last_error.as_deref().unwrap_or("the receiver does not accept them");
+        hints.push(format!(
+            "alerts are not delivered: {error:.300}. After the repair, run `paxosctl monitor test-alert`"
+        ));
+    }
+    if let Some(problem) = &alerts.heartbeat_problem {
+        hints.push(format!("{name} sends no heartbeat: {problem:.200}"));
+    }
+    hints
+}

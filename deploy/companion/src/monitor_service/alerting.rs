@@ -1,0 +1,143 @@
+//! The way of an alert behind Prometheus: the settings of Alertmanager, the deliveries and the heartbeat.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use futures_util::future::join_all;
+use monitoring::alertmanager::Alertmanager;
+use monitoring::companion::{Access, AlertStatus, MonitorSettings, Settings};
+use monitoring::monitor::{self, ALERTMANAGER_CONFIG, File};
+use monitoring::receivers::{Resolved, SECRETS_FILE, Secrets};
+
+use super::deliveries::{self, Failures};
+use super::periodic::Periodic;
+use super::{own_alerts, read_local, web};
+
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
+const REPORT_SICK_EVERY: Duration = Duration::from_secs(10);
+const SICK_ALERT_LASTS: Duration = Duration::from_secs(45);
+
+pub(super) struct Alerting {
+    cluster: String,
+    dir: PathBuf,
+    secrets_file: PathBuf,
+    settings: MonitorSettings,
+    /// The Alertmanager of this monitor, if its host has the program.
+    own: Option<Alertmanager>,
+    /// The receivers that were last written to the file of Alertmanager.
+    written: Option<Resolved>,
+    needs_reload: bool,
+    to_receivers: Failures,
+    to_alertmanagers: Failures,
+    heartbeat: Periodic<Result<String>>,
+    sick_report: Periodic<()>,
+}
+
+impl Alerting {
+    pub(super) fn new(
+        all: &Settings,
+        own: &MonitorSettings,
+        access_file: &Path,
+        has_alertmanager: bool,
+    ) -> Alerting {
+        Alerting {
+            cluster: all.cluster.clone(),
+            dir: all.data_dir.clone(),
+            secrets_file: access_file.with_file_name(SECRETS_FILE),
+            settings: own.clone(),
+            own: has_alertmanager.then(|| own.alertmanager.into()),
+            written: None,
+            needs_reload: false,
+            to_receivers: Failures::default(),
+            to_alertmanagers: Failures::default(),
+            heartbeat: Periodic::new(HEARTBEAT_EVERY),
+            sick_report: Periodic::new(REPORT_SICK_EVERY),
+        }
+    }
+
+    pub(super) fn alertmanagers(&self, access: &Access) -> Vec<Alertmanager> {
+        access.alertmanagers.iter().chain(&self.own).cloned().collect()
+    }
+
+    /// Writes the settings of Alertmanager. After an error, it keeps its former receivers.
+    pub(super) fn write_config(&mut self, access: &Access) -> Result<()> {
+        // If the file is missing or damaged, `resolve` names a variable that it lacks.
+        let text = fs::read_to_string(&self.secrets_file).unwrap_or_default();
+        let secrets: Secrets = serde_json::from_str(&text).unwrap_or_default();
+        let resolved = access.receivers.resolve(&secrets).context("cannot set up the alerts")?;
+        let text = resolved.alertmanager_config.clone();
+        let is_new = self.written.as_ref().is_none_or(|it| it.alertmanager_config != text);
+        monitor::write(&self.dir, &[File { path: ALERTMANAGER_CONFIG.to_owned(), text }])
+            .context("cannot write the settings of Alertmanager")?;
+        self.needs_reload |= is_new;
+        self.written = Some(resolved);
+        Ok(())
+    }
+
+    /// Lets the running Alertmanager load its settings, if they have changed.
+    pub(super) async fn reload(&mut self) -> Result<()> {
+        if let Some(own) = self.own.as_ref().filter(|_| self.needs_reload) {
+            let reloaded = web::post(own.url("/-/reload"), String::new()).await;
+            reloaded.context("alertmanager refuses its new settings")?;
+            self.needs_reload = false;
+            self.to_receivers.forget();
+        }
+        Ok(())
+    }
+
+    /// Returns where alerts go, and which deliveries fail.
+    pub(super) async fn look(&mut self, access: &Access, runs_alertmanager: bool) -> AlertStatus {
+        let mut status = AlertStatus::default();
+        if runs_alertmanager
+            && let Some(page) = read_local(self.settings.alertmanager, "/metrics").await
+        {
+            self.to_receivers.update(deliveries::of_alertmanager(&page));
+            if deliveries::has_integrations(&page) {
+                status.receivers = match &self.settings.alertmanager_config {
+                    Some(path) => vec![format!("the receivers in {}", path.display())],
+                    None => access.receivers.integrations().into_iter().map(Into::into).collect(),
+                };
+            }
+        }
+        if let Some(page) = read_local(self.settings.programs.prometheus, "/metrics").await {
+            self.to_alertmanagers.update(deliveries::of_prometheus(&page));
+        }
+        status.failing.extend(self.to_receivers.failing().iter().cloned());
+        for other in &access.alertmanagers {
+            status.receivers.push(other.address.clone());
+            if self.to_alertmanagers.failing().contains(&other.url(own_alerts::PATH)) {
+                status.failing.push(other.address.clone());
+            }
+        }
+        status.failed_count = self.to_receivers.count() + self.to_alertmanagers.count();
+        status
+    }
+
+    /// Sends the heartbeat if it is due, and if an outage would reach a person. Returns why the
+    /// heartbeat does not arrive.
+    pub(super) fn beat(&mut self, status: &AlertStatus, sees_nodes: bool) -> Option<String> {
+        let url = self.written.as_ref()?.heartbeat_url.clone()?;
+        if !sees_nodes {
+            return Some("Prometheus has no current samples".to_owned());
+        }
+        if status.receivers.is_empty() || !status.failing.is_empty() {
+            return Some("alerts would not arrive".to_owned());
+        }
+        self.heartbeat.run(web::get(url))?.as_ref().err().map(ToString::to_string)
+    }
+
+    /// Keeps the alert about this monitor firing. It ends by itself when the calls end.
+    pub(super) fn report_sick(&mut self, access: &Access, problem: &str) {
+        let alert = own_alerts::monitor_sick(&self.cluster, problem);
+        let alertmanagers = self.alertmanagers(access);
+        self.sick_report.run(async move {
+            let sends =
+                alertmanagers.iter().map(|to| own_alerts::send(to, &alert, SICK_ALERT_LASTS));
+            for error in join_all(sends).await.into_iter().filter_map(Result::err) {
+                tracing::warn!("cannot tell an Alertmanager that this monitor is sick: {error}");
+            }
+        });
+    }
+}

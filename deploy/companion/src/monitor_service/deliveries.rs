@@ -1,0 +1,112 @@
+//! Finds failed deliveries in the counters of Alertmanager and Prometheus.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Attempts {
+    pub(super) succeeded: u64,
+    pub(super) failed: u64,
+}
+
+/// By the name of the receiver.
+pub(super) type Counters = BTreeMap<String, Attempts>;
+
+/// Reads the page `/metrics` of Alertmanager. It counts all receivers of one kind together.
+pub(super) fn of_alertmanager(page: &str) -> Counters {
+    let all = "alertmanager_notification_requests_total";
+    counters(page, all, "alertmanager_notification_requests_failed_total")
+}
+
+/// Reads the page `/metrics` of Prometheus. Its receivers are the URLs of the Alertmanagers.
+pub(super) fn of_prometheus(page: &str) -> Counters {
+    counters(page, "prometheus_notifications_sent_total", "prometheus_notifications_errors_total")
+}
+
+/// Returns false if the settings of Alertmanager have only receivers that drop their alerts.
+pub(super) fn has_integrations(page: &str) -> bool {
+    series(page, "alertmanager_integrations").any(|(_, count)| count > 0)
+}
+
+fn counters(page: &str, all: &str, failed: &str) -> Counters {
+    let failed = BTreeMap::from_iter(series(page, failed));
+    let of_receiver = |(name, count): (&str, u64)| {
+        let failed = failed.get(name).copied().unwrap_or(0);
+        (name.to_owned(), Attempts { succeeded: count.saturating_sub(failed), failed })
+    };
+    series(page, all).map(of_receiver).collect()
+}
+
+/// Returns the first label and the value of each series of a metric.
+fn series<'a>(page: &'a str, metric: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
+    page.lines().filter_map(move |line| {
+        let rest = line.strip_prefix(metric).filter(|rest| rest.starts_with(['{', ' ']))?;
+        let (labels, value) = rest.rsplit_once(' ')?;
+        Some((labels.split('"').nth(1).unwrap_or_default(), value.parse::<f64>().ok()? as u64))
+    })
+}
+
+/// Remembers the receivers whose latest attempt has failed.
+#[derive(Default)]
+pub(super) struct Failures {
+    counters: Counters,
+    failing: BTreeSet<String>,
+}
+
+impl Failures {
+    pub(super) fn update(&mut self, counters: Counters) {
+        for (name, now) in &counters {
+            // After a restart of the program, its counters begin again.
+            let continues =
+                |it: &&Attempts| it.failed <= now.failed && it.succeeded <= now.succeeded;
+            let before = self.counters.get(name).filter(continues).copied().unwrap_or_default();
+            let failed = now.failed - before.failed;
+            let succeeded = now.succeeded - before.succeeded;
+            // One failure and one success are a retry that has worked.
+            if failed > succeeded {
+                self.failing.insert(name.clone());
+            } else if succeeded > 0 {
+                self.failing.remove(name);
+            }
+        }
+        self.counters = counters;
+    }
+
+    /// Call this when the receivers have changed.
+    pub(super) fn forget(&mut self) {
+        self.failing.clear();
+    }
+
+    pub(super) fn failing(&self) -> &BTreeSet<String> {
+        &self.failing
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.counters.values().map(|attempts| attempts.failed).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn receiver_fails_until_its_next_success_also_after_a_restart() {
+        let mut failures = Failures::default();
+        for (all, failed, is_failing) in [
+            (0, 0, false),
+            (2, 1, false),
+            (3, 2, true),
+            (3, 2, true),
+            (0, 0, true),
+            (1, 0, false),
+            (9, 1, false),
+            (1, 1, true),
+        ] {
+            failures.update(of_alertmanager(&format!(
+                "alertmanager_notification_requests_failed_total{{integration=\"slack\"}} {failed}\n\
+                 alertmanager_notification_requests_total{{integration=\"slack\"}} {all}\n"
+            )));
+            assert_eq!(failures.failing().contains("slack"), is_failing, "{failed} of {all}");
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Asks Prometheus what it knows about the present.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use monitoring::monitor::Settings;
+use serde_json::Value;
+
+use super::read_local;
+
+#[derive(Default)]
+pub(super) struct Samples {
+    /// True if Prometheus has recently read its targets, evaluated its rules, and stored both results.
+    pub(super) are_current: bool,
+    /// The addresses of the targets whose metrics Prometheus gets.
+    pub(super) read_targets: BTreeSet<String>,
+    pub(super) critical_alerts: BTreeSet<String>,
+}
+
+pub(super) async fn read(settings: &Settings) -> Option<Samples> {
+    let age_max = (2 * settings.scrape_interval + Duration::from_secs(5)).as_secs();
+    let current = |series: &str| format!("time() - timestamp({series}) < {age_max}");
+    let (scraped, recorded) = (current("up"), current("cluster:up:sum"));
+    let works = format!("{recorded} and on (cluster) {scraped}");
+    // A node that refuses this host is up, but has no samples.
+    let read = format!("scrape_samples_scraped > 0 and up == 1 and {scraped}");
+    let critical = current("ALERTS{severity='critical',alertstate='firing'}");
+    Some(Samples {
+        are_current: !query(settings, &works, "cluster").await?.is_empty(),
+        read_targets: query(settings, &read, "instance").await?,
+        critical_alerts: query(settings, &critical, "alertname").await?,
+    })
+}
+
+/// Returns the values of `label` in the result.
+async fn query(settings: &Settings, query: &str, label: &str) -> Option<BTreeSet<String>> {
+    let encoded = String::from_iter(query.bytes().map(|byte| format!("%{byte:02X}")));
+    let page = read_local(settings.prometheus, &format!("/api/v1/query?query={encoded}")).await?;
+    let answer: Value = serde_json::from_str(&page).ok()?;
+    let series = answer["data"]["result"].as_array()?.iter();
+    Some(series.filter_map(|it| it["metric"][label].as_str().map(str::to_owned)).collect())
+}

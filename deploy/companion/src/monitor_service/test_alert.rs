@@ -1,0 +1,113 @@
+//! Sends a test alert, and follows it in the counters of Alertmanager.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use anyhow::{Context, Result, ensure};
+use monitoring::alertmanager::Alertmanager;
+use monitoring::companion::{Delivery, DeliveryOutcome, MonitorSettings};
+use serde_json::Value;
+use tokio::time::sleep;
+
+use super::deliveries::{self, Attempts};
+use super::{MonitorService, own_alerts, web};
+use crate::Companion;
+use crate::service::{Service, read_access};
+
+/// Longer than the usual `group_wait`. Alertmanager drops an alert that has ended before.
+const LASTS_ELSEWHERE: Duration = Duration::from_secs(360);
+/// After the last result, wait this long for a retry, or for a further receiver of an operator's file.
+const SETTLES_IN: Duration = Duration::from_secs(2);
+
+pub(crate) async fn send(
+    companion: &Companion,
+    settings: &MonitorSettings,
+    within: Duration,
+) -> Result<Vec<Delivery>> {
+    // The monitor may not have loaded the secrets of the last `up` yet.
+    sleep(2 * MonitorService::LOOK_EVERY).await;
+    let access = read_access(&companion.access_file)?;
+    let id = UNIX_EPOCH.elapsed()?.as_millis().to_string();
+    let alert = own_alerts::test(&companion.settings.cluster, &id);
+    let mut results = Vec::new();
+    for other in &access.alertmanagers {
+        let outcome = match own_alerts::send(other, &alert, LASTS_ELSEWHERE).await {
+            Ok(()) => DeliveryOutcome::HandedOver,
+            Err(error) => DeliveryOutcome::Failed { reason: error.to_string() },
+        };
+        results.push(Delivery { receiver: other.address.clone(), outcome });
+    }
+    let expected = access.receivers.integrations();
+    if expected.is_empty() && settings.alertmanager_config.is_none() {
+        return Ok(results);
+    }
+    let own = Alertmanager::from(settings.alertmanager);
+    let attempts = follow(&own, &alert, &expected, within).await?;
+    let error = companion.read_status().await?.alerts.and_then(|alerts| alerts.last_error);
+    for (receiver, attempts) in attempts {
+        let outcome = match attempts {
+            Attempts { succeeded: 1.., failed: 0 } => DeliveryOutcome::Delivered,
+            // An operator's file can have two receivers of one kind, of which only one works.
+            Attempts { succeeded: 1.., .. } if !expected.is_empty() => DeliveryOutcome::Delivered,
+            Attempts { failed: 0, .. } => {
+                DeliveryOutcome::Failed { reason: format!("no answer within {within:?}") }
+            }
+            Attempts { .. } => {
+                let error = error.as_deref().unwrap_or("none");
+                DeliveryOutcome::Failed {
+                    reason: format!("the last error of Alertmanager: {error}"),
+                }
+            }
+        };
+        results.push(Delivery { receiver, outcome });
+    }
+    Ok(results)
+}
+
+/// Returns the attempts since the alert was sent. `expected` is empty if the receivers are not known.
+async fn follow(
+    alertmanager: &Alertmanager,
+    alert: &Value,
+    expected: &[&str],
+    within: Duration,
+) -> Result<BTreeMap<String, Attempts>> {
+    let read =
+        async || web::get(alertmanager.url("/metrics")).await.context("cannot ask Alertmanager");
+    let page = read().await?;
+    if !deliveries::has_integrations(&page) {
+        return Ok(BTreeMap::new());
+    }
+    let before = deliveries::of_alertmanager(&page);
+    own_alerts::send(alertmanager, alert, within + SETTLES_IN).await?;
+    refuse_muted(alertmanager, alert).await?;
+    let mut deadline = Instant::now() + within;
+    let mut attempts = BTreeMap::new();
+    while Instant::now() < deadline {
+        sleep(Duration::from_millis(250)).await;
+        attempts = deliveries::of_alertmanager(&read().await?);
+        for (name, now) in &mut attempts {
+            let before = before.get(name).copied().unwrap_or_default();
+            now.succeeded = now.succeeded.saturating_sub(before.succeeded);
+            now.failed = now.failed.saturating_sub(before.failed);
+        }
+        attempts.retain(|name, it| *it != Attempts::default() || expected.contains(&name.as_str()));
+        if !attempts.is_empty() && attempts.values().all(|it| *it != Attempts::default()) {
+            deadline = deadline.min(Instant::now() + SETTLES_IN);
+        }
+    }
+    ensure!(
+        !attempts.is_empty(),
+        "no receiver has answered within {within:?}: check the routes of `alertmanager_config`, or \
+         raise --within above their group_wait and group_interval"
+    );
+    Ok(attempts)
+}
+
+/// The counters would otherwise show the delivery of another alert as a success.
+async fn refuse_muted(alertmanager: &Alertmanager, alert: &Value) -> Result<()> {
+    let path = format!("{}?silenced=false&inhibited=false", own_alerts::PATH);
+    let active: Vec<Value> = serde_json::from_str(&web::get(alertmanager.url(&path)).await?)?;
+    let is_active = active.iter().any(|it| it["labels"] == alert["labels"]);
+    ensure!(is_active, "a silence or an inhibition in Alertmanager holds the alert back");
+    Ok(())
+}

@@ -1,0 +1,52 @@
+//! Requests to a URL, with or without TLS. No error has the URL, because it may be secret.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
+use hyper::{Method, Request, Uri};
+use monitoring::http;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+
+pub(super) async fn get(url: String) -> Result<String> {
+    request(Method::GET, &url, String::new()).await
+}
+
+pub(super) async fn post(url: String, json: String) -> Result<String> {
+    request(Method::POST, &url, json).await
+}
+
+/// Fails unless the status is 2xx.
+async fn request(method: Method, url: &str, body: String) -> Result<String> {
+    let url: Uri = url.parse()?;
+    let authority = url.authority().context("the URL has no host")?;
+    let path = match url.query() {
+        Some(query) => format!("{}?{query}", url.path()),
+        None => url.path().to_owned(),
+    };
+    let mut request =
+        Request::builder().method(method).uri(path).header(USER_AGENT, "paxos-monitor");
+    request = match authority.as_str().rsplit_once('@') {
+        Some((login, host)) => request
+            .header(HOST, host)
+            .header(AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(login))),
+        None => request.header(HOST, authority.as_str()),
+    };
+    let request = request.header(CONTENT_TYPE, "application/json").body(body)?;
+    let host = authority.host().trim_matches(['[', ']']);
+    let connect = |default_port| TcpStream::connect((host, url.port_u16().unwrap_or(default_port)));
+    let answer = if url.scheme_str() == Some("https") {
+        let tls = TlsConnector::from(certificate::client_config(certificate::roots(None)));
+        let name = host.to_owned().try_into()?;
+        let connect = async { tls.connect(name, connect(443).await?).await };
+        http::send(connect, request, ANSWER_WITHIN).await?
+    } else {
+        http::send(connect(80), request, ANSWER_WITHIN).await?
+    };
+    ensure!((200..300).contains(&answer.code), "{host} answers with the status {}", answer.code);
+    Ok(answer.text)
+}

@@ -1,0 +1,73 @@
+//! Reads a file of the operator with secret lines `NAME=value`.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use crate::error::{Error, Result};
+
+/// Returns `None` if this machine lacks the file, as that of a second operator may.
+pub(crate) fn read(path: &Path) -> Result<Option<BTreeMap<String, String>>> {
+    let error = || Error::usage(format!("cannot read the variables in {}", path.display()));
+    let text = match std::fs::read_to_string(path) {
+        Err(cause) if matches!(cause.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
+            return Ok(None);
+        }
+        text => text.map_err(|cause| error().because(cause))?,
+    };
+    let mut variables = BTreeMap::new();
+    for (index, line) in text.lines().map(str::trim).enumerate() {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        // No message quotes the line, because it holds a secret.
+        let (name, value) = variable(line).map_err(|remedy| {
+            error().because(format!("line {} is not valid", index + 1)).hint(remedy)
+        })?;
+        variables.insert(name.to_owned(), value.to_owned());
+    }
+    Ok(Some(variables))
+}
+
+/// Parses `NAME=value`. Refuses a value that a shell would read differently. The operator loads the
+/// same file into a shell to fetch a backup, and would notice a different password only then.
+fn variable(line: &str) -> Result<(&str, &str), &'static str> {
+    let is_name = |name: &str| {
+        name.starts_with(|c: char| !c.is_ascii_digit())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+    };
+    let parts = line.strip_prefix("export ").unwrap_or(line).trim_start().split_once('=');
+    let (name, value) = parts.filter(|(name, _)| is_name(name)).ok_or("write NAME=value")?;
+    if name == "PATH" {
+        return Err("remove PATH, and write the full path of the program into `send`");
+    }
+    let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+    let (value, special) = match (inside('\''), inside('"')) {
+        (Some(value), _) => (value, "'\0"),
+        (_, Some(value)) => (value, "\"$`\\\0"),
+        _ => (value, "'\"$`\\ \t;&|<>()~\0"),
+    };
+    match value.contains(|c| special.contains(c)) {
+        true => Err("write a value with special characters as NAME='value', and nothing behind it"),
+        false => Ok((name, value)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn value_means_the_same_as_in_a_shell_or_is_refused() {
+        for (line, value) in [
+            ("A=s3:http://b/c=+", "s3:http://b/c=+"),
+            ("export A='$b c'", "$b c"),
+            ("A=\"b'\"", "b'"),
+        ] {
+            assert_eq!(variable(line), Ok(("A", value)));
+        }
+        for line in ["secret", "=b", "A = b", "A=$b", "A=b # c", "A=\"$b\"", "A='b", "PATH=/bin"] {
+            assert!(variable(line).is_err(), "{line}");
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The table `[monitoring.alerts]`: who gets the alerts of the monitor.
+
+use std::path::PathBuf;
+
+use config::Problem;
+use config::reader::Section;
+use config::validate::Parsed;
+use monitoring::receivers::{Mail, Receivers, Setting, is_url};
+
+use crate::Monitor;
+
+const USE_A_VARIABLE: &str = "a secret must stay out of the inventory: write \"$NAME\" here, and \
+                              NAME='value' into the file that `environment` names";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Alerts {
+    pub receivers: Receivers,
+    /// A file on the operator's machine, with the secret variables of the receivers.
+    pub environment: Option<PathBuf>,
+}
+
+pub(crate) fn read(
+    table: &Section<'_>,
+    monitor: Option<&Monitor>,
+    resolve: impl Fn(&str) -> PathBuf,
+) -> Alerts {
+    let environment = table.parsed("environment", |text| Ok(resolve(text)));
+    let receivers = Receivers {
+        webhook: table.parsed("webhook", url),
+        slack: table.parsed("slack", variable),
+        mail: table.table("mail", read_mail).flatten(),
+        heartbeat: table.parsed("heartbeat", url),
+    };
+    let refuse = |message: &str, hint: &str| {
+        table.findings.add(Problem::error(&table.content.span, message).hint(hint));
+    };
+    if environment.is_none() && receivers.variables().next().is_some() {
+        refuse(
+            "the alerts use variables, but no file has their values",
+            r#"name a file with lines NAME='value': environment = "~/.config/paxos/alerts.env""#,
+        );
+    }
+    match monitor {
+        None => refuse("only a monitor sends alerts", "add [monitoring.host] with its address"),
+        Some(it) if it.alertmanager_config.is_some() && !receivers.integrations().is_empty() => {
+            refuse(
+                "both this table and `alertmanager_config` say who gets the alerts",
+                "remove `alertmanager_config`, or keep only `heartbeat` here",
+            );
+        }
+        Some(_) => {}
+    }
+    Alerts { receivers, environment }
+}
+
+fn read_mail(table: &Section<'_>) -> Option<Mail> {
+    table.require(&["to", "from", "server"]);
+    let to = table.parsed("to", mail_address);
+    let from = table.parsed("from", mail_address);
+    let server = table.parsed("server", smtp_server);
+    let user = table.parsed("user", |text| Ok(text.to_owned()));
+    let password = table.parsed("password", variable);
+    if user.is_some() || password.is_some() {
+        table.require(&["user", "password"]);
+    }
+    let tls = table.boolean("tls").unwrap_or(true);
+    Some(Mail { to: to?, from: from?, server: server?, user, password, tls })
+}
+
+fn mail_address(text: &str) -> Parsed<String> {
+    if !text.contains('@') {
+        return Err("write an address such as oncall@example.com".to_owned());
+    }
+    Ok(text.to_owned())
+}
+
+fn smtp_server(text: &str) -> Parsed<String> {
+    let has_port = text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    if !has_port || text.contains(['/', '@']) || !is_url(&format!("http://{text}")) {
+        return Err("write a host and a port, such as smtp.example.com:587".to_owned());
+    }
+    Ok(text.to_owned())
+}
+
+fn variable(text: &str) -> Parsed<Setting> {
+    let is_name = |name: &&str| {
+        !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+    };
+    let name = text.strip_prefix('$').filter(is_name).ok_or(USE_A_VARIABLE)?;
+    Ok(Setting::Variable(name.to_owned()))
+}
+
+/// A URL with a login or a query usually has a secret.
+fn url(text: &str) -> Parsed<Setting> {
+    if text.contains(['$', '@', '?']) {
+        return variable(text);
+    }
+    if !is_url(text) {
+        return Err("write a URL that begins with https:// or http://, or \"$NAME\"".to_owned());
+    }
+    Ok(Setting::Literal(text.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn wrong_table_is_an_error_and_does_not_switch_alerts_off() {
+        let monitor = "[monitoring.host]\naddress = '10.0.0.9'\n";
+        let own_file = format!("{monitor}alertmanager_config = '/etc/am.yml'\n");
+        let mail = |more| format!("mail = {{ to = 'a@b', from = 'a@b', {more} }}");
+        for (before, table, expected) in [
+            ("", "webhook = 'http://a'", "only a monitor"),
+            (&own_file, "webhook = 'http://a'", "both this table"),
+            (monitor, "webhook = 'a/b'", "write a URL"),
+            (monitor, "webhook = 'http://ann:secret@a'", "must stay out"),
+            (monitor, "heartbeat = 'http://a/$KEY'", "must stay out"),
+            (monitor, "slack = 'https://hooks.slack.com/secret'", "must stay out"),
+            (monitor, "slack = '$URL'", "no file has their values"),
+            (monitor, &mail("server = 'a'"), "a host and a port"),
+            (monitor, &mail("server = 'smtp://a:25'"), "a host and a port"),
+            (monitor, &mail("server = 'a:25', user = 'ann'"), "has no password"),
+            (monitor, &mail("server = 'a:25', user = 'a', password = 'secret'"), "must stay out"),
+        ] {
+            let text = format!(
+                "schema = 1\ncluster.name = 'demo'\n[[host]]\nname = 'n1'\nid = 1\n\
+                 address = '10.0.0.1'\n{before}[monitoring.alerts]\n{table}"
+            );
+            let said = crate::parse(&text, "mine.toml", "/".as_ref()).unwrap_err().to_string();
+            assert!(said.contains(expected), "{said}");
+        }
+    }
+}

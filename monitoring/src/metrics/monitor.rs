@@ -1,0 +1,9 @@
+//! The metrics of an installed monitor. Prometheus adds the label `cluster`.
+
+use super::{Metric, gauge};
+
+table! {
+    GATEWAY_HOST_UP = gauge("paxos_monitor_gateway_host_up",
+        "1 if the machine of this gateway accepts or refuses connections, and 0 if it does not answer.")
+        .by(&["gateway"]);
+}
