@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::alertmanager::Alertmanager;
 use crate::format::parse_harmless;
+use crate::grafana;
 use crate::monitor::{self, CommandLine, ScrapeTarget};
 
 /// The settings file. A companion reads it only at its start, so a change needs a trial.
@@ -50,7 +51,7 @@ impl MonitorSettings {
         let config = self.alertmanager_config.as_deref();
         [
             monitor::prometheus_command(dir, &self.programs),
-            monitor::grafana_command(dir, &self.programs),
+            grafana::command(dir, &self.programs),
             monitor::alertmanager_command(dir, self.alertmanager, config),
         ]
     }

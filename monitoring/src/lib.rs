@@ -8,6 +8,7 @@
 //! - [`health`]: judges the cluster. [`membership`]: compares the members with the inventory.
 //! - [`overview`]: the cluster for the page in the browser. [`timeline`], [`graphs`]: the last hour.
 //! - [`monitor`]: runs Prometheus and Grafana on the operator's machine. [`alertmanager`]: where alerts go.
+//! - [`grafana`]: Grafana's files and command line, and a check that its dashboards work.
 //! - [`trace`]: the trace output of our programs. [`date`], [`format`](mod@format): format values.
 
 pub mod alertmanager;
@@ -18,6 +19,7 @@ pub mod crash;
 pub mod date;
 pub mod exposition;
 pub mod format;
+pub mod grafana;
 pub mod graphs;
 pub mod health;
 pub mod http;

@@ -1,5 +1,5 @@
-//! The files and the command lines of Prometheus, Grafana and Alertmanager. `paxosctl monitor`
-//! starts them on the operator's machine, and the crate `companion` on a host.
+//! The files and the command lines of Prometheus and Alertmanager. `paxosctl monitor` starts
+//! these programs and [`grafana`] on the operator's machine, and the crate `companion` on a host.
 //!
 //! ```text
 //! <dir>/prometheus/prometheus.yml, alertmanagers.json, gateways.yml, rules/*.yml, targets/<cluster>.json, data/
@@ -15,11 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::alertmanager::{self, Alertmanager};
-
-/// Grafana's home dashboard. Tests send each query of both dashboards to a real Prometheus.
-pub const OVERVIEW: &str = include_str!("../grafana/dashboards/cluster.json");
-/// The dashboard with all metrics.
-pub const DETAILS: &str = include_str!("../grafana/dashboards/details.json");
+use crate::grafana;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
@@ -52,6 +48,8 @@ pub struct CommandLine {
     /// Possible names or paths of the program. The first existing program is used.
     pub programs: &'static [&'static str],
     pub args: Vec<String>,
+    /// The variables that the program gets in addition to the inherited ones.
+    pub environment: Vec<(&'static str, String)>,
     pub listen: SocketAddr,
     /// This page has the code 200 when the process is ready.
     pub ready_path: &'static str,
@@ -64,13 +62,7 @@ pub struct CommandLine {
 impl CommandLine {
     /// Returns the first of `programs` that exists.
     pub fn find_program(&self) -> Option<PathBuf> {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        // cron gives its jobs a PATH without this folder.
-        let folders = || std::env::split_paths(&path).chain(["/usr/local/bin".into()]);
-        // If `program` is an absolute path, `join` ignores the folder and returns this path.
-        let mut files = self.programs.iter().flat_map(|it| folders().map(move |dir| dir.join(it)));
-        // The program runs in another folder, and PATH may have relative entries.
-        std::path::absolute(files.find(|file| file.is_file())?).ok()
+        find_program(self.programs)
     }
 
     pub async fn is_ready(&self) -> bool {
@@ -78,6 +70,16 @@ impl CommandLine {
         let page = crate::http::get(&address, self.ready_path, Duration::from_secs(2)).await;
         page.is_ok_and(|page| page.code == 200)
     }
+}
+
+pub(crate) fn find_program(programs: &[&str]) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    // cron gives its jobs a PATH without this folder.
+    let folders = || std::env::split_paths(&path).chain(["/usr/local/bin".into()]);
+    // If `program` is an absolute path, `join` ignores the folder and returns this path.
+    let mut files = programs.iter().flat_map(|it| folders().map(move |dir| dir.join(it)));
+    // The program runs in another folder, and PATH may have relative entries.
+    std::path::absolute(files.find(|file| file.is_file())?).ok()
 }
 
 /// Returns the address at which a machine reaches its own listener.
@@ -94,21 +96,10 @@ const RETENTION: &str = "15d";
 const ALERTMANAGERS: &str = "prometheus/alertmanagers.json";
 
 /// The path and the text of each file. [`render`] replaces some settings in these texts.
-const FILES: [(&str, &str); 8] = [
+const FILES: [(&str, &str); 3] = [
     ("prometheus/prometheus.yml", include_str!("../prometheus/prometheus.yml")),
     ("prometheus/rules/recording.yml", include_str!("../prometheus/rules/recording.yml")),
     ("prometheus/rules/alerts.yml", include_str!("../prometheus/rules/alerts.yml")),
-    ("grafana/grafana.ini", include_str!("../grafana/grafana.ini")),
-    (
-        "grafana/provisioning/datasources/paxos.yml",
-        include_str!("../grafana/provisioning/datasources/paxos.yml"),
-    ),
-    (
-        "grafana/provisioning/dashboards/paxos.yml",
-        include_str!("../grafana/provisioning/dashboards/paxos.yml"),
-    ),
-    ("grafana/dashboards/cluster.json", OVERVIEW),
-    ("grafana/dashboards/details.json", DETAILS),
 ];
 
 /// A template of Prometheus that links to the runbook at a node that runs. If no node runs, the
@@ -129,30 +120,33 @@ pub fn render(
     let interval = settings.scrape_interval;
     // Prometheus accepts no scrape timeout that is longer than the scrape interval.
     let timeout = interval.min(SCRAPE_TIMEOUT_MAX);
-    let grafana = dir.join("grafana").display().to_string();
-    let (ip, port) = (settings.grafana.ip(), settings.grafana.port());
     let replacements = [
         ("_interval: 5s", format!("_interval: {}ms", interval.as_millis())),
         ("scrape_timeout: 3s", format!("scrape_timeout: {}ms", timeout.as_millis())),
-        ("http://127.0.0.1:9090", format!("http://{}", local(settings.prometheus))),
-        ("/srv/grafana", grafana),
         ("monitoring/RUNBOOK.md", RUNBOOK_LINK.to_owned()),
-        (
-            "http_addr = 127.0.0.1\nhttp_port = 3000",
-            format!("http_addr = {ip}\nhttp_port = {port}"),
-        ),
     ];
-    for (shipped, _) in &replacements {
-        let is_there = FILES.iter().any(|(_, text)| text.contains(shipped));
+    let mut files = replace_settings(&FILES, &replacements);
+    files.extend(grafana::files(dir, settings));
+    files.push(targets_file(cluster, targets));
+    files
+}
+
+/// Takes the path and the text of each file, and applies the replacements to the texts, in their order.
+pub(crate) fn replace_settings(
+    files: &[(&str, &str)],
+    replacements: &[(&str, String)],
+) -> Vec<File> {
+    for (shipped, _) in replacements {
+        let is_there = files.iter().any(|(_, text)| text.contains(shipped));
         assert!(is_there, "the files of this crate no longer contain `{shipped}`");
     }
-    let files = FILES.iter().map(|(path, text)| {
+    let files = files.iter().map(|(path, text)| {
         let replace =
             |text: String, (shipped, setting): &(&str, String)| text.replace(shipped, setting);
         let text = replacements.iter().fold((*text).to_owned(), replace);
         File { path: (*path).to_owned(), text }
     });
-    files.chain([targets_file(cluster, targets)]).collect()
+    files.collect()
 }
 
 /// Returns the file with the nodes of a cluster, for Prometheus' `file_sd_configs`. If this file is
@@ -198,7 +192,7 @@ pub fn alertmanagers(dir: &Path) -> Vec<String> {
 /// Writes each file under a temporary name and renames it, so that no process reads an incomplete
 /// file. The temporary name does not end in `.json`, because Prometheus watches `*.json`.
 pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
-    for folder in ["prometheus/data", "grafana/data", "prometheus/targets"] {
+    for folder in ["prometheus/data", grafana::DATA_DIR, "prometheus/targets"] {
         fs::create_dir_all(dir.join(folder))?;
     }
     let gateways = File {
@@ -232,6 +226,7 @@ pub fn prometheus_command(dir: &Path, settings: &Settings) -> CommandLine {
             // By default, every web site may read the metrics through the browser.
             "--web.cors.origin=^$".to_owned(),
         ],
+        environment: Vec::new(),
         listen: settings.prometheus,
         ready_path: "/-/ready",
         url,
@@ -258,30 +253,11 @@ pub fn alertmanager_command(dir: &Path, listen: SocketAddr, config: Option<&Path
             // By default, it also listens for other Alertmanagers, on all addresses.
             "--cluster.listen-address=".to_owned(),
         ],
+        environment: Vec::new(),
         listen,
         ready_path: "/-/ready",
         url: format!("http://{listen}"),
         get_it: "Debian: apt install prometheus-alertmanager",
-    }
-}
-
-pub fn grafana_command(dir: &Path, settings: &Settings) -> CommandLine {
-    let url = format!("http://{}", settings.grafana);
-    CommandLine {
-        name: "grafana",
-        programs: &[
-            "grafana-server",
-            "/usr/sbin/grafana-server",
-            "/usr/share/grafana/bin/grafana-server",
-        ],
-        args: vec![
-            "--homepath=/usr/share/grafana".to_owned(),
-            format!("--config={}", dir.join("grafana/grafana.ini").display()),
-        ],
-        listen: settings.grafana,
-        ready_path: "/api/health",
-        url: format!("{url}/d/paxos-cluster"),
-        get_it: "Debian has no package: see grafana.com/grafana/download",
     }
 }
 
@@ -326,28 +302,12 @@ mod tests {
         for key in ["scrape_interval", "evaluation_interval", "scrape_timeout"] {
             assert!(yml.contains(&format!("{key}: 1000ms\n")), "{yml}");
         }
-        let source = text(&files, "grafana/provisioning/datasources/paxos.yml");
-        assert!(source.contains("url: http://127.0.0.1:19090\n"), "{source}");
-        let provider = text(&files, "grafana/provisioning/dashboards/paxos.yml");
-        assert!(provider.contains("path: /srv/watch/grafana/dashboards\n"), "{provider}");
-        assert!(text(&files, "grafana/grafana.ini").contains("http_port = 13000\n"));
         let alerts = text(&files, "prometheus/rules/alerts.yml");
         assert!(
             alerts.contains("}}/runbook{{ else }}monitoring/RUNBOOK.md{{ end }}#paxosnodedown")
         );
         let command = prometheus_command(Path::new("/srv/watch"), &SETTINGS);
         assert!(command.args.contains(&"--web.listen-address=127.0.0.1:19090".to_owned()));
-    }
-
-    /// [`render`] replaces the example folder `/srv/grafana` by the user's folder. This must also
-    /// work if the user's folder is `/srv/grafana`.
-    #[test]
-    fn folder_of_the_user_may_be_the_one_that_is_replaced() {
-        let files = render(Path::new("/srv/grafana"), &SETTINGS, "demo", &[]);
-        let provider = text(&files, "grafana/provisioning/dashboards/paxos.yml");
-        assert!(provider.contains("path: /srv/grafana/grafana/dashboards\n"), "{provider}");
-        let ini = text(&files, "grafana/grafana.ini");
-        assert!(ini.contains("data = /srv/grafana/grafana/data\n"), "{ini}");
     }
 
     #[test]

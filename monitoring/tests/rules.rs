@@ -8,8 +8,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use monitoring::exposition::Exposition;
+use monitoring::grafana::{DETAILS, OVERVIEW};
 use monitoring::metrics::{self, Kind};
-use monitoring::monitor::{DETAILS, OVERVIEW, Settings, render, write};
+use monitoring::monitor::{Settings, render, write};
 use serde_json::Value;
 
 #[path = "rules/panels.rs"]

@@ -12,10 +12,10 @@ use deploy::render::companion::scrape_target;
 use deploy::route::{Port, Routes};
 use hosts::Inventory;
 use monitoring::alertmanager::Alertmanager;
-use monitoring::http;
 use monitoring::monitor::{self, CommandLine, ScrapeTarget, Settings};
 use monitoring::sample::Failure;
 use monitoring::status::{self, Configuration, NodeStatus};
+use monitoring::{grafana, http};
 
 use crate::commands::status::StatusReader;
 use crate::common::{self, Context};
@@ -35,6 +35,8 @@ const PRIVATE_MARK: &str = "private-addresses";
 /// Maximum time until Prometheus or Grafana is ready. Usually two seconds are enough, but
 /// Prometheus may have to read the data of many days.
 const READY_WITHIN: Duration = Duration::from_secs(120);
+/// Maximum time that a ready Grafana gets to load its dashboards.
+const DASHBOARDS_WITHIN: Duration = Duration::from_secs(15);
 const STOP_WITHIN: Duration = Duration::from_secs(30);
 
 /// Open the status page, or run Prometheus and Grafana.
@@ -110,9 +112,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
                 return Err(Error::usage("Prometheus is not installed").hint(prometheus.get_it));
             };
             bring_up(&dir, &program, &prometheus, context).await?;
-            let grafana = monitor::grafana_command(&dir, &settings);
+            let grafana = grafana::command(&dir, &settings);
             match grafana.find_program() {
-                Some(program) => bring_up(&dir, &program, &grafana, context).await?,
+                Some(program) => {
+                    bring_up(&dir, &program, &grafana, context).await?;
+                    warn_of_broken_dashboards(&dir, &grafana, context).await;
+                }
                 None => context.ui.warn(format!(
                     "Grafana is not installed ({}); its dashboards are in {}",
                     grafana.get_it,
@@ -298,6 +303,18 @@ fn replace_file(folder: &Path, file: &monitor::File) -> io::Result<bool> {
     monitor::write(folder, std::slice::from_ref(file)).map(|()| true)
 }
 
+async fn warn_of_broken_dashboards(dir: &Path, command: &CommandLine, context: &Context) {
+    let deadline = tokio::time::Instant::now() + DASHBOARDS_WITHIN;
+    while let Err(failure) = grafana::check(command.listen).await {
+        if tokio::time::Instant::now() >= deadline {
+            let log = process::log_file(dir, command.name);
+            context.ui.warn(format!("{failure}. Grafana's log is {}", log.display()));
+            return;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
 async fn say_where_alerts_go(dir: &Path, context: &Context) {
     let addresses = monitor::alertmanagers(dir);
     if addresses.is_empty() {
@@ -356,7 +373,7 @@ async fn bring_up(
             name.to_uppercase()
         )));
     }
-    let mut child = Detached::start(dir, name, program, &command.args)
+    let mut child = Detached::start(dir, name, program, &command.args, &command.environment)
         .map_err(|error| Error::new(Kind::Internal, doing.as_str()).because(error))?;
     context.ui.step(name, "starting");
     let deadline = tokio::time::Instant::now() + READY_WITHIN;

@@ -39,12 +39,7 @@ fn whole_system_runs(system: &System) {
         .expect(0)
         .says("the host lacks grafana")
         .says("alerts reach nobody");
-    fs::write(
-        site.disk("n5").join("opt/grafana-server"),
-        include_str!("companions/grafana-server"),
-    )
-    .unwrap();
-    system.sh("n5", "mount -t tmpfs -o mode=755 none /usr/local/bin && install /opt/grafana-server /usr/local/bin");
+    install_grafana(system, "n5");
 
     system.ctl("up --yes").expect(0);
     system
@@ -56,6 +51,8 @@ fn whole_system_runs(system: &System) {
     system.ctl("status").never_says("lacks").never_says("another release");
     let grafana = system.open_tunnel("grafana");
     assert_eq!(exchange(&grafana.address, &grafana.path).0, 200);
+    let health = exchange(&grafana.address, "/api/datasources/uid/paxos-prometheus/health");
+    assert_eq!(health.0, 200, "{}", health.1);
     drop(grafana);
     companions_have_few_rights(system);
 
@@ -87,6 +84,20 @@ fn whole_system_runs(system: &System) {
     for (host, program) in [("n1", "paxos-node"), ("n4", "paxos-node"), ("n5", "prometheus")] {
         assert!(site.lab.processes(host, program).unwrap().is_empty(), "{program} on {host}");
     }
+}
+
+/// The data source of the stand-in for Grafana fails while this file is missing. The package of
+/// Grafana 13.2.0 moves the plugin to this place.
+const GRAFANA_PLUGIN: &str = "/var/lib/grafana/plugins-bundled/prometheus/plugin.json";
+
+fn install_grafana(system: &System, host: &str) {
+    let program = system.site().disk(host).join("opt/grafana");
+    fs::write(program, include_str!("companions/grafana")).unwrap();
+    system.sh(
+        host,
+        "mount -t tmpfs -o mode=755 none /usr/local/bin && install /opt/grafana /usr/local/bin",
+    );
+    system.sh(host, &format!("install -D -m 644 /dev/null {GRAFANA_PLUGIN}"));
 }
 
 fn companions_have_few_rights(system: &System) {

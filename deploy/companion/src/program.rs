@@ -68,7 +68,7 @@ impl Program {
         TcpListener::bind(self.command.listen)?;
         let (output, writer) = io::pipe()?;
         let mut command = Command::new(self.path.as_ref().ok_or(io::ErrorKind::NotFound)?);
-        command.args(&self.command.args).current_dir(dir);
+        command.args(&self.command.args).envs(self.command.environment.clone()).current_dir(dir);
         command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
         // SAFETY: the closure makes one system call, and allocates no memory.
         unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };

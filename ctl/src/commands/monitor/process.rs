@@ -37,6 +37,7 @@ impl Detached {
         name: &str,
         program: &Path,
         args: &[String],
+        environment: &[(&str, String)],
     ) -> io::Result<Child> {
         // The old log may belong to another account.
         let _ = std::fs::remove_file(log_file(dir, name));
@@ -44,6 +45,7 @@ impl Detached {
         let mut mark = marks::hold(&dir.join(mark_name(name)))?;
         let child = Command::new(program)
             .args(args)
+            .envs(environment.iter().cloned())
             .current_dir(dir)
             .stdin(mark.try_clone()?)
             .stdout(output.try_clone()?)
@@ -97,7 +99,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         assert!(Detached::find(dir.path(), "watcher").is_none());
         let program = PathBuf::from("sleep");
-        let mut child = Detached::start(dir.path(), "watcher", &program, &["600".into()]).unwrap();
+        let mut child =
+            Detached::start(dir.path(), "watcher", &program, &["600".into()], &[]).unwrap();
         let found = Detached::find(dir.path(), "watcher").unwrap();
         assert!(Detached::find(dir.path(), "other").is_none());
         assert!(found.stop(Duration::from_secs(10)).await.unwrap());

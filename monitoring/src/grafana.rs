@@ -1,0 +1,201 @@
+//! The files and the command line of Grafana 10 to 13, and a check of a running Grafana.
+//!
+//! Our tests have no real Grafana. So this module follows Grafana's source and bug reports, and
+//! [`check`] tests the result on the user's machine.
+//!
+//! Since Grafana 13.2, the data source for Prometheus is a *bundled plugin*: a separate program that
+//! comes with Grafana. Without this plugin, Grafana reports that it is ready, but all panels are empty.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::format::harmless_text;
+use crate::http;
+use crate::monitor::{self, CommandLine, File, Settings};
+
+/// Grafana's home dashboard. Tests send each query of both dashboards to a real Prometheus.
+pub const OVERVIEW: &str = include_str!("../grafana/dashboards/cluster.json");
+/// The dashboard with all metrics.
+pub const DETAILS: &str = include_str!("../grafana/dashboards/details.json");
+
+const OVERVIEW_UID: &str = "paxos-cluster";
+const DETAILS_UID: &str = "paxos-details";
+const DATA_SOURCE_UID: &str = "paxos-prometheus";
+
+/// The path and the text of each file. [`files`] replaces some settings in these texts.
+const FILES: [(&str, &str); 5] = [
+    ("grafana/grafana.ini", include_str!("../grafana/grafana.ini")),
+    (
+        "grafana/provisioning/datasources/paxos.yml",
+        include_str!("../grafana/provisioning/datasources/paxos.yml"),
+    ),
+    (
+        "grafana/provisioning/dashboards/paxos.yml",
+        include_str!("../grafana/provisioning/dashboards/paxos.yml"),
+    ),
+    ("grafana/dashboards/cluster.json", OVERVIEW),
+    ("grafana/dashboards/details.json", DETAILS),
+];
+pub(crate) const DATA_DIR: &str = "grafana/data";
+
+/// Grafana's own packages put only a script into `PATH`. Their program comes first, because older
+/// versions of that script pass no signal on, so we could not stop Grafana.
+const PROGRAMS: &[&str] = &["/usr/share/grafana/bin/grafana", "grafana", "/usr/sbin/grafana"];
+
+/// The path of a Unix socket has at most 107 bytes.
+const SOCKET_DIR_BYTES_MAX: usize = 107 - "/plugin4294967295".len();
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+const MESSAGE_CHARS_MAX: usize = 200;
+
+/// The folders of an installed Grafana.
+#[derive(Debug, PartialEq, Eq)]
+struct Folders {
+    /// Holds the default settings and the web pages.
+    home: PathBuf,
+    /// Need not exist before Grafana 13.2.
+    bundled_plugins: PathBuf,
+}
+
+impl Folders {
+    fn of_this_machine() -> Folders {
+        Folders::find(Path::new("/"), monitor::find_program(PROGRAMS).as_deref())
+    }
+
+    /// Returns the folders that belong to `program`, in the file system that begins at `root`.
+    fn find(root: &Path, program: Option<&Path>) -> Folders {
+        let package_home = root.join("usr/share/grafana");
+        let home = program.and_then(home_around).unwrap_or_else(|| package_home.clone());
+        let shipped = home.join("data/plugins-bundled");
+        // The installation of some packages moves the plugins to this folder.
+        let moved = root.join("var/lib/grafana/plugins-bundled");
+        let has_plugin = |folder: &Path| folder.join("prometheus/plugin.json").is_file();
+        let is_moved = home == package_home && !has_plugin(&shipped) && has_plugin(&moved);
+        Folders { home, bundled_plugins: if is_moved { moved } else { shipped } }
+    }
+}
+
+/// Returns `HOME` if the program is `HOME/bin/grafana` or a link to it, as in an unpacked archive.
+fn home_around(program: &Path) -> Option<PathBuf> {
+    let program = program.canonicalize().ok()?;
+    let home = program.parent()?.parent()?;
+    home.join("conf/defaults.ini").is_file().then(|| home.to_owned())
+}
+
+/// Returns the files for the Grafana of this machine.
+pub(crate) fn files(dir: &Path, settings: &Settings) -> Vec<File> {
+    files_for(&Folders::of_this_machine(), dir, settings)
+}
+
+fn files_for(folders: &Folders, dir: &Path, settings: &Settings) -> Vec<File> {
+    let (ip, port) = (settings.grafana.ip(), settings.grafana.port());
+    let replacements = [
+        ("http://127.0.0.1:9090", format!("http://{}", monitor::local(settings.prometheus))),
+        // Grafana derives the window of each rate from this interval. A window needs two samples.
+        ("timeInterval: 5s", format!("timeInterval: {}ms", settings.scrape_interval.as_millis())),
+        ("/srv/grafana", dir.join("grafana").display().to_string()),
+        // Some versions ignore this setting on the command line, because their defaults lack it.
+        (
+            "bundled_plugins = data/plugins-bundled",
+            format!("bundled_plugins = {}", folders.bundled_plugins.display()),
+        ),
+        (
+            "http_addr = 127.0.0.1\nhttp_port = 3000",
+            format!("http_addr = {ip}\nhttp_port = {port}"),
+        ),
+    ];
+    monitor::replace_settings(&FILES, &replacements)
+}
+
+/// Returns the command line for the Grafana of this machine.
+pub fn command(dir: &Path, settings: &Settings) -> CommandLine {
+    // Each plugin listens at a Unix socket, by default in /tmp. But systemd deletes old files there,
+    // and makes /tmp read-only for a unit without `PrivateTmp`.
+    let socket_dir = dir.join(DATA_DIR).display().to_string();
+    let mut environment = Vec::new();
+    if socket_dir.len() <= SOCKET_DIR_BYTES_MAX {
+        environment.push(("PLUGIN_UNIX_SOCKET_DIR", socket_dir));
+    }
+    CommandLine {
+        name: "grafana",
+        programs: PROGRAMS,
+        args: vec![
+            "server".to_owned(),
+            format!("--homepath={}", Folders::of_this_machine().home.display()),
+            format!("--config={}", dir.join("grafana/grafana.ini").display()),
+        ],
+        environment,
+        listen: settings.grafana,
+        ready_path: "/api/health",
+        url: format!("http://{}/d/{OVERVIEW_UID}", settings.grafana),
+        get_it: "Debian has no package: get version 10 to 13 at grafana.com/grafana/download",
+    }
+}
+
+/// Why a running Grafana cannot show the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    #[error("Grafana does not answer: {0}")]
+    NoAnswer(String),
+    #[error("Grafana does not show the dashboard {uid}: {answer}")]
+    Dashboard { uid: &'static str, answer: String },
+    #[error(
+        "Grafana has not loaded its plugin for Prometheus, so its dashboards are empty; install \
+         Grafana again, let all accounts read its folder plugins-bundled, and restart the monitor"
+    )]
+    NoPlugin,
+    #[error("Grafana cannot query Prometheus, so its dashboards are empty: {0}")]
+    DataSource(String),
+}
+
+/// Asks the Grafana that listens at this address for both dashboards, and for the health of the data
+/// source. Like a visitor, the check does not log in. It takes at most five seconds.
+///
+/// A Grafana that has just become ready may still be loading the dashboards.
+pub async fn check(address: SocketAddr) -> Result<(), Failure> {
+    let (overview, details, data_source) = tokio::join!(
+        check_dashboard(address, OVERVIEW_UID),
+        check_dashboard(address, DETAILS_UID),
+        check_data_source(address),
+    );
+    overview.and(details).and(data_source)
+}
+
+async fn check_dashboard(address: SocketAddr, uid: &'static str) -> Result<(), Failure> {
+    let (code, body) = ask(address, &format!("/api/dashboards/uid/{uid}")).await?;
+    if code == 200 && body["dashboard"]["uid"] == uid {
+        return Ok(());
+    }
+    Err(Failure::Dashboard { uid, answer: describe(code, &body) })
+}
+
+/// Makes Grafana send a query to Prometheus.
+async fn check_data_source(address: SocketAddr) -> Result<(), Failure> {
+    let path = format!("/api/datasources/uid/{DATA_SOURCE_UID}/health");
+    let (code, body) = ask(address, &path).await?;
+    if code == 200 && body["status"] == "OK" {
+        Ok(())
+    } else if body["messageId"] == "plugin.notRegistered" {
+        Err(Failure::NoPlugin)
+    } else {
+        Err(Failure::DataSource(describe(code, &body)))
+    }
+}
+
+/// Returns the status code and the body. A body that is not JSON becomes `null`.
+async fn ask(address: SocketAddr, path: &str) -> Result<(u16, Value), Failure> {
+    let answer = http::get(&monitor::local(address).to_string(), path, ANSWER_WITHIN).await;
+    let answer = answer.map_err(|error| Failure::NoAnswer(error.to_string()))?;
+    Ok((answer.code, serde_json::from_str(&answer.text).unwrap_or_default()))
+}
+
+fn describe(code: u16, body: &Value) -> String {
+    let message = body["message"].as_str().unwrap_or("unexpected answer");
+    let message: String = message.chars().take(MESSAGE_CHARS_MAX).collect();
+    format!("{} (HTTP {code})", harmless_text(&message))
+}
+
+#[cfg(test)]
+mod tests;

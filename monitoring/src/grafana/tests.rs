@@ -1,0 +1,132 @@
+use std::fs;
+
+use tokio::net::{TcpListener, TcpSocket};
+
+use super::*;
+use crate::http::server::{self, Answer, Request};
+
+const OVERVIEW_PAGE: &str = "/api/dashboards/uid/paxos-cluster";
+const DETAILS_PAGE: &str = "/api/dashboards/uid/paxos-details";
+const HEALTH_PAGE: &str = "/api/datasources/uid/paxos-prometheus/health";
+
+fn settings() -> Settings {
+    let [prometheus, grafana] = [19_090, 13_000].map(|port| ([127, 0, 0, 1], port).into());
+    Settings { prometheus, grafana, scrape_interval: Duration::from_secs(1) }
+}
+
+/// Checks a server that gives this answer at `page`, and the answers of a healthy Grafana elsewhere.
+async fn check_with(page: &str, code: u16, body: &str) -> Result<(), Failure> {
+    let dashboard = |text| Answer::plain(200, format!(r#"{{"meta":{{}},"dashboard":{text}}}"#));
+    let answer = |request: Request| {
+        std::future::ready(match request.path.as_str() {
+            path if path == page => Answer::plain(code, body),
+            OVERVIEW_PAGE => dashboard(OVERVIEW),
+            DETAILS_PAGE => dashboard(DETAILS),
+            HEALTH_PAGE => Answer::plain(200, r#"{"status":"OK"}"#),
+            path => panic!("Grafana has no page {path}"),
+        })
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let serve = async {
+        loop {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            server::serve(&mut stream, Duration::from_secs(60), "", answer).await.unwrap();
+        }
+    };
+    tokio::select! {
+        result = check(listener.local_addr().unwrap()) => result,
+        never = serve => never,
+    }
+}
+
+#[tokio::test]
+async fn check_names_the_part_that_fails() {
+    let dashboard = |uid, answer: &str| Err(Failure::Dashboard { uid, answer: answer.to_owned() });
+    let source = |answer: &str| Err(Failure::DataSource(answer.to_owned()));
+    let long = format!(r#"{{"message":"{}"}}"#, "é".repeat(999));
+    let table = [
+        (HEALTH_PAGE, 200, r#"{"status":"OK","message":"fine"}"#, Ok(())),
+        (OVERVIEW_PAGE, 404, r#"{"message":"gone"}"#, dashboard(OVERVIEW_UID, "gone (HTTP 404)")),
+        (DETAILS_PAGE, 403, r#"{"message":"denied"}"#, dashboard(DETAILS_UID, "denied (HTTP 403)")),
+        (DETAILS_PAGE, 200, "<html>", dashboard(DETAILS_UID, "unexpected answer (HTTP 200)")),
+        (HEALTH_PAGE, 404, r#"{"messageId":"plugin.notRegistered"}"#, Err(Failure::NoPlugin)),
+        (HEALTH_PAGE, 404, r#"{"message":"no source"}"#, source("no source (HTTP 404)")),
+        (HEALTH_PAGE, 400, r#"{"status":"ERROR","message":"down"}"#, source("down (HTTP 400)")),
+        (HEALTH_PAGE, 200, r#"{"status":"UNKNOWN"}"#, source("unexpected answer (HTTP 200)")),
+        (HEALTH_PAGE, 500, r#"{"message":"run\n`this`"}"#, source("run 'this' (HTTP 500)")),
+        (HEALTH_PAGE, 500, &long, source(&format!("{} (HTTP 500)", "é".repeat(200)))),
+    ];
+    for (page, code, body, expected) in table {
+        assert_eq!(check_with(page, code, body).await, expected, "{page}: {code} {body}");
+    }
+}
+
+#[tokio::test]
+async fn check_fails_if_nothing_listens() {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    assert!(matches!(check(socket.local_addr().unwrap()).await, Err(Failure::NoAnswer(_))));
+}
+
+#[test]
+fn folders_are_found_in_each_kind_of_installation() {
+    const PACKAGE: &str = "usr/share/grafana";
+    const SHIPPED: &str = "usr/share/grafana/data/plugins-bundled";
+    const MOVED: &str = "var/lib/grafana/plugins-bundled";
+    const ARCHIVE: &str = "opt/grafana";
+    const UNPACKED: &str = "opt/grafana/data/plugins-bundled";
+    // The case, the folder with `bin/grafana`, the folders with the plugin, and the expected folders.
+    let table = [
+        ("package of 10 to 13.1", PACKAGE, vec![], [PACKAGE, SHIPPED]),
+        ("package that moves the plugins", PACKAGE, vec![MOVED], [PACKAGE, MOVED]),
+        ("package that copies them", PACKAGE, vec![SHIPPED, MOVED], [PACKAGE, SHIPPED]),
+        ("package that leaves them", PACKAGE, vec![SHIPPED], [PACKAGE, SHIPPED]),
+        ("package of a distribution", "usr", vec![MOVED], [PACKAGE, MOVED]),
+        ("archive of 13.2", ARCHIVE, vec![UNPACKED], [ARCHIVE, UNPACKED]),
+        ("older archive after a removed package", ARCHIVE, vec![MOVED], [ARCHIVE, UNPACKED]),
+    ];
+    for (case, prefix, with_plugin, [home, plugins]) in table {
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path().canonicalize().unwrap();
+        let create = |folder: &str, file: &str| {
+            let path = root.join(folder).join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(&path, "").unwrap();
+            path
+        };
+        let link = root.join("link");
+        std::os::unix::fs::symlink(create(prefix, "bin/grafana"), &link).unwrap();
+        create(home, "conf/defaults.ini");
+        for folder in with_plugin {
+            create(folder, "prometheus/plugin.json");
+        }
+        let expected = Folders { home: root.join(home), bundled_plugins: root.join(plugins) };
+        assert_eq!(Folders::find(&root, Some(&link)), expected, "{case}");
+    }
+}
+
+/// The user's folders begin with `/srv/grafana` here, which is also the text that is replaced.
+#[test]
+fn settings_reach_the_files() {
+    let folders = Folders { home: "/srv/grafana".into(), bundled_plugins: "/srv/grafana/b".into() };
+    let files = files_for(&folders, Path::new("/srv/grafana"), &settings());
+    for (path, line) in [
+        ("grafana.ini", "data = /srv/grafana/grafana/data"),
+        ("grafana.ini", "bundled_plugins = /srv/grafana/b"),
+        ("grafana.ini", "http_port = 13000"),
+        ("datasources/paxos.yml", "url: http://127.0.0.1:19090"),
+        ("datasources/paxos.yml", "timeInterval: 1000ms"),
+        ("datasources/paxos.yml", &format!("uid: {DATA_SOURCE_UID}")),
+        ("dashboards/paxos.yml", "path: /srv/grafana/grafana/dashboards"),
+    ] {
+        let text = &files.iter().find(|file| file.path.ends_with(path)).unwrap().text;
+        assert!(text.lines().any(|it| it.trim() == line), "{line} is not in:\n{text}");
+    }
+}
+
+#[test]
+fn sockets_of_plugins_are_in_the_data_folder_unless_its_path_is_too_long() {
+    let environment = |dir: &str| command(Path::new(dir), &settings()).environment;
+    assert_eq!(environment("/a"), [("PLUGIN_UNIX_SOCKET_DIR", "/a/grafana/data".to_owned())]);
+    assert_eq!(environment(&"/a".repeat(39)), []);
+}
