@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::alertmanager::Alertmanager;
 use crate::format::parse_harmless;
+use crate::grafana;
 use crate::monitor::{self, CommandLine, ScrapeTarget};
 use crate::receivers::Receivers;
 
@@ -51,7 +52,7 @@ impl MonitorSettings {
         let config = self.alertmanager_config.as_deref();
         [
             monitor::prometheus_command(dir, &self.programs),
-            monitor::grafana_command(dir, &self.programs),
+            grafana::command(dir, &self.programs),
             monitor::alertmanager_command(dir, self.alertmanager, config),
         ]
     }

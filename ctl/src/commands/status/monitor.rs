@@ -52,9 +52,7 @@ pub(super) fn hints(name: &str, status: &Status) -> Vec<String> {
         ));
     }
     if let Some(problem) = &status.dashboard_problem {
-        hints.push(format!(
-            "Grafana shows no graphs: {problem:.300}; `paxosctl logs -n {name}` has the details"
-        ));
+        hints.push(format!("{problem:.300}. `paxosctl logs -n {name}` has the details"));
     }
     let Some(alerts) = &status.alerts else { return hints };
     for alert in alerts.critical.iter().take(3) {
