@@ -221,6 +221,9 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
 pub fn prometheus_command(dir: &Path, settings: &Settings) -> CommandLine {
     let dir = dir.join("prometheus");
     let url = format!("http://{}", settings.prometheus);
+    // A sample counts as current for this long. With the default of 5 minutes, a node that has died
+    // while Prometheus was down would still seem to lead.
+    let lookback = 2 * settings.scrape_interval + Duration::from_secs(10);
     CommandLine {
         name: "prometheus",
         programs: &["prometheus"],
@@ -228,6 +231,7 @@ pub fn prometheus_command(dir: &Path, settings: &Settings) -> CommandLine {
             format!("--config.file={}", dir.join("prometheus.yml").display()),
             format!("--storage.tsdb.path={}", dir.join("data").display()),
             format!("--storage.tsdb.retention.time={RETENTION}"),
+            format!("--query.lookback-delta={}ms", lookback.as_millis()),
             format!("--web.listen-address={}", settings.prometheus),
             // By default, every web site may read the metrics through the browser.
             "--web.cors.origin=^$".to_owned(),
@@ -337,6 +341,7 @@ mod tests {
         );
         let command = prometheus_command(Path::new("/srv/watch"), &SETTINGS);
         assert!(command.args.contains(&"--web.listen-address=127.0.0.1:19090".to_owned()));
+        assert!(command.args.contains(&"--query.lookback-delta=12000ms".to_owned()));
     }
 
     /// [`render`] replaces the example folder `/srv/grafana` by the user's folder. This must also
