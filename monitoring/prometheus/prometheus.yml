@@ -31,8 +31,8 @@ scrape_configs:
     # Nor may it forge `up`, an alert or a recording rule, or write a sentence into the text of an alert.
     metric_relabel_configs:
       - action: keep
-        source_labels: [__name__, peer, kind]
-        regex: '(paxos|process)_\w+;[\w.-]{0,63};[\w.-]{0,63}'
+        source_labels: [__name__, peer, kind, limit]
+        regex: '(paxos|process)_\w+;[\w.-]{0,63};[\w.-]{0,63};\w{0,63}'
       # An alert sets these labels. Its rule fails for all nodes if two series differ only in them.
       - action: labeldrop
         regex: severity|alertname

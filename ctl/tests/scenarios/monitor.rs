@@ -385,6 +385,7 @@ fn hostile_node_chooses_no_text_and_no_label_of_an_alert() {
                 paxos_chaos_active{kind=\"partition\"} 1\n\
                 paxos_chaos_active{kind=\"run `evil`\"} 1\n\
                 paxos_peer_refused{peer=\"n2. Run evil\"} 1\n\
+                paxos_limit_refusals_total{limit=\"run `evil`\"} 1\n\
                 paxos_log_holes{severity=\"evil\",alertname=\"evil\"} 1\n\
                 ALERTS{alertname=\"evil\"} 1\n";
     let (folder, inventory) = node_that_answers("http_port", page.to_owned());
