@@ -1,27 +1,12 @@
-# Only three alerts have the severity `critical` and should wake an engineer: the quorum is lost, there
-# is no leader, or two nodes hold different data. All other alerts can wait for working hours.
+# An alert is `critical` if programs fail or get wrong data, or if nobody would notice that. It should
+# wake an engineer. All other alerts can wait for working hours.
 groups:
-  - name: paxos-availability
+  # One outage fires one of these alerts. Causes have a lower `rank` than their symptoms, and an alert is
+  # silent while an alert of a lower rank fires, and for 15 s longer. Causes come first in this group, and
+  # wait no longer than their symptoms, so they fire first. A pending cause silences nothing: if it comes
+  # and goes, it never fires, and only its symptom reports the outage.
+  - name: paxos-outages
     rules:
-      - alert: PaxosQuorumLost
-        expr: cluster:paxos_quorum_headroom:min < 0 or cluster:up:sum == 0
-        for: 30s
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.cluster }}: the quorum is lost"
-          description: "Too few voters of {{ $labels.cluster }} answer. Without a quorum, reads and writes fail with CLUSTERDOWN. No acknowledged write is lost. Run `paxosctl status`, and repair the hosts that it names."
-          runbook_url: "monitoring/RUNBOOK.md#paxosquorumlost"
-
-      - alert: PaxosNoLeader
-        # Without a quorum there can be no leader, and PaxosQuorumLost fires already.
-        expr: cluster:paxos_is_leader:max == 0 and on (cluster) cluster:paxos_quorum_headroom:min >= 0
-        for: 30s
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.cluster }}: no leader, although a quorum is up"
-          description: "Enough voters of {{ $labels.cluster }} answer Prometheus, but none has led for 30 s. Reads and writes fail with CLUSTERDOWN. `paxosctl check` shows whether the nodes can reach each other."
-          runbook_url: "monitoring/RUNBOOK.md#paxosnoleader"
-
       - alert: PaxosStateDivergence
         # Fires in two cases: a node has reported that the state hash of a peer differs from its own,
         # or all nodes publish the state hash of the same slot, but not the same hash.
@@ -29,16 +14,186 @@ groups:
           max by (cluster) (increase(paxos_state_hash_mismatches_total[15m])) > 0
           or
           (
-            max by (cluster) (paxos_state_hash_low48) != min by (cluster) (paxos_state_hash_low48)
-              and on (cluster)
-            max by (cluster) (paxos_state_hash_slot) == min by (cluster) (paxos_state_hash_slot)
+            max by (cluster) (paxos_state_hash_low48 and on (cluster, node) up{job="paxos"} == 1)
+              != min by (cluster) (paxos_state_hash_low48 and on (cluster, node) up{job="paxos"} == 1)
+            and on (cluster)
+            max by (cluster) (paxos_state_hash_slot and on (cluster, node) up{job="paxos"} == 1)
+              == min by (cluster) (paxos_state_hash_slot and on (cluster, node) up{job="paxos"} == 1)
           )
-        labels: {severity: critical}
+        labels: {severity: critical, rank: "1"}
         annotations:
           summary: "{{ $labels.cluster }}: nodes hold different data"
           description: "Two nodes of {{ $labels.cluster }} applied the same slots and hold different data. Clients may read wrong values. Stop all writers first, and do not delete any data. The runbook has the next steps."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosstatedivergence"
 
+      - alert: PaxosQuorumLost
+        expr: |
+          (cluster:paxos_quorum_headroom:min < 0 or cluster:up:sum == 0)
+          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank="1"}[15s])
+        for: 30s
+        labels: {severity: critical, rank: "2"}
+        annotations:
+          summary: "{{ $labels.cluster }}: the quorum is lost"
+          description: "Reads and writes fail, because too many voters do not answer, or crash again and again. No acknowledged write is lost."
+          command: "paxosctl status"
+          runbook_url: "monitoring/RUNBOOK.md#paxosquorumlost"
+
+      - alert: PaxosNoLeader
+        expr: |
+          cluster:paxos_is_leader:max == 0 and on (cluster) cluster:paxos_quorum_headroom:min >= 0
+          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-2]"}[15s])
+        for: 30s
+        labels: {severity: critical, rank: "3"}
+        annotations:
+          summary: "{{ $labels.cluster }}: no leader, although a quorum is up"
+          description: "Enough voters of {{ $labels.cluster }} answer Prometheus, but none has led for 30 s. Reads and writes fail with CLUSTERDOWN. `paxosctl check` shows whether the nodes can reach each other."
+          command: "paxosctl check"
+          runbook_url: "monitoring/RUNBOOK.md#paxosnoleader"
+
+      - alert: PaxosReadOnly
+        expr: |
+          max by (cluster) (paxos_read_only and on (cluster, node) up{job="paxos"} == 1) == 1
+          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-3]"}[15s])
+        for: 30s
+        labels: {severity: critical, rank: "4"}
+        annotations:
+          summary: "{{ $labels.cluster }}: read-only: disks are full"
+          description: "Writes that add data are refused (OOM); reads and DEL still work. `paxosctl status` names the disks. Delete keys that are not needed, or other files on these disks."
+          command: "paxosctl status"
+          runbook_url: "monitoring/RUNBOOK.md#paxosreadonly"
+
+      - alert: PaxosStoreFull
+        # The size is compared again, because the recorded series may be from before a restart of Prometheus.
+        expr: |
+          cluster_node:paxos_store_bytes:full and paxos_store_bytes > 0.9 * paxos_store_limit_bytes
+            and on (cluster, node) up{job="paxos"} == 1
+          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-3]"}[15s])
+        for: 40s
+        labels: {severity: critical, rank: "4"}
+        annotations:
+          summary: "{{ $labels.cluster }}: writes are refused: {{ $labels.node }} has no memory for more data"
+          description: "Writes that add data are refused (OOM), even if {{ $labels.node }} is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n {{ $labels.node }}`."
+          command: "paxosctl status"
+          runbook_url: "monitoring/RUNBOOK.md#paxosstorefull"
+
+      - alert: PaxosCertificateExpired
+        # The metric is 0 without TLS.
+        expr: |
+          min by (cluster) (paxos_certificate_expiry_time_seconds > 0 and on (cluster, node) up{job="paxos"} == 1) < time()
+          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-3]"}[15s])
+        for: 30s
+        labels: {severity: critical, rank: "4"}
+        annotations:
+          summary: "{{ $labels.cluster }}: the certificate of a node has expired"
+          description: "Programs and gateways cannot open new connections to such a node. `paxosctl up` replaces the certificate. If the inventory names your own certificate files, renew them first."
+          command: "paxosctl status"
+          runbook_url: "monitoring/RUNBOOK.md#paxoscertificateexpired"
+
+      - alert: PaxosChosenStalled
+        expr: |
+          max by (cluster) (paxos_proposals_pending and on (cluster, node) up{job="paxos"} == 1) > 0
+            and on (cluster)
+          max by (cluster) (idelta(paxos_chosen_slot[90s]) and on (cluster, node) up{job="paxos"} == 1) == 0
+          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-4]"}[15s])
+        for: 30s
+        labels: {severity: critical, rank: "5"}
+        annotations:
+          summary: "{{ $labels.cluster }}: writes are waiting, but no slot is chosen"
+          description: "Writes wait, and then fail. No slot was chosen for 30 s. Check the disk of the leader and its links to the other nodes."
+          command: "paxosctl status"
+          runbook_url: "monitoring/RUNBOOK.md#paxoschosenstalled"
+
+      - alert: PaxosAllGatewaysDown
+        # A single gateway may be off together with the programs of its machine.
+        expr: |
+          count by (cluster) (up{job="paxos-gateway"}) >= 2 and max by (cluster) (up{job="paxos-gateway"}) == 0
+          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-5]"}[15s])
+        for: 50s
+        labels: {severity: critical, rank: "6"}
+        annotations:
+          summary: "{{ $labels.cluster }}: all {{ $value }} gateways are down"
+          description: "No program that uses a gateway can reach the cluster."
+          command: "paxosctl status"
+          runbook_url: "monitoring/RUNBOOK.md#paxosallgatewaysdown"
+
+      - alert: PaxosGatewayReachesNoNode
+        expr: |
+          cluster_instance:paxos_gateway_serving_nodes:state == 0
+          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-5]"}[15s])
+        for: 50s
+        labels: {severity: critical, rank: "6"}
+        annotations:
+          summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} reaches no node"
+          description: "Its clients wait, and then get CLUSTERDOWN. If `paxosctl status` says that the cluster serves, check the network of this machine."
+          command: "paxosctl status"
+          runbook_url: "monitoring/RUNBOOK.md#paxosgatewayreachesnonode"
+
+      - alert: PaxosRequestsKeepFailing
+        expr: |
+          cluster_limit:paxos_limit_refusals:rate25s > 0
+          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-6]"}[15s])
+        for: 50s
+        labels: {severity: critical, rank: "7"}
+        annotations:
+          summary: "{{ $labels.cluster }}: requests exceed the limit `{{ $labels.limit }}` again and again"
+          description: "Programs get errors for these requests. A queue whose script always fails has stopped. The runbook names the setting for each limit."
+          command: "paxosctl call INFO commandstats"
+          runbook_url: "monitoring/RUNBOOK.md#paxosrequestskeepfailing"
+
+      - alert: PaxosClientsRefused
+        expr: |
+          up{job=~"paxos|paxos-gateway"} == 1
+            and on (job, instance)
+          (
+            rate(paxos_client_evictions_total[25s]) or irate(paxos_client_evictions_total[90s])
+            or rate(paxos_gateway_closed_clients_total{reason=~"too_many_clients|memory|refused|no_service"}[25s])
+            or irate(paxos_gateway_closed_clients_total{reason=~"too_many_clients|memory|refused|no_service"}[90s])
+          ) > 0
+          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-7]"}[15s])
+        for: 50s
+        labels: {severity: critical, rank: "8"}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ or $labels.node $labels.gateway $labels.instance }} refuses or closes clients again and again"
+          description: "Programs cannot connect, or lose their connections. Usually there are too many clients, or they need too much memory."
+          command: "paxosctl {{ with or $labels.node $labels.gateway }}logs -n {{ . }} --since 15m{{ else }}status{{ end }}"
+          runbook_url: "monitoring/RUNBOOK.md#paxosclientsrefused"
+
+      - alert: PaxosClientErrors
+        # Commands wait before they fail, so they are few. Successes at other nodes, or from before the
+        # fault, must not hide them.
+        expr: |
+          cluster_node:paxos_client_requests:failed_rate25s / (
+            cluster_node:paxos_client_requests:failed_rate25s
+            + sum by (cluster, node) (irate(paxos_client_requests_total{op=~"read|write",code="ok"}[90s]))
+          ) > 0.01
+            and on (cluster, node) up{job="paxos"} == 1
+          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-8]"}[15s])
+        for: 50s
+        labels: {severity: critical, rank: "9"}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $value | humanizePercentage }} of the commands at {{ $labels.node }} fail"
+          description: "Clients get errors, because this node is cut off, far behind or overloaded. Invalid commands are not counted. The dashboard shows the error codes, and the runbook explains them."
+          command: "paxosctl status"
+          runbook_url: "monitoring/RUNBOOK.md#paxosclienterrors"
+
+      - alert: PaxosMonitorBlind
+        # It has no rank, because it is neither a cause nor a symptom. Without targets, old samples name the cluster.
+        expr: |
+          group by (cluster) (up{job="paxos"} == 1)
+            unless on (cluster) (paxos_chosen_slot and on (cluster, node) up{job="paxos"} == 1)
+          or
+          (group by (cluster) (last_over_time(up{job="paxos"}[6h])) or on () vector(1)) and on () absent(up{job="paxos"})
+        for: 45s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.cluster }}{{ if not $labels.cluster }}all clusters{{ end }}: Prometheus gets the metrics of no node"
+          description: "Programs may fail without any other alert. Either `scrape_from` lacks the machine of Prometheus, or Prometheus has no target files, or its disk is full."
+          command: "paxosctl status"
+          runbook_url: "monitoring/RUNBOOK.md#paxosmonitorblind"
+
+  - name: paxos-availability
+    rules:
       - alert: PaxosNodeDown
         expr: up{job="paxos"} == 0
         for: 30s
@@ -46,6 +201,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is down"
           description: "{{ $labels.node }} on {{ $labels.host }} has not answered for 30 s. Clients of the other nodes notice at most a short pause while these form a quorum. `paxosctl logs -n {{ $labels.node }}` shows the reason, and `paxosctl restart -n {{ $labels.node }}` starts the node, also if it is frozen."
+          command: "paxosctl logs -n {{ $labels.node }} --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxosnodedown"
 
       - alert: PaxosNodeRestarting
@@ -55,6 +211,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} restarted {{ $value }} times in 5 minutes"
           description: "{{ $labels.node }} crashes, and its host starts it again. Clients of {{ $labels.node }} lose their connections each time, and {{ $labels.node }} cannot replace a failed node. `paxosctl logs -n {{ $labels.node }}` shows why it crashes."
+          command: "paxosctl logs -n {{ $labels.node }} --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxosnoderestarting"
 
       - alert: PaxosDataFolderLost
@@ -63,6 +220,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: the data folder of {{ $labels.node }} is gone"
           description: "{{ $labels.node }} still runs, but cannot start again. Clients notice nothing yet. If the folder was only moved or unmounted, put it back. Otherwise run `paxosctl member rebuild {{ $labels.node }}`."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosdatafolderlost"
 
       - alert: PaxosDiskDamaged
@@ -70,7 +228,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: the disk of {{ $labels.node }} has damaged data"
-          description: "A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired."
+          description: "Clients notice nothing. A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosdiskdamaged"
 
       - alert: PaxosScrubOverdue
@@ -78,7 +237,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} has not checked its files for three days"
-          description: "Damage to its files would stay unnoticed until its next start. `paxosctl check` runs a scrub now."
+          description: "Clients notice nothing. Damage to its files would stay unnoticed until its next start. `paxosctl check` runs a scrub now."
+          command: "paxosctl check -n {{ $labels.node }}"
           runbook_url: "monitoring/RUNBOOK.md#paxosscruboverdue"
 
       - alert: PaxosQuorumAtRisk
@@ -89,18 +249,17 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: if one more voter fails, reads and writes stop"
           description: "The voters of {{ $labels.cluster }} that answer are just enough for a quorum. Clients notice nothing yet. Run `paxosctl status`, and repair the voters that it names. Postpone restarts and upgrades."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosquorumatrisk"
 
       - alert: PaxosMetricsAbsent
-        expr: |
-          (up{job="paxos"} == 1 unless on (cluster, node) paxos_chosen_slot)
-          or
-          absent(up{job="paxos"})
+        expr: up{job="paxos"} == 1 unless on (cluster, node) paxos_chosen_slot
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ with $labels.node }}{{ . }} answers, but without Paxos metrics{{ else }}Prometheus scrapes no node{{ end }}"
-          description: "No other alert can fire for these nodes, even if clients get errors. Either `scrape_from` lacks the machine of Prometheus, or another program uses the HTTP port of the node, or Prometheus has no target files. `paxosctl monitor render` writes these files again."
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} answers, but without Paxos metrics"
+          description: "No other alert can fire for this node, even if clients get errors. Either `scrape_from` lacks the machine of Prometheus, or another program uses the HTTP port of the node."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosmetricsabsent"
 
   - name: paxos-leadership
@@ -118,6 +277,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ $value }} nodes lead at the same time"
           description: "The leaders of {{ $labels.cluster }} do not know of each other. Clients of some nodes may wait or get errors. No data is lost, because only one leader can have a quorum. Look for a link that works in one direction only."
+          command: "paxosctl check"
           runbook_url: "monitoring/RUNBOOK.md#paxostwoleaders"
 
       - alert: PaxosFrequentLeaderChanges
@@ -126,6 +286,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ $value }} unplanned leader changes in 15 minutes"
           description: "At each change, clients wait for a few hundred milliseconds. Look for crashes, slow syncs, lost packets or overloaded CPUs."
+          command: "paxosctl logs --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxosfrequentleaderchanges"
 
       - alert: PaxosPreemptionStorm
@@ -134,6 +295,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: candidates keep interrupting each other's elections"
           description: "Within 5 minutes, {{ $value | humanize }} ballots were ended by higher ones. Clients wait or get errors until a leader is elected. Look for links that are slower than the preset allows, or that work in one direction only."
+          command: "paxosctl check"
           runbook_url: "monitoring/RUNBOOK.md#paxospreemptionstorm"
 
   - name: paxos-replication
@@ -147,6 +309,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is {{ $value | humanize }} slots behind"
           description: "Clients of {{ $labels.node }} wait or get errors, and {{ $labels.node }} cannot replace a failed node until it has caught up. If the lag does not shrink, check the disk of {{ $labels.node }} and its link to the leader."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosfollowerlagging"
 
       - alert: PaxosFollowerStuck
@@ -164,6 +327,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is up but does not catch up"
           description: "{{ $labels.node }} lacks {{ $value | humanize }} slots and has acknowledged none for minutes. Clients of {{ $labels.node }} wait or get errors, and {{ $labels.node }} cannot replace a failed node. `paxosctl logs -n {{ $labels.node }}` shows the reason."
+          command: "paxosctl logs -n {{ $labels.node }} --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxosfollowerstuck"
 
       - alert: PaxosWritersSlowed
@@ -180,6 +344,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: writers are throttled because {{ $labels.node }} lacks {{ $value | humanize }} slots"
           description: "Writes take longer; reads do not. {{ $labels.node }} receives data more slowly than clients write, so it would never catch up if the leader did not throttle writers. Check the disk of {{ $labels.node }} and its link to the leader."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxoswritersslowed"
 
       # A fenced node has stopped, so its peers report it.
@@ -190,6 +355,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} has forgotten votes, and does not count for the quorum"
           description: "The data folder of {{ $labels.node }} is an older copy. Clients of the other nodes notice nothing while these form a quorum. A restart does not help. Run `paxosctl status`: it names the command that rebuilds the node."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosnodefenced"
 
       - alert: PaxosMemberRefused
@@ -199,16 +365,8 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} and {{ $labels.peer }} refuse to connect to each other"
           description: "{{ $labels.node }} or {{ $labels.peer }} runs twice, or an older copy of its disk was restored. Clients of the other nodes notice nothing while these form a quorum. Run `paxosctl status`: it says which node is a copy."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosmemberrefused"
-
-      - alert: PaxosChosenStalled
-        expr: max by (cluster) (paxos_proposals_pending) > 0 and on (cluster) cluster:paxos_slots_chosen:rate1m == 0
-        for: 30s
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.cluster }}: writes are waiting, but no slot is chosen"
-          description: "{{ $value }} batches of {{ $labels.cluster }} are pending, and no slot was chosen for a minute. Writes wait, and then fail. Check the disk of the leader and its links to the other nodes."
-          runbook_url: "monitoring/RUNBOOK.md#paxoschosenstalled"
 
       - alert: PaxosLogHoles
         expr: min_over_time(paxos_log_holes[1m]) > 0
@@ -217,6 +375,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} lacks {{ $value }} slots in the middle of its log"
           description: "{{ $labels.node }} cannot apply later slots until it has received the missing ones. Clients of {{ $labels.node }} wait; other clients notice nothing. `paxosctl logs -n {{ $labels.node }}` shows the reason."
+          command: "paxosctl logs -n {{ $labels.node }} --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxoslogholes"
 
   - name: paxos-speed
@@ -228,6 +387,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: syncs on {{ $labels.node }} take {{ $value | humanizeDuration }} (p99)"
           description: "The disk of {{ $labels.node }} is slow. Writes become slow only if the quorum needs this disk. While a sync takes longer than half a second, {{ $labels.node }} accepts no writes. Look for other programs that use the disk. If {{ $labels.node }} is the leader, run `paxosctl member lead`."
+          command: "paxosctl check -n {{ $labels.node }}"
           runbook_url: "monitoring/RUNBOOK.md#paxossyncslow"
 
       - alert: PaxosLeaderSlow
@@ -241,6 +401,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} leads but is slow"
           description: "{{ $labels.node }} waits for a processor {{ $value | humanizePercentage }} of the time, and another voter does not. All requests are slow. Run `paxosctl status`: it names the node for `paxosctl member lead`."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosleaderslow"
 
       - alert: PaxosCommitSlow
@@ -250,6 +411,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: writes take {{ $value | humanizeDuration }} until they are chosen (p99)"
           description: "Clients wait for their writes. Each write needs one round trip and the syncs of a quorum. The dashboard shows which of the two is slow."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxoscommitslow"
 
       - alert: PaxosPeerSlow
@@ -259,28 +421,17 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: the round trip from {{ $labels.node }} to {{ $labels.peer }} takes {{ $value | humanizeDuration }} (p99)"
           description: "Writes become slow if the quorum needs this link. The network or one of the two nodes is slow. If a node is slow to all its peers, check that node, not the network."
+          command: "paxosctl check -n {{ $labels.node }}"
           runbook_url: "monitoring/RUNBOOK.md#paxospeerslow"
 
-      - alert: PaxosClientErrors
-        expr: |
-          sum by (cluster) (rate(paxos_client_requests_total{op=~"read|write",code=~"clusterdown|tryagain|oom|unknown"}[5m]))
-          /
-          sum by (cluster) (rate(paxos_client_requests_total{op=~"read|write",code!="moved"}[5m]))
-          > 0.01
-        for: 2m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.cluster }}: {{ $value | humanizePercentage }} of the commands fail"
-          description: "Clients get errors because there is no leader, the cluster is overloaded, or a disk or the memory is nearly full. Invalid commands are not counted. The dashboard shows the error codes, and the runbook explains them."
-          runbook_url: "monitoring/RUNBOOK.md#paxosclienterrors"
-
       - alert: PaxosRequestsRefused
-        # One refusal is enough: libraries hide errors, and a script that always fails stops its queue.
+        # One refusal is enough, because libraries hide errors. Steady refusals fire PaxosRequestsKeepFailing.
         expr: sum by (cluster, limit) (increase(paxos_limit_refusals_total[10m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: requests exceed the limit `{{ $labels.limit }}`"
           description: "These requests have changed nothing. Their programs may hide the error, and repeat them for ever. The runbook names the setting for each limit."
+          command: "paxosctl call INFO commandstats"
           runbook_url: "monitoring/RUNBOOK.md#paxosrequestsrefused"
 
   - name: paxos-host
@@ -293,6 +444,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: the disk of {{ $labels.node }} will be full within 4 hours"
           description: "This is an estimate from the last hour. Clients notice nothing yet. Later, writes that add data are refused (OOM); reads and DEL still work. Free some space, but never delete files of the data directory."
+          command: "paxosctl exec -n {{ $labels.node }} -- df -h"
           runbook_url: "monitoring/RUNBOOK.md#paxosdiskfullsoon"
 
       - alert: PaxosDiskNearlyFull
@@ -303,6 +455,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: only {{ $value | humanizePercentage }} of the disk of {{ $labels.node }} is free"
           description: "Clients notice nothing yet. Writes that add data are refused (OOM) when the disk of the leader is full, or the disks of too many followers. Free some space, but never delete files of the data directory."
+          command: "paxosctl exec -n {{ $labels.node }} -- df -h"
           runbook_url: "monitoring/RUNBOOK.md#paxosdisknearlyfull"
 
       - alert: PaxosCertificateExpiresSoon
@@ -313,6 +466,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: the certificate of {{ $labels.node }} expires within 30 days, or has expired"
           description: "Clients refuse new connections to {{ $labels.node }} when its certificate has expired. `paxosctl up` replaces it without a restart. If the inventory names your own certificate files, renew them first."
+          command: "paxosctl up --dry-run"
           runbook_url: "monitoring/RUNBOOK.md#paxoscertificateexpiressoon"
 
       - alert: PaxosBackupTooOld
@@ -323,6 +477,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ if gt $value 1e9 }}no backup has succeeded yet{{ else }}the newest backup is {{ $value | humanizeDuration }} old{{ end }}"
           description: "If the cluster is lost now, all writes since its newest backup are lost. `paxosctl status` shows why backups fail. `paxosctl backup` saves the data on your machine."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosbackuptooold"
 
       - alert: PaxosBackupFailed
@@ -330,7 +485,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: the last backup of {{ $labels.node }} has failed: {{ $labels.kind }}"
-          description: "Other voters step in, unless they fail too. `paxosctl status` shows the error of the command, and the age of the newest backup."
+          description: "Clients notice nothing. Other voters step in, unless they fail too. `paxosctl status` shows the error of the command, and the age of the newest backup."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosbackupfailed"
 
       - alert: PaxosInodesNearlyUsedUp
@@ -339,17 +495,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: only {{ $value | humanizePercentage }} of the inodes of {{ $labels.node }} are free"
-          description: "Without inodes, {{ $labels.node }} can create no files, so its disk counts as full. Look for many small files on that disk, and delete them. `paxosctl exec -n {{ $labels.node }} -- df -i` shows the disks."
+          description: "Clients notice nothing yet. Without inodes, {{ $labels.node }} can create no files, so its disk counts as full. Look for many small files on that disk, and delete them. `paxosctl exec -n {{ $labels.node }} -- df -i` shows the disks."
+          command: "paxosctl exec -n {{ $labels.node }} -- df -i"
           runbook_url: "monitoring/RUNBOOK.md#paxosinodesnearlyusedup"
-
-      - alert: PaxosReadOnly
-        expr: max by (cluster) (paxos_read_only) == 1
-        for: 30s
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.cluster }}: read-only: disks are full"
-          description: "Writes that add data are refused (OOM); reads and DEL still work. `paxosctl status` names the disks. Delete keys that are not needed, or other files on these disks."
-          runbook_url: "monitoring/RUNBOOK.md#paxosreadonly"
 
       - alert: PaxosStoreNearlyFull
         # A limit of 0 means no limit. At the limit, PaxosStoreFull fires instead.
@@ -358,17 +506,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }}: the data uses {{ $value | humanizePercentage }} of the memory limit of {{ $labels.node }}"
-          description: "No write was refused in the last 5 minutes. At 100%, the leader refuses writes that add data (OOM), even if {{ $labels.node }} is a follower: the smallest limit of all connected nodes counts. Delete keys, or add memory and raise `store_bytes_max` on every node."
+          description: "Large writes may be refused already. At 100%, the leader refuses writes that add data (OOM), even if {{ $labels.node }} is a follower: the smallest limit of all connected nodes counts. Delete keys, or add memory and raise `store_bytes_max` on every node."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosstorenearlyfull"
-
-      - alert: PaxosStoreFull
-        expr: cluster_node:paxos_store_bytes:full
-        for: 30s
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.cluster }}: writes are refused: {{ $labels.node }} has no memory for more data"
-          description: "Writes that add data are refused (OOM), even if {{ $labels.node }} is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n {{ $labels.node }}`."
-          runbook_url: "monitoring/RUNBOOK.md#paxosstorefull"
 
       - alert: PaxosSnapshotStale
         expr: |
@@ -388,6 +528,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} cannot shorten its journal"
           description: "{{ $labels.node }} writes no snapshots, or they fail. Clients notice nothing, but the journal fills the disk, and a restart takes longer. Check the free space, and look for failed snapshots in `paxosctl logs -n {{ $labels.node }}`."
+          command: "paxosctl logs -n {{ $labels.node }} --since 1h"
           runbook_url: "monitoring/RUNBOOK.md#paxossnapshotstale"
 
       - alert: PaxosClockSkew
@@ -402,6 +543,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: the clocks of the nodes differ by {{ $value | humanizeDuration }}"
           description: "After a change of leader, keys may expire too early or too late. Nothing else depends on wall clocks. Repair NTP on the host whose clock differs; the dashboard shows which one it is."
+          command: "paxosctl check"
           runbook_url: "monitoring/RUNBOOK.md#paxosclockskew"
 
       - alert: PaxosVersionSkew
@@ -414,6 +556,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: the nodes run {{ $value }} different builds"
           description: "An upgrade started half an hour ago and is not finished. Clients notice nothing. `paxosctl up --dry-run` shows the remaining steps, and `paxosctl up` executes them."
+          command: "paxosctl up --dry-run"
           runbook_url: "monitoring/RUNBOOK.md#paxosversionskew"
 
       - alert: PaxosChaosActive
@@ -422,6 +565,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: fault `{{ $labels.kind }}` is injected into {{ $labels.node }} on purpose"
           description: "A test or an operator has started this fault. It may slow clients down and cause other alerts. It ends by itself. The runbook has the command that ends it at once."
+          command: "paxosctl logs -n {{ $labels.node }} --since 15m"
           runbook_url: "monitoring/RUNBOOK.md#paxoschaosactive"
 
   - name: paxos-gateways
@@ -433,19 +577,5 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} is down"
           description: "Programs on this machine cannot reach the cluster. `paxosctl status` shows the state of the gateway."
+          command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosgatewaydown"
-
-      - alert: PaxosGatewayReachesNoNode
-        # The labels come from `up`, so that a gateway chooses none. Without a leader, another alert fires.
-        expr: |
-          up{job="paxos-gateway"}
-            and on (job, instance)
-          paxos_gateway_serving_nodes == 0
-            unless on (cluster)
-          cluster:paxos_is_leader:max == 0
-        for: 30s
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} reaches no node"
-          description: "Its clients wait, and then get CLUSTERDOWN. If `paxosctl status` says that the cluster serves, check the network of this machine."
-          runbook_url: "monitoring/RUNBOOK.md#paxosgatewayreachesnonode"

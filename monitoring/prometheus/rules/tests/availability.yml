@@ -1,7 +1,7 @@
 # Alerts about the quorum, the leader, different data, and nodes that are down. Each alert has a test in
 # which it fires, and one in which it stays silent.
 rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
+group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
 evaluation_interval: 15s
 tests:
   - name: 'PaxosNodeDown fires for the node that does not answer, and for no other'
@@ -33,6 +33,7 @@ tests:
             exp_annotations:
               summary: 'demo: n3 is down'
               description: 'n3 on h-n3 has not answered for 30 s. Clients of the other nodes notice at most a short pause while these form a quorum. `paxosctl logs -n n3` shows the reason, and `paxosctl restart -n n3` starts the node, also if it is frozen.'
+              command: 'paxosctl logs -n n3 --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxosnodedown'
 
   - name: 'PaxosNodeDown stays silent through a restart of 15 seconds'
@@ -90,6 +91,7 @@ tests:
             exp_annotations:
               summary: 'demo: if one more voter fails, reads and writes stop'
               description: 'The voters of demo that answer are just enough for a quorum. Clients notice nothing yet. Run `paxosctl status`, and repair the voters that it names. Postpone restarts and upgrades.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosquorumatrisk'
 
   - name: 'PaxosQuorumAtRisk stays silent while five voters have lost one'
@@ -177,6 +179,7 @@ tests:
             exp_annotations:
               summary: 'demo: if one more voter fails, reads and writes stop'
               description: 'The voters of demo that answer are just enough for a quorum. Clients notice nothing yet. Run `paxosctl status`, and repair the voters that it names. Postpone restarts and upgrades.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosquorumatrisk'
 
   - name: 'PaxosQuorumAtRisk stays silent after five voters became three, although a removed node still reports five'
@@ -234,10 +237,11 @@ tests:
       - alertname: PaxosQuorumLost
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical, cluster: demo}
+          - exp_labels: {severity: critical, rank: 2, cluster: demo}
             exp_annotations:
               summary: 'demo: the quorum is lost'
-              description: 'Too few voters of demo answer. Without a quorum, reads and writes fail with CLUSTERDOWN. No acknowledged write is lost. Run `paxosctl status`, and repair the hosts that it names.'
+              description: 'Reads and writes fail, because too many voters do not answer, or crash again and again. No acknowledged write is lost.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosquorumlost'
 
   - name: 'PaxosQuorumLost fires when all nodes are down, and does not stop'
@@ -265,10 +269,11 @@ tests:
       - alertname: PaxosQuorumLost
         eval_time: 14m
         exp_alerts:
-          - exp_labels: {severity: critical, cluster: demo}
+          - exp_labels: {severity: critical, rank: 2, cluster: demo}
             exp_annotations:
               summary: 'demo: the quorum is lost'
-              description: 'Too few voters of demo answer. Without a quorum, reads and writes fail with CLUSTERDOWN. No acknowledged write is lost. Run `paxosctl status`, and repair the hosts that it names.'
+              description: 'Reads and writes fail, because too many voters do not answer, or crash again and again. No acknowledged write is lost.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosquorumlost'
 
   - name: 'PaxosQuorumLost stays silent while exactly a quorum answers'
@@ -322,10 +327,11 @@ tests:
       - alertname: PaxosNoLeader
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {severity: critical, cluster: demo}
+          - exp_labels: {severity: critical, rank: 3, cluster: demo}
             exp_annotations:
               summary: 'demo: no leader, although a quorum is up'
               description: 'Enough voters of demo answer Prometheus, but none has led for 30 s. Reads and writes fail with CLUSTERDOWN. `paxosctl check` shows whether the nodes can reach each other.'
+              command: 'paxosctl check'
               runbook_url: 'monitoring/RUNBOOK.md#paxosnoleader'
 
   - name: 'PaxosNoLeader stays silent through an election of 15 seconds'
@@ -406,10 +412,11 @@ tests:
       - alertname: PaxosStateDivergence
         eval_time: 10m
         exp_alerts:
-          - exp_labels: {severity: critical, cluster: demo}
+          - exp_labels: {severity: critical, rank: 1, cluster: demo}
             exp_annotations:
               summary: 'demo: nodes hold different data'
               description: 'Two nodes of demo applied the same slots and hold different data. Clients may read wrong values. Stop all writers first, and do not delete any data. The runbook has the next steps.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstatedivergence'
 
   - name: 'PaxosStateDivergence fires when the hashes of the same slot differ'
@@ -443,10 +450,11 @@ tests:
       - alertname: PaxosStateDivergence
         eval_time: 1m
         exp_alerts:
-          - exp_labels: {severity: critical, cluster: demo}
+          - exp_labels: {severity: critical, rank: 1, cluster: demo}
             exp_annotations:
               summary: 'demo: nodes hold different data'
               description: 'Two nodes of demo applied the same slots and hold different data. Clients may read wrong values. Stop all writers first, and do not delete any data. The runbook has the next steps.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstatedivergence'
 
   - name: 'PaxosStateDivergence stays silent while the hashes belong to different slots'
@@ -511,22 +519,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: demo, node: n3, host: h-n3, job: paxos}
             exp_annotations:
-              summary: 'n3 answers, but without Paxos metrics'
-              description: 'No other alert can fire for these nodes, even if clients get errors. Either `scrape_from` lacks the machine of Prometheus, or another program uses the HTTP port of the node, or Prometheus has no target files. `paxosctl monitor render` writes these files again.'
-              runbook_url: 'monitoring/RUNBOOK.md#paxosmetricsabsent'
-
-  - name: 'PaxosMetricsAbsent fires when nothing is scraped at all'
-    interval: 15s
-    input_series:
-      - {series: 'unrelated', values: '1x60'}
-    alert_rule_test:
-      - alertname: PaxosMetricsAbsent
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: {severity: warning, job: paxos}
-            exp_annotations:
-              summary: 'Prometheus scrapes no node'
-              description: 'No other alert can fire for these nodes, even if clients get errors. Either `scrape_from` lacks the machine of Prometheus, or another program uses the HTTP port of the node, or Prometheus has no target files. `paxosctl monitor render` writes these files again.'
+              summary: 'demo: n3 answers, but without Paxos metrics'
+              description: 'No other alert can fire for this node, even if clients get errors. Either `scrape_from` lacks the machine of Prometheus, or another program uses the HTTP port of the node.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosmetricsabsent'
 
   - name: 'PaxosMetricsAbsent stays silent for a node that is down, because PaxosNodeDown fires'

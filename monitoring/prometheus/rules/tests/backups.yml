@@ -21,6 +21,7 @@ tests:
             exp_annotations:
               summary: 'demo: the newest backup is 30m 0s old'
               description: 'If the cluster is lost now, all writes since its newest backup are lost. `paxosctl status` shows why backups fail. `paxosctl backup` saves the data on your machine.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosbackuptooold'
 
   # The clock of a test begins at 0. So a negative time stands for the year 1970.
@@ -40,6 +41,7 @@ tests:
             exp_annotations:
               summary: 'demo: no backup has succeeded yet'
               description: 'If the cluster is lost now, all writes since its newest backup are lost. `paxosctl status` shows why backups fail. `paxosctl backup` saves the data on your machine.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosbackuptooold'
 
   - name: 'PaxosBackupFailed fires until the host succeeds'
@@ -56,5 +58,6 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n1, kind: time_limit}
             exp_annotations:
               summary: 'demo: the last backup of n1 has failed: time_limit'
-              description: 'Other voters step in, unless they fail too. `paxosctl status` shows the error of the command, and the age of the newest backup.'
+              description: 'Clients notice nothing. Other voters step in, unless they fail too. `paxosctl status` shows the error of the command, and the age of the newest backup.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosbackupfailed'

@@ -1,14 +1,15 @@
 # Alerts about gateways, and about nodes that Prometheus may not read.
 rule_files: [../recording.yml, ../alerts.yml]
+group_eval_order: [paxos-recording, paxos-outages]
 evaluation_interval: 30s
 tests:
-  - name: 'one gateway dies, and another loses the nodes; later the cluster loses its leader'
+  - name: 'one gateway dies, and another loses the nodes; later the cluster loses its quorum'
     interval: 1m
     input_series:
       - {series: 'up{job="paxos-gateway",cluster="demo",instance="a:7383"}', values: '1 1 0x5'}
       - {series: 'up{job="paxos-gateway",cluster="demo",instance="b:7383"}', values: '1x7'}
       - {series: 'paxos_gateway_serving_nodes{job="paxos-gateway",cluster="demo",instance="b:7383"}', values: '3 3 0x5'}
-      - {series: 'paxos_is_leader{cluster="demo",node="n1"}', values: '1x4 0x2'}
+      - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x4 0x2'}
     alert_rule_test:
       - alertname: PaxosGatewayDown
         eval_time: 1m
@@ -20,6 +21,7 @@ tests:
             exp_annotations:
               summary: 'demo: the gateway at a:7383 is down'
               description: 'Programs on this machine cannot reach the cluster. `paxosctl status` shows the state of the gateway.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosgatewaydown'
       - alertname: PaxosGatewayReachesNoNode
         eval_time: 1m
@@ -27,10 +29,11 @@ tests:
       - alertname: PaxosGatewayReachesNoNode
         eval_time: 3m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo, job: paxos-gateway, instance: 'b:7383'}
+          - exp_labels: {severity: critical, rank: 6, cluster: demo, job: paxos-gateway, instance: 'b:7383'}
             exp_annotations:
               summary: 'demo: the gateway at b:7383 reaches no node'
               description: 'Its clients wait, and then get CLUSTERDOWN. If `paxosctl status` says that the cluster serves, check the network of this machine.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosgatewayreachesnonode'
       - alertname: PaxosGatewayReachesNoNode
         eval_time: 7m

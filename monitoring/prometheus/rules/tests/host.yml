@@ -1,6 +1,6 @@
 # Alerts about disks, memory, snapshots, clocks, versions and injected faults.
 rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
+group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
 evaluation_interval: 1m
 tests:
   - name: 'PaxosDiskFullSoon fires when the disk is full within four hours'
@@ -33,6 +33,7 @@ tests:
             exp_annotations:
               summary: 'demo: the disk of n1 will be full within 4 hours'
               description: 'This is an estimate from the last hour. Clients notice nothing yet. Later, writes that add data are refused (OOM); reads and DEL still work. Free some space, but never delete files of the data directory.'
+              command: 'paxosctl exec -n n1 -- df -h'
               runbook_url: 'monitoring/RUNBOOK.md#paxosdiskfullsoon'
 
   - name: 'PaxosDiskFullSoon stays silent while a new node writes its first files'
@@ -120,6 +121,7 @@ tests:
             exp_annotations:
               summary: 'demo: n1 cannot shorten its journal'
               description: 'n1 writes no snapshots, or they fail. Clients notice nothing, but the journal fills the disk, and a restart takes longer. Check the free space, and look for failed snapshots in `paxosctl logs -n n1`.'
+              command: 'paxosctl logs -n n1 --since 1h'
               runbook_url: 'monitoring/RUNBOOK.md#paxossnapshotstale'
 
   - name: 'PaxosSnapshotStale fires when the journal is never shortened'
@@ -156,6 +158,7 @@ tests:
             exp_annotations:
               summary: 'demo: n1 cannot shorten its journal'
               description: 'n1 writes no snapshots, or they fail. Clients notice nothing, but the journal fills the disk, and a restart takes longer. Check the free space, and look for failed snapshots in `paxosctl logs -n n1`.'
+              command: 'paxosctl logs -n n1 --since 1h'
               runbook_url: 'monitoring/RUNBOOK.md#paxossnapshotstale'
 
   - name: 'PaxosSnapshotStale stays silent after one failure and a success'
@@ -219,6 +222,7 @@ tests:
             exp_annotations:
               summary: 'demo: the clocks of the nodes differ by 2s'
               description: 'After a change of leader, keys may expire too early or too late. Nothing else depends on wall clocks. Repair NTP on the host whose clock differs; the dashboard shows which one it is.'
+              command: 'paxosctl check'
               runbook_url: 'monitoring/RUNBOOK.md#paxosclockskew'
 
   - name: 'PaxosClockSkew stays silent for the milliseconds that a scrape takes'
@@ -280,6 +284,7 @@ tests:
             exp_annotations:
               summary: 'demo: the nodes run 2 different builds'
               description: 'An upgrade started half an hour ago and is not finished. Clients notice nothing. `paxosctl up --dry-run` shows the remaining steps, and `paxosctl up` executes them.'
+              command: 'paxosctl up --dry-run'
               runbook_url: 'monitoring/RUNBOOK.md#paxosversionskew'
 
   - name: 'PaxosVersionSkew stays silent during an upgrade'
@@ -343,6 +348,7 @@ tests:
             exp_annotations:
               summary: 'demo: fault `disk` is injected into n1 on purpose'
               description: 'A test or an operator has started this fault. It may slow clients down and cause other alerts. It ends by itself. The runbook has the command that ends it at once.'
+              command: 'paxosctl logs -n n1 --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxoschaosactive'
 
   - name: 'PaxosChaosActive stays silent without a fault'
@@ -387,6 +393,7 @@ tests:
             exp_annotations:
               summary: 'demo: only 8% of the disk of n1 is free'
               description: 'Clients notice nothing yet. Writes that add data are refused (OOM) when the disk of the leader is full, or the disks of too many followers. Free some space, but never delete files of the data directory.'
+              command: 'paxosctl exec -n n1 -- df -h'
               runbook_url: 'monitoring/RUNBOOK.md#paxosdisknearlyfull'
 
   - name: 'PaxosDiskNearlyFull stays silent while there is space, and if the size of the disk is unknown'
@@ -425,7 +432,8 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n1, host: h-n1}
             exp_annotations:
               summary: 'demo: the data uses 95% of the memory limit of n1'
-              description: 'No write was refused in the last 5 minutes. At 100%, the leader refuses writes that add data (OOM), even if n1 is a follower: the smallest limit of all connected nodes counts. Delete keys, or add memory and raise `store_bytes_max` on every node.'
+              description: 'Large writes may be refused already. At 100%, the leader refuses writes that add data (OOM), even if n1 is a follower: the smallest limit of all connected nodes counts. Delete keys, or add memory and raise `store_bytes_max` on every node.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstorenearlyfull'
 
   - name: 'PaxosStoreNearlyFull stays silent below 90%'
@@ -460,6 +468,7 @@ tests:
             exp_annotations:
               summary: 'demo: the certificate of n1 expires within 30 days, or has expired'
               description: 'Clients refuse new connections to n1 when its certificate has expired. `paxosctl up` replaces it without a restart. If the inventory names your own certificate files, renew them first.'
+              command: 'paxosctl up --dry-run'
               runbook_url: 'monitoring/RUNBOOK.md#paxoscertificateexpiressoon'
 
   - name: 'PaxosCertificateExpiresSoon stays silent 31 days before the end, and without TLS'

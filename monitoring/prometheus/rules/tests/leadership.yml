@@ -1,6 +1,6 @@
 # Alerts about two leaders at the same time, and about frequent elections.
 rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
+group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
 evaluation_interval: 15s
 tests:
   - name: 'PaxosTwoLeaders fires when two nodes lead in one round'
@@ -35,6 +35,7 @@ tests:
             exp_annotations:
               summary: 'demo: 2 nodes lead at the same time'
               description: 'The leaders of demo do not know of each other. Clients of some nodes may wait or get errors. No data is lost, because only one leader can have a quorum. Look for a link that works in one direction only.'
+              command: 'paxosctl check'
               runbook_url: 'monitoring/RUNBOOK.md#paxostwoleaders'
 
   - name: 'PaxosTwoLeaders stays silent while an old leader of a lower round still runs'
@@ -98,6 +99,7 @@ tests:
             exp_annotations:
               summary: 'demo: 4 unplanned leader changes in 15 minutes'
               description: 'At each change, clients wait for a few hundred milliseconds. Look for crashes, slow syncs, lost packets or overloaded CPUs.'
+              command: 'paxosctl logs --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxosfrequentleaderchanges'
 
   - name: 'PaxosFrequentLeaderChanges stays silent for rolling restarts: many planned changes, and counters that start again at 0'
@@ -163,6 +165,7 @@ tests:
             exp_annotations:
               summary: 'demo: candidates keep interrupting each other''s elections'
               description: 'Within 5 minutes, 80 ballots were ended by higher ones. Clients wait or get errors until a leader is elected. Look for links that are slower than the preset allows, or that work in one direction only.'
+              command: 'paxosctl check'
               runbook_url: 'monitoring/RUNBOOK.md#paxospreemptionstorm'
 
   - name: 'PaxosPreemptionStorm stays silent for a normal change of leader'

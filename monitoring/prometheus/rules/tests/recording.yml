@@ -51,6 +51,8 @@ tests:
   - name: 'lag comes from the leader and has the name of the follower'
     interval: 15s
     input_series:
+      - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
+      - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n1"}', values: '0x10'}
       - {series: 'paxos_is_leader{cluster="demo",node="n2"}', values: '1x10'}
       - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",peer="n1"}', values: '7x10'}

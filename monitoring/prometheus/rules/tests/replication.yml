@@ -1,6 +1,6 @@
 # Alerts about followers and the replicated log.
 rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
+group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
 evaluation_interval: 15s
 tests:
   - name: 'PaxosFollowerLagging fires for the follower whose lag the leader reports'
@@ -36,6 +36,7 @@ tests:
             exp_annotations:
               summary: 'demo: n3 is 5k slots behind'
               description: 'Clients of n3 wait or get errors, and n3 cannot replace a failed node until it has caught up. If the lag does not shrink, check the disk of n3 and its link to the leader.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosfollowerlagging'
 
   - name: 'PaxosFollowerLagging stays silent at a high rate of writes, when many slots are a short time'
@@ -125,6 +126,7 @@ tests:
             exp_annotations:
               summary: 'demo: n3 is up but does not catch up'
               description: 'n3 lacks 250 slots and has acknowledged none for minutes. Clients of n3 wait or get errors, and n3 cannot replace a failed node. `paxosctl logs -n n3` shows the reason.'
+              command: 'paxosctl logs -n n3 --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxosfollowerstuck'
 
   - name: 'PaxosFollowerStuck stays silent while it catches up, and for a node that is down'
@@ -183,26 +185,29 @@ tests:
       - alertname: PaxosChosenStalled
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo}
+          - exp_labels: {severity: critical, rank: 5, cluster: demo}
             exp_annotations:
               summary: 'demo: writes are waiting, but no slot is chosen'
-              description: '17 batches of demo are pending, and no slot was chosen for a minute. Writes wait, and then fail. Check the disk of the leader and its links to the other nodes.'
+              description: 'Writes wait, and then fail. No slot was chosen for 30 s. Check the disk of the leader and its links to the other nodes.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxoschosenstalled'
 
   # 30 s is the longest `scrape_interval` without a warning about the inventory.
   - name: 'PaxosChosenStalled fires with two readings in a minute'
     interval: 30s
     input_series:
+      - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
       - {series: 'paxos_proposals_pending{cluster="demo",node="n2",host="h-n2"}', values: '17x10'}
       - {series: 'paxos_chosen_slot{cluster="demo",node="n2",host="h-n2"}', values: '900x10'}
     alert_rule_test:
       - alertname: PaxosChosenStalled
         eval_time: 4m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo}
+          - exp_labels: {severity: critical, rank: 5, cluster: demo}
             exp_annotations:
               summary: 'demo: writes are waiting, but no slot is chosen'
-              description: '17 batches of demo are pending, and no slot was chosen for a minute. Writes wait, and then fail. Check the disk of the leader and its links to the other nodes.'
+              description: 'Writes wait, and then fail. No slot was chosen for 30 s. Check the disk of the leader and its links to the other nodes.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxoschosenstalled'
 
   - name: 'PaxosChosenStalled stays silent when idle'
@@ -289,6 +294,7 @@ tests:
             exp_annotations:
               summary: 'demo: n1 lacks 3 slots in the middle of its log'
               description: 'n1 cannot apply later slots until it has received the missing ones. Clients of n1 wait; other clients notice nothing. `paxosctl logs -n n1` shows the reason.'
+              command: 'paxosctl logs -n n1 --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxoslogholes'
 
   - name: 'PaxosLogHoles stays silent for holes that are filled soon'
@@ -321,6 +327,8 @@ tests:
   - name: 'PaxosWritersSlowed fires while the leader throttles writers for a follower'
     interval: 1m
     input_series:
+      - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
+      - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
       - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
@@ -335,11 +343,14 @@ tests:
             exp_annotations:
               summary: 'demo: writers are throttled because n3 lacks 120k slots'
               description: 'Writes take longer; reads do not. n3 receives data more slowly than clients write, so it would never catch up if the leader did not throttle writers. Check the disk of n3 and its link to the leader.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxoswritersslowed'
 
   - name: 'PaxosWritersSlowed stays silent if writers are throttled only briefly'
     interval: 1m
     input_series:
+      - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
+      - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
       - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
@@ -354,6 +365,8 @@ tests:
   - name: 'PaxosWritersSlowed stays silent for a lagging follower if no writer is throttled'
     interval: 1m
     input_series:
+      - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
+      - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '1x60'}
       - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
@@ -368,6 +381,8 @@ tests:
   - name: 'PaxosWritersSlowed stays silent if only a former leader reports throttled writers'
     interval: 1m
     input_series:
+      - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
+      - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n1",host="h-n1"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="demo",node="n2",host="h-n2"}', values: '0x60'}
       - {series: 'paxos_replication_lag_slots{cluster="demo",node="n2",host="h-n2",peer="n1"}', values: '0x60'}
@@ -394,6 +409,7 @@ tests:
             exp_annotations:
               summary: 'demo: n1 has forgotten votes, and does not count for the quorum'
               description: 'The data folder of n1 is an older copy. Clients of the other nodes notice nothing while these form a quorum. A restart does not help. Run `paxosctl status`: it names the command that rebuilds the node.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosnodefenced'
       - alertname: PaxosMemberRefused
         eval_time: 5m
@@ -421,6 +437,7 @@ tests:
             exp_annotations:
               summary: 'demo: n2 and n1 refuse to connect to each other'
               description: 'n2 or n1 runs twice, or an older copy of its disk was restored. Clients of the other nodes notice nothing while these form a quorum. Run `paxosctl status`: it says which node is a copy.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosmemberrefused'
 
   - name: 'PaxosMemberRefused stays silent during a short restart'

@@ -1,6 +1,6 @@
 # Alerts about latency and errors. Fast operations take less than 1.6 ms, slow ones 0.4 to 1.6 s.
 rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
+group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
 evaluation_interval: 15s
 tests:
   - name: 'PaxosSyncSlow fires when two syncs of a hundred are slow'
@@ -36,6 +36,7 @@ tests:
             exp_annotations:
               summary: 'demo: syncs on n1 take 1.024s (p99)'
               description: 'The disk of n1 is slow. Writes become slow only if the quorum needs this disk. While a sync takes longer than half a second, n1 accepts no writes. Look for other programs that use the disk. If n1 is the leader, run `paxosctl member lead`.'
+              command: 'paxosctl check -n n1'
               runbook_url: 'monitoring/RUNBOOK.md#paxossyncslow'
 
   - name: 'PaxosSyncSlow stays silent for one slow sync in a thousand'
@@ -101,6 +102,7 @@ tests:
             exp_annotations:
               summary: 'demo: writes take 1.024s until they are chosen (p99)'
               description: 'Clients wait for their writes. Each write needs one round trip and the syncs of a quorum. The dashboard shows which of the two is slow.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxoscommitslow'
 
   - name: 'PaxosCommitSlow stays silent for one slow commit in a thousand'
@@ -170,6 +172,7 @@ tests:
             exp_annotations:
               summary: 'demo: the round trip from n2 to n3 takes 1.024s (p99)'
               description: 'Writes become slow if the quorum needs this link. The network or one of the two nodes is slow. If a node is slow to all its peers, check that node, not the network.'
+              command: 'paxosctl check -n n2'
               runbook_url: 'monitoring/RUNBOOK.md#paxospeerslow'
 
   - name: 'PaxosPeerSlow stays silent for one slow heartbeat in a thousand'
@@ -229,10 +232,11 @@ tests:
       - alertname: PaxosClientErrors
         eval_time: 10m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo}
+          - exp_labels: {severity: critical, rank: 9, cluster: demo, node: n2}
             exp_annotations:
-              summary: 'demo: 5% of the commands fail'
-              description: 'Clients get errors because there is no leader, the cluster is overloaded, or a disk or the memory is nearly full. Invalid commands are not counted. The dashboard shows the error codes, and the runbook explains them.'
+              summary: 'demo: 5% of the commands at n2 fail'
+              description: 'Clients get errors, because this node is cut off, far behind or overloaded. Invalid commands are not counted. The dashboard shows the error codes, and the runbook explains them.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosclienterrors'
 
   - name: 'PaxosClientErrors stays silent for redirected and invalid commands'

@@ -1,6 +1,6 @@
 # Alerts about nodes that answer, but are in trouble. `paxosctl status` has the same limits.
 rule_files: [../recording.yml, ../alerts.yml]
-group_eval_order: [paxos-recording, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
+group_eval_order: [paxos-recording, paxos-outages, paxos-availability, paxos-leadership, paxos-replication, paxos-speed, paxos-host]
 evaluation_interval: 30s
 tests:
   - name: 'PaxosNodeRestarting fires after three crashes, also while the node is down'
@@ -18,6 +18,7 @@ tests:
             exp_annotations:
               summary: 'demo: n2 restarted 11 times in 5 minutes'
               description: 'n2 crashes, and its host starts it again. Clients of n2 lose their connections each time, and n2 cannot replace a failed node. `paxosctl logs -n n2` shows why it crashes.'
+              command: 'paxosctl logs -n n2 --since 15m'
               runbook_url: 'monitoring/RUNBOOK.md#paxosnoderestarting'
       - alertname: PaxosNodeRestarting
         eval_time: 4m
@@ -38,6 +39,7 @@ tests:
             exp_annotations:
               summary: 'demo: the data folder of n2 is gone'
               description: 'n2 still runs, but cannot start again. Clients notice nothing yet. If the folder was only moved or unmounted, put it back. Otherwise run `paxosctl member rebuild n2`.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosdatafolderlost'
 
   - name: 'PaxosLeaderSlow fires for a busy leader, but not if all nodes wait or the leader is idle'
@@ -58,6 +60,7 @@ tests:
             exp_annotations:
               summary: 'demo: n1 leads but is slow'
               description: 'n1 waits for a processor 80% of the time, and another voter does not. All requests are slow. Run `paxosctl status`: it names the node for `paxosctl member lead`.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosleaderslow'
       - alertname: PaxosLeaderSlow
         eval_time: 4m
@@ -83,12 +86,14 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n1}
             exp_annotations:
               summary: 'demo: only 0% of the inodes of n1 are free'
-              description: 'Without inodes, n1 can create no files, so its disk counts as full. Look for many small files on that disk, and delete them. `paxosctl exec -n n1 -- df -i` shows the disks.'
+              description: 'Clients notice nothing yet. Without inodes, n1 can create no files, so its disk counts as full. Look for many small files on that disk, and delete them. `paxosctl exec -n n1 -- df -i` shows the disks.'
+              command: 'paxosctl exec -n n1 -- df -i'
               runbook_url: 'monitoring/RUNBOOK.md#paxosinodesnearlyusedup'
 
   - name: 'PaxosReadOnly replaces the alert that says that clients notice nothing'
     interval: 30s
     input_series:
+      - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
       - {series: 'paxos_read_only{cluster="demo",node="n1"}', values: '0 0 1x14'}
       - {series: 'paxos_data_disk_size_bytes{cluster="demo",node="n1"}', values: '1000x16'}
       - {series: 'paxos_data_disk_free_bytes{cluster="demo",node="n1"}', values: '0x16'}
@@ -99,10 +104,11 @@ tests:
       - alertname: PaxosReadOnly
         eval_time: 7m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo}
+          - exp_labels: {severity: critical, rank: 4, cluster: demo}
             exp_annotations:
               summary: 'demo: read-only: disks are full'
               description: 'Writes that add data are refused (OOM); reads and DEL still work. `paxosctl status` names the disks. Delete keys that are not needed, or other files on these disks.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosreadonly'
       - alertname: PaxosDiskNearlyFull
         eval_time: 7m
@@ -111,6 +117,8 @@ tests:
   - name: 'PaxosStoreFull replaces the alert that says that clients notice nothing'
     interval: 30s
     input_series:
+      - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
+      - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
       - {series: 'paxos_store_limit_bytes{cluster="demo",node="n2"}', values: '1000000x16'}
       - {series: 'paxos_store_bytes{cluster="demo",node="n2"}', values: '950000x2 2000000x13'}
       - {series: 'paxos_store_limit_bytes{cluster="demo",node="n1"}', values: '0x16'}
@@ -122,10 +130,11 @@ tests:
       - alertname: PaxosStoreFull
         eval_time: 7m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo, node: n2}
+          - exp_labels: {severity: critical, rank: 4, cluster: demo, node: n2}
             exp_annotations:
               summary: 'demo: writes are refused: n2 has no memory for more data'
               description: 'Writes that add data are refused (OOM), even if n2 is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n n2`.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstorefull'
       - alertname: PaxosStoreNearlyFull
         eval_time: 7m
@@ -134,9 +143,11 @@ tests:
   - name: 'PaxosStoreFull fires if large writes are refused below the limit, also at another node'
     interval: 30s
     input_series:
+      - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x60'}
+      - {series: 'up{job="paxos",cluster="demo",node="n2"}', values: '1x60'}
       - {series: 'paxos_store_limit_bytes{cluster="demo",node="n2"}', values: '20000000x16'}
       - {series: 'paxos_store_bytes{cluster="demo",node="n2"}', values: '19800000x16'}
-      - {series: 'paxos_limit_refusals_total{cluster="demo",node="n1",limit="data"}', values: '0x10 1x5'}
+      - {series: 'paxos_limit_refusals_total{cluster="demo",node="n1",limit="data"}', values: '0x10 1+1x5'}
     alert_rule_test:
       - alertname: PaxosStoreFull
         eval_time: 5m
@@ -144,10 +155,11 @@ tests:
       - alertname: PaxosStoreFull
         eval_time: 7m
         exp_alerts:
-          - exp_labels: {severity: warning, cluster: demo, node: n2}
+          - exp_labels: {severity: critical, rank: 4, cluster: demo, node: n2}
             exp_annotations:
               summary: 'demo: writes are refused: n2 has no memory for more data'
               description: 'Writes that add data are refused (OOM), even if n2 is a follower; reads and DEL still work. Delete keys, or raise `store_bytes_max` and run `paxosctl up -n n2`.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosstorefull'
       - alertname: PaxosStoreNearlyFull
         eval_time: 7m
@@ -166,6 +178,7 @@ tests:
             exp_annotations:
               summary: 'demo: requests exceed the limit `steps`'
               description: 'These requests have changed nothing. Their programs may hide the error, and repeat them for ever. The runbook names the setting for each limit.'
+              command: 'paxosctl call INFO commandstats'
               runbook_url: 'monitoring/RUNBOOK.md#paxosrequestsrefused'
       - alertname: PaxosRequestsRefused
         eval_time: 15m
@@ -186,7 +199,8 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n2}
             exp_annotations:
               summary: 'demo: the disk of n2 has damaged data'
-              description: 'A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired.'
+              description: 'Clients notice nothing. A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosdiskdamaged'
       - alertname: PaxosDiskDamaged
         eval_time: 8m
@@ -194,7 +208,8 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n2}
             exp_annotations:
               summary: 'demo: the disk of n2 has damaged data'
-              description: 'A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired.'
+              description: 'Clients notice nothing. A scrub has found damaged files. The node repairs them from its memory, but this disk may fail again. Do not stop the node before `paxosctl status` says that they are repaired.'
+              command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosdiskdamaged'
 
   - name: 'PaxosScrubOverdue fires after three days'
@@ -211,5 +226,6 @@ tests:
           - exp_labels: {severity: warning, cluster: demo, node: n2}
             exp_annotations:
               summary: 'demo: n2 has not checked its files for three days'
-              description: 'Damage to its files would stay unnoticed until its next start. `paxosctl check` runs a scrub now.'
+              description: 'Clients notice nothing. Damage to its files would stay unnoticed until its next start. `paxosctl check` runs a scrub now.'
+              command: 'paxosctl check -n n2'
               runbook_url: 'monitoring/RUNBOOK.md#paxosscruboverdue'

@@ -1,0 +1,99 @@
+# The texts of critical alerts. `tests/rules/outages.rs` tests when these alerts fire.
+rule_files: [../recording.yml, ../alerts.yml]
+group_eval_order: [paxos-recording, paxos-outages]
+evaluation_interval: 30s
+tests:
+  - name: 'PaxosMonitorBlind fires when nothing is scraped at all'
+    interval: 30s
+    input_series:
+      - {series: 'unrelated', values: '1x4'}
+    alert_rule_test:
+      - alertname: PaxosMonitorBlind
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: 'all clusters: Prometheus gets the metrics of no node'
+              description: 'Programs may fail without any other alert. Either `scrape_from` lacks the machine of Prometheus, or Prometheus has no target files, or its disk is full.'
+              command: 'paxosctl status'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosmonitorblind'
+
+  - name: 'PaxosMonitorBlind names the cluster whose targets are gone'
+    interval: 30s
+    input_series:
+      - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1 stale'}
+    alert_rule_test:
+      - alertname: PaxosMonitorBlind
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: demo}
+            exp_annotations:
+              summary: 'demo: Prometheus gets the metrics of no node'
+              description: 'Programs may fail without any other alert. Either `scrape_from` lacks the machine of Prometheus, or Prometheus has no target files, or its disk is full.'
+              command: 'paxosctl status'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosmonitorblind'
+
+  - name: 'PaxosCertificateExpired fires for one node'
+    interval: 30s
+    input_series:
+      - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x4'}
+      - {series: 'paxos_certificate_expiry_time_seconds{job="paxos",cluster="demo",node="n1"}', values: '10x4'}
+    alert_rule_test:
+      - alertname: PaxosCertificateExpired
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, rank: 4, cluster: demo}
+            exp_annotations:
+              summary: 'demo: the certificate of a node has expired'
+              description: 'Programs and gateways cannot open new connections to such a node. `paxosctl up` replaces the certificate. If the inventory names your own certificate files, renew them first.'
+              command: 'paxosctl status'
+              runbook_url: 'monitoring/RUNBOOK.md#paxoscertificateexpired'
+
+  - name: 'PaxosAllGatewaysDown ignores a cluster with one gateway'
+    interval: 30s
+    input_series:
+      - {series: 'up{job="paxos-gateway",cluster="demo",instance="a:7383"}', values: '0x4'}
+      - {series: 'up{job="paxos-gateway",cluster="demo",instance="b:7383"}', values: '0x4'}
+      - {series: 'up{job="paxos-gateway",cluster="small",instance="a:7383"}', values: '0x4'}
+    alert_rule_test:
+      - alertname: PaxosAllGatewaysDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, rank: 6, cluster: demo}
+            exp_annotations:
+              summary: 'demo: all 2 gateways are down'
+              description: 'No program that uses a gateway can reach the cluster.'
+              command: 'paxosctl status'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosallgatewaysdown'
+
+  - name: 'PaxosRequestsKeepFailing names the limit'
+    interval: 30s
+    input_series:
+      - {series: 'up{job="paxos",cluster="demo",node="n1"}', values: '1x4'}
+      - {series: 'paxos_limit_refusals_total{job="paxos",cluster="demo",node="n1",limit="steps"}', values: '0+1x4'}
+    alert_rule_test:
+      - alertname: PaxosRequestsKeepFailing
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, rank: 7, cluster: demo, limit: steps}
+            exp_annotations:
+              summary: 'demo: requests exceed the limit `steps` again and again'
+              description: 'Programs get errors for these requests. A queue whose script always fails has stopped. The runbook names the setting for each limit.'
+              command: 'paxosctl call INFO commandstats'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosrequestskeepfailing'
+
+  - name: 'PaxosClientsRefused names the gateway'
+    interval: 30s
+    input_series:
+      - {series: 'up{job="paxos-gateway",cluster="demo",instance="a:7383",gateway="app"}', values: '1x4'}
+      - {series: 'paxos_gateway_closed_clients_total{job="paxos-gateway",cluster="demo",instance="a:7383",reason="memory"}', values: '0+1x4'}
+    alert_rule_test:
+      - alertname: PaxosClientsRefused
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, rank: 8, cluster: demo, job: paxos-gateway, instance: 'a:7383', gateway: app}
+            exp_annotations:
+              summary: 'demo: app refuses or closes clients again and again'
+              description: 'Programs cannot connect, or lose their connections. Usually there are too many clients, or they need too much memory.'
+              command: 'paxosctl logs -n app --since 15m'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosclientsrefused'

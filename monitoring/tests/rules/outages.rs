@@ -1,0 +1,326 @@
+//! One outage fires one critical alert, and a harmless event fires none.
+//!
+//! Each case changes the metrics of a healthy cluster with three nodes and two gateways. promtool
+//! evaluates the rules on a simulated clock.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use serde_json::{Value, json};
+
+use super::{ALERTS, RECORDING, panels, promtool};
+
+/// The times of each case, in seconds. The fault begins at 0.
+const START: i32 = -120;
+const REPAIR: i32 = 120;
+const END: i32 = 210;
+
+const NODES: &[&str] = &["n1", "n2", "n3"];
+const GATEWAYS: &[&str] = &["g1", "g2"];
+const OK: &str = r#"paxos_client_requests_total{op="write",code="ok"}"#;
+const CLUSTERDOWN: &str = r#"paxos_client_requests_total{op="write",code="clusterdown"}"#;
+const OOM: &str = r#"paxos_client_requests_total{op="write",code="oom"}"#;
+const DATA: &str = r#"paxos_limit_refusals_total{limit="data"}"#;
+const DISK: &str = r#"paxos_limit_refusals_total{limit="disk"}"#;
+const MEMORY: &str = r#"paxos_limit_refusals_total{limit="working_memory"}"#;
+const NO_SERVICE: &str = r#"paxos_gateway_closed_clients_total{reason="no_service"}"#;
+const TOO_MANY: &str = r#"paxos_gateway_closed_clients_total{reason="too_many_clients"}"#;
+
+/// Target and name of a series.
+type Series = (&'static str, &'static str);
+
+/// The metrics of the cluster in one second.
+#[derive(Default)]
+struct Second {
+    now: i32,
+    gauges: BTreeMap<Series, i32>,
+    /// How much each counter rises in this second.
+    rates: BTreeMap<Series, i32>,
+    /// Targets whose metrics are missing, except for `up`.
+    unread: Vec<&'static str>,
+    /// After a restart, Prometheus does not mark missing series as stale.
+    has_monitor_restarted: bool,
+}
+
+impl Second {
+    fn healthy(now: i32) -> Second {
+        let mut it = Second { now, ..Second::default() };
+        for (name, value) in [
+            ("up", 1),
+            ("paxos_voters", 3),
+            ("paxos_is_voter", 1),
+            ("paxos_configuration_number", 1),
+            ("paxos_has_leader", 1),
+            ("paxos_proposals_pending", 1),
+            ("paxos_store_limit_bytes", 1_000_000),
+            ("paxos_node_time_seconds", now),
+            ("process_start_time_seconds", -1_000),
+        ] {
+            it.set(NODES, name, value);
+        }
+        it.set(&["n1"], "paxos_is_leader", 1).set(&["n2", "n3"], "paxos_is_leader", 0);
+        it.count(NODES, "paxos_chosen_slot", 100).count(NODES, OK, 1_000);
+        it.set(GATEWAYS, "up", 1).set(GATEWAYS, "paxos_gateway_serving_nodes", 3);
+        it
+    }
+
+    fn set(&mut self, targets: &[&'static str], name: &'static str, value: i32) -> &mut Self {
+        self.gauges.extend(targets.iter().map(|target| ((*target, name), value)));
+        self
+    }
+
+    fn count(&mut self, targets: &[&'static str], name: &'static str, rate: i32) -> &mut Self {
+        self.rates.extend(targets.iter().map(|target| ((*target, name), rate)));
+        self
+    }
+
+    /// Applies `change` only if `condition` holds.
+    fn when(&mut self, condition: bool, change: Fault) -> &mut Self {
+        if condition { change(self) } else { self }
+    }
+
+    fn hide(&mut self, targets: &[&'static str]) -> &mut Self {
+        self.unread.extend(targets);
+        self
+    }
+
+    fn switch_off(&mut self, targets: &[&'static str]) -> &mut Self {
+        self.set(targets, "up", 0).hide(targets)
+    }
+
+    /// Clients wait for 15 s before a gateway closes them.
+    fn cut_off(&mut self, gateways: &[&'static str]) -> &mut Self {
+        let closed = i32::from(self.now >= 15);
+        self.set(gateways, "paxos_gateway_serving_nodes", 0).count(gateways, NO_SERVICE, closed)
+    }
+
+    /// Commands wait for 5 s before they fail.
+    fn stall(&mut self, nodes: &[&'static str]) -> &mut Self {
+        let failed = i32::from(self.now % 5 == 4);
+        self.count(nodes, "paxos_chosen_slot", 0).count(nodes, OK, 0);
+        self.count(nodes, CLUSTERDOWN, failed)
+    }
+
+    fn lose_leader(&mut self) -> &mut Self {
+        self.set(NODES, "paxos_is_leader", 0).set(NODES, "paxos_has_leader", 0);
+        self.set(NODES, "paxos_proposals_pending", 0).stall(NODES).cut_off(GATEWAYS)
+    }
+
+    /// The nodes crash every 7 s, and are down for 2 s.
+    fn crash(&mut self, nodes: &[&'static str]) -> &mut Self {
+        let (round, age) = (self.now / 7, self.now % 7);
+        self.set(nodes, "paxos_recent_restarts", round + 1);
+        self.set(nodes, "process_start_time_seconds", 7 * round + 2);
+        if age < 2 { self.switch_off(nodes) } else { self }
+    }
+}
+
+/// Changes each second between the fault and its repair.
+type Fault = fn(&mut Second) -> &mut Second;
+
+/// The name of each outage, its only critical alert, and its symptoms.
+const OUTAGES: &[(&str, &str, Fault)] = &[
+    ("two nodes are off", "PaxosQuorumLost", |s| s.lose_leader().switch_off(&["n1", "n2"])),
+    ("all nodes are off", "PaxosQuorumLost", |s| s.lose_leader().switch_off(NODES)),
+    ("all machines are off", "PaxosQuorumLost", |s| s.switch_off(NODES).switch_off(GATEWAYS)),
+    ("two nodes fail while the monitor reboots", "PaxosQuorumLost", |s| {
+        s.has_monitor_restarted = true;
+        s.lose_leader().switch_off(&["n1", "n2"])
+    }),
+    ("all nodes crash again and again", "PaxosQuorumLost", |s| {
+        s.when(s.now % 7 < 3, Second::lose_leader).crash(NODES)
+    }),
+    ("the nodes do not reach each other", "PaxosNoLeader", Second::lose_leader),
+    ("writes stall", "PaxosChosenStalled", |s| s.stall(NODES).cut_off(GATEWAYS)),
+    ("one gateway is cut off", "PaxosGatewayReachesNoNode", |s| s.cut_off(&["g1"])),
+    ("all gateways are off", "PaxosAllGatewaysDown", |s| s.switch_off(GATEWAYS)),
+    ("the store is full", "PaxosStoreFull", |s| {
+        s.set(NODES, "paxos_store_bytes", 990_000).count(NODES, DATA, 500).count(NODES, OOM, 500)
+    }),
+    ("the disks are full", "PaxosReadOnly", |s| {
+        s.set(&["n1"], "paxos_read_only", 1).count(NODES, DISK, 500).count(NODES, OOM, 500)
+    }),
+    ("nodes differ, and elect no leader", "PaxosStateDivergence", |s| {
+        s.set(&["n1"], "paxos_state_hash_low48", 1).set(&["n2"], "paxos_state_hash_low48", 2);
+        s.set(NODES, "paxos_state_hash_slot", 64).lose_leader()
+    }),
+    ("the certificates expire", "PaxosCertificateExpired", |s| {
+        s.set(NODES, "paxos_certificate_expiry_time_seconds", -START - 1).cut_off(GATEWAYS)
+    }),
+    ("a script always fails", "PaxosRequestsKeepFailing", |s| {
+        s.count(NODES, MEMORY, 50).count(NODES, OOM, 50)
+    }),
+    ("a gateway has too many clients", "PaxosClientsRefused", |s| s.count(&["g1"], TOO_MANY, 1)),
+    ("a node has no memory for clients", "PaxosClientsRefused", |s| {
+        s.count(&["n2"], "paxos_client_evictions_total", 1)
+    }),
+    ("a node with its own clients is cut off", "PaxosClientErrors", |s| {
+        s.set(&["n3"], "paxos_has_leader", 0).stall(&["n3"])
+    }),
+    ("the leader comes and goes", "PaxosClientErrors", |s| {
+        s.when(s.now % 20 < 10, |s| s.set(NODES, "paxos_is_leader", 0));
+        s.count(NODES, CLUSTERDOWN, 100)
+    }),
+    ("the nodes refuse the monitor", "PaxosMonitorBlind", |s| s.hide(NODES)),
+];
+
+const HARMLESS: &[(&str, Fault)] = &[
+    ("a follower and a gateway are off", |s| s.switch_off(&["n3", "g1"])),
+    ("a follower crashes again and again", |s| s.crash(&["n3"])),
+    ("rolling restart or update", |s| {
+        let (target, age) = (["n3", "n2", "n1", "g1", "g2"][s.now as usize / 24], s.now % 24);
+        s.when(target == "n1" && age > 2, |s| {
+            s.set(&["n1"], "paxos_is_leader", 0).set(&["n2"], "paxos_is_leader", 1)
+        });
+        match age {
+            0..15 => s.switch_off(&[target]),
+            _ if NODES.contains(&target) => s.count(&[target], CLUSTERDOWN, 100),
+            _ => s.cut_off(&[target]),
+        }
+    }),
+    ("the whole cluster starts", |s| {
+        s.when(s.now < 25, Second::lose_leader);
+        s.when(s.now < 20, |s| s.switch_off(NODES));
+        s.when(s.now < 40, |s| s.switch_off(GATEWAYS))
+    }),
+    ("a member is replaced, and the monitor does not know the new one", |s| {
+        let now = s.now;
+        s.set(&["n1"], "paxos_configuration_number", 2 + now / 60);
+        s.set(&["n2"], "paxos_configuration_number", 1 + (now + 55) / 60).switch_off(&["n3"])
+    }),
+    ("one write does not fit", |s| {
+        s.when(s.now == 1, |s| s.count(&["n1"], DATA, 1).count(&["n1"], OOM, 1));
+        s.set(NODES, "paxos_store_bytes", 950_000).count(NODES, OK, 0)
+    }),
+];
+
+/// Returns the samples that Prometheus would store, in the notation of promtool.
+fn input_series(fault: Fault, interval: i32) -> Vec<Value> {
+    let mut seconds = Vec::from_iter((START..=END).map(Second::healthy));
+    let mut all = BTreeSet::<Series>::new();
+    for second in &mut seconds {
+        second.when((0..REPAIR).contains(&second.now), fault);
+        all.extend(second.gauges.keys().chain(second.rates.keys()));
+    }
+    let mut input = Vec::new();
+    for series @ (target, name) in all {
+        let mut total = 0;
+        let mut values = Vec::new();
+        for second in &seconds {
+            total += second.rates.get(&series).unwrap_or(&0);
+            if second.now % interval != 0 {
+                continue;
+            }
+            values.push(if name == "up" || !second.unread.contains(&target) {
+                second.gauges.get(&series).unwrap_or(&total).to_string()
+            } else if second.has_monitor_restarted {
+                "_".to_owned()
+            } else {
+                "stale".to_owned()
+            });
+        }
+        let (job, kind) =
+            if NODES.contains(&target) { ("paxos", "node") } else { ("paxos-gateway", "gateway") };
+        let labels = format!(r#"cluster="demo",job="{job}",instance="{target}",{kind}="{target}""#);
+        let (name, own_labels) = name.split_once('{').unwrap_or((name, "}"));
+        let series = format!("{name}{{{labels},{own_labels}");
+        input.push(json!({ "series": series, "values": values.join(" ") }));
+    }
+    input
+}
+
+/// Expects that `alert`, and no other critical alert, fires at some time between `from` and `to`.
+fn expect(case: &str, alert: Option<&str>, from: i32, to: i32) -> Value {
+    let firing = format!(r#"ALERTS{{alertstate="firing",cluster="demo"}}[{}s]"#, to - from);
+    let sample = alert.map(|it| json!({ "labels": format!("{{alertname='{it}'}}"), "value": 1 }));
+    json!({
+        "expr": format!("group by (alertname) (last_over_time({firing})) # {case}"),
+        "eval_time": format!("{}s", to - START),
+        "exp_samples": Vec::from_iter(sample),
+    })
+}
+
+fn critical_rules() -> impl Iterator<Item = &'static str> {
+    let groups = ALERTS.split("\n  - name: ");
+    let rules = groups.flat_map(|group| group.split("- alert: ").skip(1));
+    rules.filter(|rule| rule.contains("severity: critical"))
+}
+
+/// Runs the cases, with `interval` seconds between two scrapes. Warnings are left out, to save time.
+fn run(interval: i32, cases: Vec<(Fault, Vec<Value>)>) {
+    let mut rules = RECORDING.to_owned();
+    for rule in critical_rules() {
+        rules.push_str("\n      - alert: ");
+        rules.push_str(rule);
+    }
+    let every = format!("{interval}s");
+    let tests = Vec::from_iter(cases.into_iter().map(|(fault, checks)| {
+        let input = input_series(fault, interval);
+        json!({ "interval": every, "input_series": input, "promql_expr_test": checks })
+    }));
+    let file = json!({ "rule_files": ["rules.yml"], "evaluation_interval": every, "tests": tests });
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("test.yml");
+    fs::write(dir.path().join("rules.yml"), rules).unwrap();
+    fs::write(&path, file.to_string()).unwrap();
+    let Some((passed, text)) = promtool(&["test", "rules", path.to_str().unwrap()]) else { return };
+    assert!(passed, "with a scrape every {every}: {text}");
+}
+
+#[test]
+fn each_outage_fires_one_critical_alert_until_its_repair() {
+    // A real Prometheus needs up to one more interval for each of scrape, recording and alert.
+    for (interval, deadline) in [(5, 60), (30, 90)] {
+        let cases = OUTAGES.iter().map(|&(case, alert, fault)| {
+            let checks = vec![
+                expect(case, Some(alert), START, deadline),
+                expect(case, Some(alert), REPAIR - interval - 1, REPAIR - interval),
+                expect(case, Some(alert), START, END),
+                expect(case, None, REPAIR + 30, END),
+            ];
+            (fault, checks)
+        });
+        run(interval, cases.collect());
+    }
+}
+
+#[test]
+fn harmless_events_fire_no_critical_alert() {
+    for interval in [5, 30] {
+        let cases =
+            HARMLESS.iter().map(|&(case, fault)| (fault, vec![expect(case, None, START, END)]));
+        run(interval, cases.collect());
+    }
+}
+
+#[test]
+fn only_the_alerts_of_outages_are_critical() {
+    let critical = BTreeSet::from_iter(critical_rules().filter_map(|rule| rule.lines().next()));
+    assert_eq!(critical, OUTAGES.iter().map(|(_, alert, _)| *alert).collect());
+}
+
+#[test]
+fn overview_shows_the_harm() {
+    let shows = |title: &str, condition: &str| {
+        let (_, query) = panels::queries().into_iter().find(|it| it.0 == title).expect(title);
+        json!({
+            "expr": format!("count(({}) {condition})", panels::expanded(&query, "demo")),
+            "eval_time": format!("{}s", 90 - START),
+            "exp_samples": [{ "labels": "{}", "value": 1 }],
+        })
+    };
+    let availability = |condition| shows("Availability, 5 min", condition);
+    let unseen_failure: Fault = |s| {
+        s.has_monitor_restarted = true;
+        s.lose_leader().switch_off(&["n1", "n2"])
+    };
+    let cases: Vec<(Fault, _)> = vec![
+        (|s| s.cut_off(GATEWAYS), vec![availability("== 0.5")]),
+        (|s| s.switch_off(GATEWAYS), vec![availability("== 0.5")]),
+        (|s| s.switch_off(NODES), vec![availability("== 0.5")]),
+        (|s| s.cut_off(&["g1"]), vec![availability("== 0.75"), shows("Gateways", "== 0")]),
+        (|s| s.switch_off(&["g1"]), vec![availability("== 1"), shows("Gateways", "== -1")]),
+        (unseen_failure, vec![shows("Leader", "== 0"), shows("Voters that may still fail", "< 0")]),
+    ];
+    run(30, cases);
+}
