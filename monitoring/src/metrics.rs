@@ -290,6 +290,8 @@ table! {
     CLIENT_EVICTIONS = counter("paxos_client_evictions_total",
         "Client connections that the node closed to free memory, because they held the most memory \
          or did not read their replies.");
+    CLIENT_REJECTIONS = counter("paxos_client_rejections_total",
+        "Client connections that the node refused, because it had too many.");
     FAILED_LOGINS = counter("paxos_failed_logins_total",
         "Logins with a wrong name or password. The trace of the node has their addresses.");
     BLOCKED_CLIENTS = gauge("paxos_blocked_clients",

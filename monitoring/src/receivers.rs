@@ -10,8 +10,6 @@ use serde_json::{Value, json};
 pub const SECRETS_FILE: &str = "alert-secrets.json";
 /// The alert of `paxosctl monitor test-alert`.
 pub const TEST_ALERT: &str = "PaxosTestAlert";
-/// The monitor itself sends this alert, because its Prometheus cannot.
-pub const MONITOR_SICK: &str = "PaxosMonitorSick";
 
 const TITLE: &str = "{{ if eq .Status `firing` }}[{{ .CommonLabels.severity | toUpper }}] \
                      {{ (index .Alerts.Firing 0).Annotations.summary }}\
@@ -141,9 +139,6 @@ impl Receivers {
             "inhibit_rules": [
                 { "source_matchers": ["severity=critical", is_real],
                   "target_matchers": ["severity!=critical"] },
-                // Without new samples, Prometheus misses all metrics.
-                { "source_matchers": [format!("alertname={MONITOR_SICK}")],
-                  "target_matchers": [format!("alertname!={MONITOR_SICK}"), "cluster=\"\""] },
             ],
         });
         let heartbeat = self.heartbeat.as_ref().map(|it| it.url(secrets)).transpose()?;

@@ -113,6 +113,8 @@ pub struct Counts {
     pub held: [u64; Hold::ALL.len()],
     pub held_refused: u64,
     pub failed_logins: u64,
+    /// Unlike `rejected_connections` of `INFO`, this number is never reset.
+    pub clients_rejected: u64,
     pub messages_delivered: u64,
     /// Subscribers that were closed because they could miss messages.
     pub subscribers_closed: u64,

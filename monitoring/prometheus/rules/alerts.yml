@@ -129,6 +129,19 @@ groups:
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosgatewayreachesnonode"
 
+      - alert: PaxosGatewayDead
+        # Only an installed monitor knows whether the machine runs, and with it probably its programs.
+        expr: |
+          up{job="paxos-gateway"} == 0 and on (cluster, gateway) paxos_monitor_gateway_host_up == 1
+          unless on (cluster) last_over_time(ALERTS{alertstate="firing",severity="critical",rank=~"[1-6]"}[15s])
+        for: 50s
+        labels: {severity: critical, rank: "7"}
+        annotations:
+          summary: "{{ $labels.cluster }}: the gateway {{ $labels.gateway }} is stopped or frozen, but its machine runs"
+          description: "Programs on this machine cannot reach the cluster."
+          command: "paxosctl logs -n {{ $labels.gateway }} --since 15m"
+          runbook_url: "monitoring/RUNBOOK.md#paxosgatewaydead"
+
       - alert: PaxosRequestsKeepFailing
         expr: |
           cluster_limit:paxos_limit_refusals:rate25s > 0
@@ -146,7 +159,8 @@ groups:
           up{job=~"paxos|paxos-gateway"} == 1
             and on (job, instance)
           (
-            rate(paxos_client_evictions_total[25s]) or irate(paxos_client_evictions_total[90s])
+            (rate(paxos_client_rejections_total[25s]) or irate(paxos_client_rejections_total[90s])) > 0
+            or rate(paxos_client_evictions_total[25s]) or irate(paxos_client_evictions_total[90s])
             or rate(paxos_gateway_closed_clients_total{reason=~"too_many_clients|memory|refused|no_service"}[25s])
             or irate(paxos_gateway_closed_clients_total{reason=~"too_many_clients|memory|refused|no_service"}[90s])
           ) > 0

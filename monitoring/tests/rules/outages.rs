@@ -25,6 +25,8 @@ const DISK: &str = r#"paxos_limit_refusals_total{limit="disk"}"#;
 const MEMORY: &str = r#"paxos_limit_refusals_total{limit="working_memory"}"#;
 const NO_SERVICE: &str = r#"paxos_gateway_closed_clients_total{reason="no_service"}"#;
 const TOO_MANY: &str = r#"paxos_gateway_closed_clients_total{reason="too_many_clients"}"#;
+/// The monitor measures this, so it exists also for a gateway that is not read.
+const HOST_UP: &str = "paxos_monitor_gateway_host_up";
 
 /// Target and name of a series.
 type Series = (&'static str, &'static str);
@@ -134,6 +136,12 @@ const OUTAGES: &[(&str, &str, Fault)] = &[
     ("writes stall", "PaxosChosenStalled", |s| s.stall(NODES).cut_off(GATEWAYS)),
     ("one gateway is cut off", "PaxosGatewayReachesNoNode", |s| s.cut_off(&["g1"])),
     ("all gateways are off", "PaxosAllGatewaysDown", |s| s.switch_off(GATEWAYS)),
+    ("all gateways are dead", "PaxosAllGatewaysDown", |s| {
+        s.switch_off(GATEWAYS).set(GATEWAYS, HOST_UP, 1)
+    }),
+    ("one gateway is dead", "PaxosGatewayDead", |s| {
+        s.switch_off(&["g1"]).set(GATEWAYS, HOST_UP, 1)
+    }),
     ("the store is full", "PaxosStoreFull", |s| {
         s.set(NODES, "paxos_store_bytes", 990_000).count(NODES, DATA, 500).count(NODES, OOM, 500)
     }),
@@ -151,6 +159,13 @@ const OUTAGES: &[(&str, &str, Fault)] = &[
         s.count(NODES, MEMORY, 50).count(NODES, OOM, 50)
     }),
     ("a gateway has too many clients", "PaxosClientsRefused", |s| s.count(&["g1"], TOO_MANY, 1)),
+    ("a node has too many clients", "PaxosClientsRefused", |s| {
+        s.count(&["n2"], "paxos_client_rejections_total", 1).count(
+            NODES,
+            "paxos_client_evictions_total",
+            0,
+        )
+    }),
     ("a node has no memory for clients", "PaxosClientsRefused", |s| {
         s.count(&["n2"], "paxos_client_evictions_total", 1)
     }),
@@ -211,7 +226,7 @@ fn input_series(fault: Fault, interval: i32) -> Vec<Value> {
             if second.now % interval != 0 {
                 continue;
             }
-            values.push(if name == "up" || !second.unread.contains(&target) {
+            values.push(if ["up", HOST_UP].contains(&name) || !second.unread.contains(&target) {
                 second.gauges.get(&series).unwrap_or(&total).to_string()
             } else if second.has_monitor_restarted {
                 "_".to_owned()

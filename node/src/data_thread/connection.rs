@@ -107,6 +107,7 @@ fn welcome(handle: &Rc<Handle>, stream: TcpStream, peer: SocketAddr) {
     let totals = &mut thread.data.clients.statistics.activity.totals;
     let Some(stream) = admitted else {
         totals.connections_rejected += 1;
+        thread.data.counts.clients_rejected += 1;
         return;
     };
     totals.connections_received += 1;

@@ -5,16 +5,17 @@ use std::time::{Duration, SystemTime};
 use anyhow::Result;
 use monitoring::alertmanager::Alertmanager;
 use monitoring::date::rfc3339;
-use monitoring::receivers::{MONITOR_SICK, TEST_ALERT};
+use monitoring::receivers::TEST_ALERT;
 use serde_json::{Value, json};
 
 use super::web;
 
 pub(super) const PATH: &str = "/api/v2/alerts";
 
+/// Has the labels of the rule with this name. So Alertmanager sends one message if the rule fires too.
 pub(super) fn monitor_sick(cluster: &str, problem: &str) -> Value {
     json!({
-        "labels": { "alertname": MONITOR_SICK, "cluster": cluster, "severity": "critical" },
+        "labels": { "alertname": "PaxosMonitorBlind", "cluster": cluster, "severity": "critical" },
         "annotations": {
             "summary": format!("{cluster}: the monitor would not notice an outage"),
             "description": format!("Programs may fail without an alert. The reason: {problem}."),

@@ -48,3 +48,19 @@ tests:
       - alertname: PaxosQuorumLost
         eval_time: 4m
         exp_alerts: []
+
+  - name: 'a gateway is dead, and its machine answers'
+    interval: 1m
+    input_series:
+      - {series: 'up{job="paxos-gateway",cluster="demo",gateway="shop"}', values: '0x3'}
+      - {series: 'paxos_monitor_gateway_host_up{cluster="demo",gateway="shop"}', values: '1x3'}
+    alert_rule_test:
+      - alertname: PaxosGatewayDead
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, rank: 7, cluster: demo, job: paxos-gateway, gateway: shop}
+            exp_annotations:
+              summary: 'demo: the gateway shop is stopped or frozen, but its machine runs'
+              description: 'Programs on this machine cannot reach the cluster.'
+              command: 'paxosctl logs -n shop --since 15m'
+              runbook_url: 'monitoring/RUNBOOK.md#paxosgatewaydead'

@@ -180,7 +180,7 @@ fn monitor_with_a_full_disk_sends_one_critical_message_and_no_heartbeat() {
     };
     lab.outage(
         "the monitor's disk is full, and all nodes are off",
-        "PaxosMonitorSick",
+        "PaxosMonitorBlind",
         cause,
         repair,
     );
