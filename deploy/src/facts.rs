@@ -243,8 +243,12 @@ impl Facts {
 
 pub async fn read(member: &Member) -> Result<Facts> {
     let doing = "read the state of the host";
-    let allows_systemd = member.host.supervisor != hosts::Supervisor::Process;
-    let mut survey = member.ask(doing, ReadSurvey { allows_systemd }).await?;
+    let supervisor = member.host.supervisor;
+    let request = ReadSurvey {
+        allows_systemd: supervisor.allows_systemd(),
+        forbids_cron: supervisor.forbids_cron(),
+    };
+    let mut survey = member.ask(doing, request).await?;
     let page = survey.status.take_if(|_| member.host.companion.is_some());
     let facts = validate(survey)
         .map_err(|cause| member.session.error(Kind::Remote, doing).because(cause))?;

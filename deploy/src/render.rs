@@ -29,7 +29,8 @@ pub fn setup(inventory: &hosts::Inventory, host: &hosts::Host) -> Setup {
             Some(_) => format!("Paxos {} {name} of cluster {cluster}", host.kind()),
         },
         data_dir,
-        allows_systemd: host.supervisor != hosts::Supervisor::Process,
+        allows_systemd: host.supervisor.allows_systemd(),
+        forbids_cron: host.supervisor.forbids_cron(),
         nofile: host.limits.nofile,
         memory_max: host.limits.memory_max,
     }

@@ -118,6 +118,18 @@ pub enum Supervisor {
     Systemd,
     /// Cron, even on a host with systemd. The node then runs as a detached process.
     Process,
+    /// Neither systemd nor cron. The node starts again after a crash, but not after a reboot.
+    None,
+}
+
+impl Supervisor {
+    pub fn allows_systemd(self) -> bool {
+        matches!(self, Supervisor::Auto | Supervisor::Systemd)
+    }
+
+    pub fn forbids_cron(self) -> bool {
+        self == Supervisor::None
+    }
 }
 
 /// How ssh connects to a host. If a value is `None`, the operator's ssh configuration decides.
@@ -383,5 +395,5 @@ pub(crate) fn local_path(text: &str, folder: &Path) -> PathBuf {
     }
 }
 
-words!(Supervisor { Auto = "auto", Systemd = "systemd", Process = "process" });
+words!(Supervisor { Auto = "auto", Systemd = "systemd", Process = "process", None = "none" });
 words!(HostKeys { Strict = "strict", AcceptNew = "accept-new" });

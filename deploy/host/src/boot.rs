@@ -19,7 +19,7 @@ const NOFILE_DEFAULT: u64 = 1_000_000;
 const CRONTAB_REFUSALS: [&str; 3] = ["not allowed", "must be suid", "Permission denied"];
 
 /// Returns the best way to start the watcher at boot.
-pub(crate) fn offered(site: &Site, allows_systemd: bool) -> Boot {
+pub(crate) fn offered(site: &Site, allows_systemd: bool, forbids_cron: bool) -> Boot {
     if allows_systemd && process::has_systemd() {
         if site.is_root() {
             return Boot::System;
@@ -28,7 +28,7 @@ pub(crate) fn offered(site: &Site, allows_systemd: bool) -> Boot {
             return Boot::User;
         }
     }
-    if has_cron() && may_have_crontab(site) { Boot::Cron } else { Boot::None }
+    if !forbids_cron && has_cron() && may_have_crontab(site) { Boot::Cron } else { Boot::None }
 }
 
 pub(crate) fn has_cron() -> bool {
@@ -158,7 +158,7 @@ pub(crate) fn stop_unit(site: &Site, unit: &str, boot: Boot) {
 
 /// Starts a watcher once, with its own unit. The files for the next boot stay as they are.
 pub(crate) fn launch_on_trial(site: &Site, tried: &Installation, trial_id: &str) -> Result<()> {
-    let boot = offered(site, tried.setup.allows_systemd);
+    let boot = offered(site, tried.setup.allows_systemd, tried.setup.forbids_cron);
     if let Boot::Cron | Boot::None = boot {
         return spawn(site, &tried.program_file(), Some(trial_id));
     }

@@ -163,7 +163,7 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
             std::thread::sleep(Duration::from_secs(1));
         }
     }
-    let boot = boot::offered(site, setup.allows_systemd);
+    let boot = boot::offered(site, setup.allows_systemd, setup.forbids_cron);
     let allowed = rustix::process::getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
     if let Some(nofile) = setup.nofile.filter(|nofile| boot != Boot::System && *nofile > allowed) {
         return fail(format!(

@@ -73,7 +73,7 @@ fn allows_node(site: &Site, file: &str, right: u32) -> bool {
 /// Lets this watcher start at boot. A running watcher continues.
 pub(crate) fn install(site: &Site, wanted: &Installation) -> Result<()> {
     let mut state = State::read(&site.deploy)?;
-    let boot = boot::offered(site, wanted.setup.allows_systemd);
+    let boot = boot::offered(site, wanted.setup.allows_systemd, wanted.setup.forbids_cron);
     let is_recorded = state.installation.as_ref() == Some(wanted) && state.boot == boot;
     if is_recorded && can_run(site, wanted) && boot::is_intact(site, wanted, boot) {
         return Ok(());

@@ -116,7 +116,7 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
     let within = request.within();
     let send = &mut send_data;
     match request {
-        AnyRequest::ReadSurvey(it) => done(it, |it| survey::read(site, it.allows_systemd)),
+        AnyRequest::ReadSurvey(it) => done(it, |it| survey::read(site, &it)),
         AnyRequest::ReadStatus(it) => {
             done(it, |_| node::status(site, node::running(site)?.as_ref()))
         }

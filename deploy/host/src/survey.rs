@@ -10,7 +10,8 @@ use crate::data::{self, Readable};
 use crate::failure::Result;
 use crate::files::{is_missing, is_same_file, system_text};
 use crate::protocol::{
-    BackupDigests, Boot, Data, Deployment, Machine, Output, Page, Process, Service, Survey,
+    BackupDigests, Boot, Data, Deployment, Machine, Output, Page, Process, ReadSurvey, Service,
+    Survey,
 };
 use crate::site::Site;
 use crate::state::State;
@@ -22,7 +23,7 @@ const NO_RELEASE: &str = "000000000000";
 /// The exit code of the node's program if it cannot load its settings.
 const BAD_SETTINGS: i32 = 78;
 
-pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
+pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     let deploy = &site.deploy;
     let mut report = node::report(site, &Order::Report)?;
     // Read the state after the report, because a confirmation writes it before the trial ends.
@@ -51,7 +52,7 @@ pub(crate) fn read(site: &Site, allows_systemd: bool) -> Result<Survey> {
             settings: deploy.digest(layout::BACKUP_JOB),
             environment: deploy.digest(layout::BACKUP_ENVIRONMENT),
         },
-        service: service(site, &state, report.as_ref(), allows_systemd),
+        service: service(site, &state, report.as_ref(), request),
         data_disk: diagnosis::disk(&site.data.path),
         troubles: diagnosis::troubles(site),
         volatile_deploy_dir: storage::volatile(&deploy.path),
@@ -157,8 +158,8 @@ fn process(site: &Site, node: &Running, intact: &[String]) -> Option<Process> {
     Some(Process { pid, uptime_seconds, release, deployment })
 }
 
-fn service(site: &Site, state: &State, report: Option<&Report>, allows_systemd: bool) -> Service {
-    let offered = boot::offered(site, allows_systemd);
+fn service(site: &Site, state: &State, report: Option<&Report>, request: &ReadSurvey) -> Service {
+    let offered = boot::offered(site, request.allows_systemd, request.forbids_cron);
     let running = report.and_then(|report| report.node.as_ref());
     Service {
         offered,

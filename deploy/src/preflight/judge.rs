@@ -185,7 +185,8 @@ fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judge
 }
 
 fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
-    if facts.service.offered == Boot::None && probe.is_refused_by_cron {
+    let is_wanted = host.supervisor != hosts::Supervisor::None;
+    if is_wanted && facts.service.offered == Boot::None && probe.is_refused_by_cron {
         let account = if facts.user == "root" { NODE_ACCOUNT } else { &facts.user };
         return fail(format!(
             "nothing can start the node when this host starts, because cron refuses the account \
@@ -196,12 +197,15 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     if let Some(damage) = facts.damage(&host.name) {
         return warn(damage.hint().to_string());
     }
+    if !is_wanted {
+        return pass("nothing starts the node at boot, because of supervisor = \"none\"");
+    }
     let Facts { service, init, .. } = facts;
     if service.offered != Boot::None {
         return pass(format!("{} starts the node at boot and after a crash", service.offered));
     }
     let remedy = match init.as_str() {
-        "systemd" if host.supervisor != hosts::Supervisor::Process => format!(
+        "systemd" if host.supervisor.allows_systemd() => format!(
             "run `loginctl enable-linger {}` on the host as root, or prepare the host with \
              `paxosctl bootstrap -n {} --as root`",
             diagnosis::login_in_hints(host),

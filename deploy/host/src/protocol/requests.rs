@@ -12,6 +12,7 @@ use crate::layout;
 pub struct ReadSurvey {
     /// False if the inventory forbids systemd.
     pub allows_systemd: bool,
+    pub forbids_cron: bool,
 }
 
 /// Reads the page `/status` of the node.

@@ -51,6 +51,8 @@ pub struct Setup {
     pub description: String,
     pub data_dir: String,
     pub allows_systemd: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forbids_cron: bool,
     pub nofile: Option<u64>,
     /// In bytes.
     pub memory_max: Option<u64>,

@@ -25,7 +25,7 @@ const NOBODY: u32 = 65_534;
 
 pub(crate) const START: Start = Start { restarts: false, trial: None, trial_seconds: 0 };
 pub(crate) const RESTART: Start = Start { restarts: true, trial: None, trial_seconds: 0 };
-pub(crate) const SURVEY: ReadSurvey = ReadSurvey { allows_systemd: false };
+pub(crate) const SURVEY: ReadSurvey = ReadSurvey { allows_systemd: false, forbids_cron: false };
 
 /// The program `cc` exists on this machine, because Cargo has linked this test with it.
 static NODE: LazyLock<Vec<u8>> = LazyLock::new(|| {

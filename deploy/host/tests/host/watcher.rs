@@ -4,7 +4,8 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use paxos_host::protocol::{
-    Boot, Format, KeepStopped, Page, ReadStatus, RunProbe, Select, SetUp, Stop, Wipe,
+    Boot, Format, KeepStopped, Page, ReadStatus, ReadSurvey, RunProbe, Select, SetUp, Setup, Stop,
+    Wipe,
 };
 use rustix::process::Signal;
 
@@ -60,13 +61,15 @@ fn node_starts_again_after_sigterm_to_it_or_to_its_watcher() {
 }
 
 #[test]
-fn host_is_set_up_without_cron_if_cron_refuses_the_account() {
+fn host_is_set_up_without_cron_if_the_inventory_or_cron_forbids_it() {
     let host = Host::plain();
     let mut cron = Command::new(host.add_tool("cron", "read line"));
     let mut cron = cron.stdin(Stdio::piped()).spawn().unwrap();
     host.add_tool("crontab", "echo 'no crontab for ops' >&2; exit 1");
     let mut serve = host.locked();
     eventually("cron", || (serve.ask(SURVEY).service.offered == Boot::Cron).then_some(()));
+    assert_eq!(serve.ask(ReadSurvey { forbids_cron: true, ..SURVEY }).service.offered, Boot::None);
+    assert_eq!(serve.ask(SetUp(Setup { forbids_cron: true, ..host.setup() })), Boot::None);
     let refusal = "You (ops) are not allowed to use this program (crontab)";
     host.add_tool("crontab", &format!("echo '{refusal}' >&2; exit 1"));
     // No machine has this address, which is reserved for documents.
