@@ -2,7 +2,8 @@
 SERVERS  ?= 3
 CLIENTS  ?= 1
 CONFIG   ?= default
-HOSTS    ?= hosts/inventories/default.toml
+# The inventory. If it is empty, the targets use a cluster on this machine, behind a private sshd.
+HOSTS    ?= $(PAXOS_INVENTORY)
 SEEDS    ?= 2000
 LAB_HOSTS ?= 3
 # Names and folders. Change them to run two labs, projects or monitors on one machine.
@@ -25,7 +26,7 @@ ARCH   := x86_64 aarch64
 # No incremental builds: saving the data for them would take half of the build time.
 export CARGO_INCREMENTAL := 0
 
-.PHONY: help compile compile-dev compile-dist dist-setup dist clean run soak up gen down kill show ssh_up ssh_down ssh_show test bench greedy sim \
+.PHONY: help compile compile-dev compile-dist dist-setup dist clean run soak up gen down kill show ssh_up ssh_down ssh_show ssh_clean ssh-setup test bench greedy sim \
         lab_up lab_down monitor_up monitor_down check style docs lints quick-setup test-setup mutants model measures fuzz nemesis \
         compat failover move upgrade test-full test-dist test-fresh test-long
 
@@ -87,7 +88,7 @@ compile-dist: $(addprefix compile-for-,$(ARCH))
 dist: compile-dist ## build for x86-64 and ARM, or only for ARCH=x86_64, and pack for machines without Rust: one program, a tarball, a Debian package and a wheel
 	@$(SCRIPTS)/dist '$(DIST_BIN)' '$(DIST)'
 
-clean: ## remove all builds, and the data of local runs and of monitoring
+clean: ssh_clean ## remove all builds, and the data of local clusters and of monitoring
 	cargo clean
 	rm -rf .run .monitor dist
 
@@ -122,14 +123,23 @@ kill: ## kill the containers of `make up` with SIGKILL, and remove them
 show: ## list the containers and the networks of `make up`
 	@$(NO_PROJECT) || { $(COMPOSE) ps && echo && docker network ls --filter 'label=com.docker.compose.project=$(PROJECT)'; }
 
-ssh_up: compile ## install and start the nodes, gateways and monitor of HOSTS=inventory.toml
-	@$(CTL) -i '$(HOSTS)' up --yes
+LOOPBACK = BASE_PORT='$(BASE_PORT)' $(SCRIPTS)/loopback
 
-ssh_down: compile ## stop the nodes, gateways and monitor of HOSTS
-	@$(CTL) -i '$(HOSTS)' stop --all --yes
+# Finds missing packages and taken ports before the build.
+ssh-setup:
+	@$(if $(HOSTS),.ci/setup ssh,.ci/setup loopback && $(LOOPBACK) prepare)
 
-ssh_show: compile ## show the health of the nodes, gateways and monitor of HOSTS
-	@$(CTL) -i '$(HOSTS)' status -o wide
+ssh_up: ssh-setup compile ## install and start nodes, gateways and the monitor over ssh: on this machine, or on HOSTS=inventory.toml
+	@$(if $(HOSTS),$(CTL) -i '$(HOSTS)' up --yes,$(LOOPBACK) up)
+
+ssh_down: $(if $(HOSTS),compile) ## stop the cluster of `make ssh_up`, and keep its data
+	@$(if $(HOSTS),$(CTL) -i '$(HOSTS)' stop --all --yes,$(LOOPBACK) down)
+
+ssh_show: $(if $(HOSTS),compile) ## show the health of the cluster of `make ssh_up`
+	@$(if $(HOSTS),$(CTL) -i '$(HOSTS)' status -o wide,$(LOOPBACK) show)
+
+ssh_clean: ## delete the cluster of `make ssh_up` on this machine, with its data; never that of HOSTS
+	@$(LOOPBACK) clean
 
 lab_up: compile-dev ## create LAB_HOSTS test hosts on this machine, each with its own sshd (needs root)
 	@$(DEV) lab up --hosts '$(LAB_HOSTS)' --name '$(LAB)' --dir '$(LAB_DIR)'
@@ -141,10 +151,10 @@ MONITOR = --dir '$(MONITOR_DIR)' $(if $(PROMETHEUS_PORT),--prometheus-port '$(PR
           $(if $(GRAFANA_PORT),--grafana-port '$(GRAFANA_PORT)')
 
 monitor_up: compile ## start Prometheus for HOSTS on this machine, and Grafana if it is installed; ALERTMANAGER=URL receives the alerts
-	@$(CTL) -i '$(HOSTS)' monitor up $(MONITOR) $(if $(ALERTMANAGER),--alertmanager '$(ALERTMANAGER)')
+	@$(CTL) -i '$(or $(HOSTS),.run/ssh/inventory.toml)' monitor up $(MONITOR) $(if $(ALERTMANAGER),--alertmanager '$(ALERTMANAGER)')
 
 monitor_down: compile ## stop Prometheus and Grafana
-	@$(CTL) -i '$(HOSTS)' monitor down $(MONITOR)
+	@$(CTL) -i '$(or $(HOSTS),.run/ssh/inventory.toml)' monitor down $(MONITOR)
 
 # NODE=target/release/paxos-node measures the node of `make run` instead, and saves a long build.
 bench: compile-dev $(NODE) ## compare the speed with Redis, Valkey and etcd, and write a report with curves; ONLY='clients|curve: latency' selects, BASELINE=another paxos-node
@@ -224,8 +234,8 @@ test-dist: test-setup compile-dev compile-dist ## test the optimised programs of
 	@PAXOS_DIST_BIN='$(abspath $(DIST_BIN))' .ci/skips .ci/tests scenarios::packages::
 	@NEMESIS_NODE='$(abspath $(FASTEST))' $(SCRIPTS)/nemesis
 
-FRESH_PARTS = $(or $(ONLY),package source test debian)
-test-fresh: $(if $(filter package,$(FRESH_PARTS)),test-setup compile-dev dist) ## run the lines of README on a clean Debian (needs root); ONLY='package source test debian' selects
+FRESH_PARTS = $(or $(ONLY),package source test ssh debian)
+test-fresh: $(if $(filter package,$(FRESH_PARTS)),test-setup compile-dev dist) ## run the lines of README on a clean Debian (needs root); ONLY='package source test ssh debian' selects
 	@$(SCRIPTS)/fresh '$(DEV)' '$(DIST)' $(FRESH_PARTS)
 
 .PHONY: test-arm

@@ -13,8 +13,7 @@ use deploy::plan::RiskKind;
 use deploy::ssh::quote_path;
 
 use crate::error::{self, Kind};
-
-const DEFAULT_INVENTORY: &str = "hosts/inventories/default.toml";
+use crate::loopback;
 
 /// The options that every command has.
 #[derive(Clone, Debug, Args)]
@@ -22,7 +21,7 @@ const DEFAULT_INVENTORY: &str = "hosts/inventories/default.toml";
 pub struct Global {
     /// File that describes the hosts of the cluster (TOML or JSON). `-` reads it from stdin.
     #[arg(short, long, global = true, env = "PAXOS_INVENTORY", value_name = "FILE")]
-    #[arg(default_value = DEFAULT_INVENTORY)]
+    #[arg(default_value = loopback::INVENTORY)]
     pub inventory: PathBuf,
     #[arg(skip)]
     pub source: Source,
@@ -73,7 +72,8 @@ pub enum Source {
     #[default]
     Option,
     Variable,
-    /// A running `paxosctl run`. Only some commands look for it.
+    /// A running `paxosctl run`. Only some commands look for it, and only while the cluster of
+    /// `make ssh_up` is stopped.
     Run,
     Default,
 }
@@ -84,7 +84,7 @@ impl fmt::Display for Source {
             Source::Option => "from -i",
             Source::Variable => "from PAXOS_INVENTORY",
             Source::Run => "found on this machine",
-            Source::Default => "the default file",
+            Source::Default => "from `make ssh_up`",
         })
     }
 }
@@ -94,7 +94,7 @@ impl Global {
     /// the inventory is the default one.
     pub fn paxosctl(&self) -> String {
         let default = std::env::var_os("PAXOS_INVENTORY");
-        match self.inventory == default.map_or_else(|| DEFAULT_INVENTORY.into(), PathBuf::from) {
+        match self.inventory == default.map_or_else(|| loopback::INVENTORY.into(), PathBuf::from) {
             true => "paxosctl".to_owned(),
             false => format!("paxosctl -i {}", quote_path(&self.inventory)),
         }

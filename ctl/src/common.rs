@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use crate::cli::{Format, Global, Source};
 use crate::error::{self, Error, Kind, Result};
+use crate::loopback::{self, Sshd};
 use crate::ui::{Cell, Interrupt, Style, Ui, Unit};
 
 const COMMANDS_FOR_RUN: &str =
@@ -147,7 +148,8 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
             .because(format!("the default inventory {} does not exist", path.display()))
             .hint(format!(
                 "name an inventory with -i or PAXOS_INVENTORY; `paxosctl init HOST… > mine.toml` \
-                 writes one. Only {COMMANDS_FOR_RUN} also find a running `paxosctl run`",
+                 writes one. In the source, `make ssh_up` creates a cluster on this machine. Only \
+                 {COMMANDS_FOR_RUN} also find a running `paxosctl run`",
             )));
     }
     if path.starts_with("ssh:") {
@@ -158,6 +160,13 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
     if context.global.source == Source::Default {
         let path = std::path::absolute(path).map_err(file_error("find", path))?;
         check_owner(&path)?;
+        if loopback::sshd() == Some(Sshd::Stopped) {
+            return Err(Error::new(Kind::Unavailable, "cannot use the cluster of this folder")
+                .because("its private sshd is stopped")
+                .hint(
+                    "`make ssh_up` starts the sshd and the cluster; -i selects another cluster",
+                ));
+        }
         context.ui.say(format!("inventory: {} ({})", quote_path(&path), Source::Default));
     }
     let inventory = hosts::load(path).map_err(|problems| {

@@ -11,6 +11,7 @@ pub mod load;
 pub mod local;
 pub mod local_setup;
 pub mod login;
+pub mod loopback;
 pub mod page;
 pub mod repeats;
 pub mod ui;

@@ -20,7 +20,7 @@ use clap::{ArgMatches, FromArgMatches};
 
 use cli::Source;
 use commands::Cli;
-use ctl::{cli, common, error, job, load, local, local_setup, login, page, repeats, ui};
+use ctl::{cli, common, error, job, load, local, local_setup, login, loopback, page, repeats, ui};
 
 fn main() -> ExitCode {
     let thread = std::thread::Builder::new().stack_size(job::STACK_BYTES).spawn(parse_and_run);

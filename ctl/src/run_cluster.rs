@@ -16,6 +16,7 @@ use crate::cli::{Global, Source};
 use crate::common::{self, Context, file_error};
 use crate::error::{Error, Result};
 use crate::local::{LocalNode, SERVERS_MAX, Spec, highest_base_port};
+use crate::loopback::{self, Sshd};
 use crate::marks;
 use crate::ui::Ui;
 
@@ -32,9 +33,10 @@ pub fn announce(dir: &Path) -> Result<File> {
     marks::hold(&path).map_err(file_error("write", &path))
 }
 
-/// If the user has named no inventory and a `paxosctl run` is running, selects its cluster.
+/// If the user has named no inventory and a `paxosctl run` is running, selects its cluster. A running
+/// cluster of `make ssh_up` has priority, so that `status` and `stop` mean the same cluster.
 pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
-    if global.source != Source::Default {
+    if global.source != Source::Default || loopback::sshd() == Some(Sshd::Running) {
         return Ok(());
     }
     let here = std::env::current_dir().unwrap_or_default();

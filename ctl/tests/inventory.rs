@@ -127,7 +127,7 @@ fn paxosctl_without_a_node_program_says_how_to_build_it() {
 #[test]
 fn passwords_are_refused_as_arguments() {
     // All hosts of this inventory have loopback addresses.
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../hosts/inventories/default.toml");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../hosts/inventories/loopback.toml");
     for (args, variable) in [
         (&["import", "redis://ann:secret@127.0.0.1:1"][..], "REDISCLI_AUTH"),
         (&["import", "redis://secret@127.0.0.1:1"], "REDISCLI_AUTH"),

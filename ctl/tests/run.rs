@@ -144,11 +144,11 @@ fn lines_until(voice: &mut impl BufRead, word: &str) -> String {
     }
 }
 
-/// Runs the Python program of README, which uses the gateway of `make run`.
-fn connect_as_in_readme(page: &str, base_port: u16) {
+/// Runs the Python program of README.
+pub(crate) fn connect_as_in_readme(page: &str, gateway_port: u16) {
     let (_, program) = page.split_once("```python\n").expect("a program in Python");
     let (program, _) = program.split_once("```").expect("an end of the program");
-    let program = program.replace("7382", &(base_port + 3).to_string());
+    let program = program.replace("7500", &gateway_port.to_string());
     let Some(python) = python() else { return };
     let output = Command::new(python).args(["-c", &program]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stdout), "True hello\n", "{output:?}");
@@ -167,16 +167,14 @@ fn run_survives_its_leader_as_readme_says() {
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
     let mut stderr = BufReader::new(child.stderr.take().unwrap());
     let mut out: String = (0..3).map(|_| lines_until(&mut stdout, "leader n")).collect();
-    connect_as_in_readme(&page, port);
+    connect_as_in_readme(&page, port + 3);
     let terminal = other_terminal::Terminal { folder: folder.path(), port };
     let mut talk = lines_until(&mut stderr, "pkill");
     terminal.uses_the_cluster(&talk);
     let leader = terminal.leader();
-    let pattern = page.lines().find_map(|line| line.strip_prefix("pkill -9 -f ")).unwrap();
-    let pattern = pattern.replace("7379", &port.to_string()).replace("n3", &leader);
-    let [victim] = nodes_of(pattern.as_ref())[..] else { panic!("{pattern} must match one node") };
     let (_, offered) = talk.trim_end_matches("`\n").split_once("`pkill -9 -f ").unwrap();
-    assert_eq!(nodes_of(offered.replace("n1", &leader).as_ref()), [victim]);
+    let pattern = offered.replace("n1", &leader);
+    let [victim] = nodes_of(pattern.as_ref())[..] else { panic!("{pattern} must match one node") };
     let gateway = redis::Client::open(("127.0.0.1", port + 3)).unwrap();
     let mut connection = gateway.get_connection().unwrap();
     let mut count = || redis::cmd("INCR").arg("n").query::<u32>(&mut connection).unwrap();

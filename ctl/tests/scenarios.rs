@@ -13,6 +13,7 @@ mod diagnosis;
 mod failover_dropped;
 mod hostile_hosts;
 mod interrupted;
+mod loopback;
 mod make;
 mod members;
 mod monitor;

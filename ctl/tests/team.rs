@@ -19,7 +19,7 @@ use crate::node_program::{node_binary, paxosctl_binary};
 const ANN: u32 = 54_321;
 const BOB: u32 = 54_322;
 const TEAM: u32 = 54_320;
-const INVENTORY: &str = "hosts/inventories/default.toml";
+const INVENTORY: &str = "mine.toml";
 
 struct Checkout {
     folder: TempDir,
@@ -38,12 +38,9 @@ impl Checkout {
             chown(shared.path(name), Some(ANN), Some(TEAM)).unwrap();
             fs::set_permissions(shared.path(name), Permissions::from_mode(mode)).unwrap();
         };
-        fs::create_dir_all(shared.path("hosts/inventories")).unwrap();
-        for name in [".", "hosts", "hosts/inventories"] {
-            give(name, 0o2775);
-        }
+        give(".", 0o2775);
         for (from, name, mode) in [
-            (checkout().join(INVENTORY), INVENTORY, 0o664),
+            (checkout().join("hosts/inventories/loopback.toml"), INVENTORY, 0o664),
             (paxosctl_binary().into(), "paxosctl", 0o775),
             (node_binary().into(), "paxos-node", 0o775),
         ] {
@@ -154,12 +151,15 @@ fn colleagues_change_the_same_files() {
 #[test]
 fn default_inventory_must_be_the_users_own_in_a_folder_that_is_not_world_writable() {
     let Some(shared) = Checkout::new() else { return };
+    let default = &shared.path(ctl::loopback::INVENTORY);
+    fs::create_dir_all(shared.path(".run/ssh")).unwrap();
+    fs::rename(shared.path(INVENTORY), default).unwrap();
     let render = "monitor render";
     let is_refused = |account, why: &str| {
-        let named = format!("-i {}", shared.path(INVENTORY).canonicalize().unwrap().display());
+        let named = format!("-i {}", default.canonicalize().unwrap().display());
         shared.ctl(account, render).expect(2).says(why).says(&named);
         shared.works(account, &format!("{named} {render}"));
-        let output = shared.command(account, render).env("PAXOS_INVENTORY", INVENTORY).output();
+        let output = shared.command(account, render).env("PAXOS_INVENTORY", default).output();
         Said::of(output.unwrap()).expect(0);
     };
     shared.works(ANN, render);
@@ -167,8 +167,8 @@ fn default_inventory_must_be_the_users_own_in_a_folder_that_is_not_world_writabl
     is_refused(0, "it belongs to another account");
     Said::of(shared.command(0, render).env("SUDO_UID", ANN.to_string()).output().unwrap())
         .expect(0);
-    chown(shared.path(INVENTORY), Some(0), None).unwrap();
+    chown(default, Some(0), None).unwrap();
     shared.works(BOB, render);
-    fs::set_permissions(shared.path("hosts/inventories"), Permissions::from_mode(0o1777)).unwrap();
+    fs::set_permissions(shared.path(".run/ssh"), Permissions::from_mode(0o1777)).unwrap();
     is_refused(BOB, "every account can write to");
 }

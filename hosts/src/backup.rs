@@ -58,7 +58,7 @@ mod tests {
             ("every = '1h'\nsend = []", "send must begin"),
         ] {
             let text =
-                format!("{}\n[backup]\n{table}", include_str!("../inventories/default.toml"));
+                format!("{}\n[backup]\n{table}", include_str!("../inventories/loopback.toml"));
             let said = crate::parse(&text, "mine.toml", "/".as_ref()).unwrap_err().to_string();
             assert!(said.contains(expected), "{said}");
         }

@@ -70,17 +70,14 @@ fn every_inventory_in_the_checkout_loads() {
 }
 
 #[test]
-fn the_default_inventory_is_this_machine() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("inventories/default.toml");
+fn loopback_inventory_opens_no_port_to_the_network_and_starts_nothing_at_boot() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("inventories/loopback.toml");
     let inventory = hosts::load(path).unwrap();
-    let ports: Vec<u16> = inventory
-        .hosts
-        .iter()
-        .flat_map(|host| [host.client_port, host.peer_port, host.http_port])
-        .collect();
-    assert_eq!(ports, [7379, 7380, 7381, 7389, 7390, 7391, 7399, 7400, 7401]);
-    assert!(inventory.hosts.iter().all(|host| host.listen == IpAddr::V4(Ipv4Addr::LOCALHOST)));
-    assert_eq!(inventory.insecure().len(), 2);
+    assert_eq!(inventory.all_hosts().count(), 5);
+    for host in inventory.all_hosts() {
+        assert_eq!([host.listen, host.http_listen()], [IpAddr::V4(Ipv4Addr::LOCALHOST); 2]);
+        assert_eq!(host.supervisor, hosts::Supervisor::None);
+    }
 }
 
 #[test]

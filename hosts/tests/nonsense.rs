@@ -138,7 +138,7 @@ fn numbers_are_read_as_toml_writes_them() {
 
 #[test]
 fn windows_line_ends_change_nothing() {
-    let unix = include_str!("../inventories/default.toml");
+    let unix = include_str!("../inventories/loopback.toml");
     let windows = unix.replace('\n', "\r\n");
     assert_eq!(read(&windows).unwrap().hosts, read(unix).unwrap().hosts);
     let wrong = windows.replace("id = 3", "id = 2");

@@ -90,10 +90,10 @@ impl Terminal<'_> {
         assert_eq!(first_line("status"), "inventory: b.toml (from PAXOS_INVENTORY)");
         // A command that changes hosts never chooses the cluster of `run`.
         self.ctl("restart --yes").expect(2).says("no cluster is selected");
-        let default = self.folder.join("hosts/inventories/default.toml");
+        let default = self.folder.join(ctl::loopback::INVENTORY);
         fs::create_dir_all(default.parent().unwrap()).unwrap();
-        fs::copy(checkout().join("hosts/inventories/default.toml"), default).unwrap();
-        self.ctl("monitor render").expect(0).says("default.toml (the default file)");
+        fs::copy(checkout().join("hosts/inventories/loopback.toml"), default).unwrap();
+        self.ctl("monitor render").expect(0).says("inventory.toml (from `make ssh_up`)");
     }
 
     fn ignores_a_cluster_that_others_can_change(&self) {

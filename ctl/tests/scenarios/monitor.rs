@@ -366,7 +366,7 @@ fn port_in_use_is_reported_with_its_process() {
     let holder = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = holder.local_addr().unwrap().port();
     let dir = tempfile::tempdir().unwrap();
-    let inventory = concat!(env!("CARGO_MANIFEST_DIR"), "/../hosts/inventories/default.toml");
+    let inventory = concat!(env!("CARGO_MANIFEST_DIR"), "/../hosts/inventories/loopback.toml");
     let mut command = Command::new(paxosctl_binary());
     command.args(["-i", inventory, "monitor", "up", "--prometheus-port", &port.to_string()]);
     let said = Said::of(command.current_dir(dir.path()).output().unwrap()).expect(2);

@@ -4,12 +4,14 @@
 use std::net::SocketAddr;
 
 use config::Listen;
+use deploy::ssh::quote;
 use monitoring::format::{grouped, millis};
 use monitoring::status::{self, NodeStatus, Role};
 use proof::stats::{Counts, Stats};
 
 use crate::commands::chaos::SERVERS_MIN;
 use crate::local::LocalCluster;
+use crate::loopback::{self, Sshd};
 use crate::ui::{Cell, Style, View};
 
 const COLUMNS: [&str; 9] = [
@@ -33,8 +35,7 @@ pub(super) struct Places {
     gateway: SocketAddr,
     nodes: Vec<(String, Listen)>,
     dir: String,
-    /// A command that uses the cluster.
-    example: String,
+    has_redis_cli: bool,
     /// The last part of `dir`. `None` if the user should kill no node.
     folder_to_kill: Option<String>,
 }
@@ -44,10 +45,6 @@ impl Places {
         let (gateway, dir) = (cluster.spec.gateway_address(), &cluster.spec.dir);
         let path = std::env::var_os("PATH").unwrap_or_default();
         let has_redis_cli = std::env::split_paths(&path).any(|dir| dir.join("redis-cli").is_file());
-        let example = match has_redis_cli {
-            true => format!("redis-cli -p {}", gateway.port()),
-            false => format!("{} call SET greeting hello", program()),
-        };
         let nodes = cluster.nodes.iter().map(|node| (node.name.clone(), node.listen.clone()));
         let survives_a_kill = cluster.nodes.len() >= SERVERS_MIN as usize && !has_chaos;
         let folder = dir.file_name().filter(|_| survives_a_kill);
@@ -55,7 +52,7 @@ impl Places {
             gateway,
             nodes: nodes.collect(),
             dir: dir.display().to_string(),
-            example,
+            has_redis_cli,
             folder_to_kill: folder.map(|name| name.display().to_string()),
         }
     }
@@ -65,7 +62,14 @@ impl Places {
     }
 
     fn commands(&self) -> String {
-        let (paxosctl, example) = (program(), &self.example);
+        let paxosctl = match loopback::sshd() {
+            Some(Sshd::Running) => format!("{} -i {}", program(), quote(&self.dir)),
+            Some(Sshd::Stopped) | None => program(),
+        };
+        let example = match self.has_redis_cli {
+            true => format!("redis-cli -p {}", self.gateway.port()),
+            false => format!("{paxosctl} call SET greeting hello"),
+        };
         format!("`{example}`, `{paxosctl} status`, `{paxosctl} logs`")
     }
 
@@ -197,5 +201,5 @@ impl Reading<'_> {
 
 /// Returns this program as the user has called it, because `make run` does not put it into PATH.
 pub(super) fn program() -> String {
-    deploy::ssh::quote(&std::env::args_os().next().unwrap_or_default().to_string_lossy())
+    quote(&std::env::args_os().next().unwrap_or_default().to_string_lossy())
 }
