@@ -6,6 +6,7 @@ mod connections;
 mod memory;
 mod races;
 pub(crate) mod servers;
+mod verdicts;
 
 use std::fs;
 

@@ -12,10 +12,11 @@ use crate::digest::Digest;
 use crate::error::{Error, Result, Side};
 use crate::ledger::{Key, Ledger, Task};
 use crate::mark::is_mark;
+use crate::pipeline::Pipeline;
 use crate::plan::{Event, Existing, Operator, Plan};
-use crate::reading;
 use crate::server::Server;
 use crate::worker::Worker;
+use crate::{reading, replies};
 
 /// The number of parallel workers. While one waits for the disks of the target, the others can
 /// read.
@@ -275,6 +276,27 @@ impl<'a> Copier<'a> {
         try_join_all(self.workers.iter_mut().map(|worker| work(worker))).await?;
         self.note_target_changes(&tasks).await?;
         Ok(tasks.len())
+    }
+
+    /// Deletes the keys at the target that cannot be copied. Returns how many of them the target had.
+    pub(crate) async fn delete_left_out(&mut self) -> Result<usize> {
+        let target = &mut self.workers[0].target;
+        let mut keys = Vec::from_iter(self.ledger.unsupported_keys().cloned());
+        keys.retain(|key| key.name.len() <= target.facts.word_bytes_max);
+        let mut deleted_count = 0;
+        for batch in batches(&mut keys) {
+            target.select(batch[0].db).await?;
+            let mut pipeline = Pipeline::default();
+            for key in batch {
+                pipeline.at(&key.name).push(&[b"UNLINK", &key.name]);
+            }
+            for reply in target.call(&pipeline).await? {
+                let count =
+                    replies::integer(reply).map_err(|said| Error::Refused(Side::Target, said))?;
+                deleted_count += usize::from(count > 0);
+            }
+        }
+        Ok(deleted_count)
     }
 
     /// Runs rounds until each key is done or given up, or has changed at the target. No key may be postponed.

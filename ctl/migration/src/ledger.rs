@@ -330,6 +330,10 @@ impl Ledger {
         self.entries.iter().filter_map(|(key, entry)| Some((key, entry.seen.as_ref()?)))
     }
 
+    pub(crate) fn unsupported_keys(&self) -> impl Iterator<Item = &Key> {
+        self.unsupported.keys()
+    }
+
     pub(crate) fn unsupported(&self) -> Unsupported {
         let mut all = Unsupported::default();
         for (key, reason) in &self.unsupported {

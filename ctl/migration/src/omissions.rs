@@ -2,10 +2,26 @@
 //! list.
 
 use crate::copier::Copier;
-use crate::error::{Result, Unsupported};
+use crate::error::Result;
+use crate::functions::Found;
 use crate::plan::Plan;
+use crate::replies;
 use crate::worker::Worker;
-use crate::{functions, replies};
+
+/// A kind of server.
+struct Product {
+    name: &'static str,
+    /// The field of `INFO` with its version.
+    field: &'static str,
+    /// The major and minor number of the newest version in the tests (`ctl/dev/scripts/servers`).
+    tested: (u32, u32),
+}
+
+/// Valkey comes first, because it also has the field of Redis.
+const PRODUCTS: [Product; 2] = [
+    Product { name: "Valkey", field: "valkey_version", tested: (9, 1) },
+    Product { name: "Redis", field: "redis_version", tested: (8, 8) },
+];
 
 pub(crate) struct Omission {
     pub(crate) topic: &'static str,
@@ -40,13 +56,16 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
 
     let Worker { source, target } = copier.sides();
     if !plan.copies_functions() {
-        let libraries = functions::read_source(source, &mut Unsupported::default()).await?;
+        let libraries = Found::at(source).await?.libraries;
         let names = Vec::from_iter(libraries.into_keys()).join(", ");
         if !names.is_empty() {
             add("functions", format!("these libraries of functions stay behind: {names}"));
         }
     }
     let info = source.info("default").await?;
+    if let Some(text) = untested_version(&info) {
+        add("version", text);
+    }
     if info.has("role", "slave") {
         let text = "the source is a replica, so the writes that have not reached it stay behind";
         add("source", text.to_owned());
@@ -77,6 +96,24 @@ pub(crate) async fn list(plan: &Plan, copier: &mut Copier<'_>) -> Result<Vec<Omi
         add("settings", format!("the source has {EVENTS} {flags}; {remedy}"));
     }
     Ok(all)
+}
+
+/// Returns a warning if a master is newer than all tested versions. The comparison cannot find a new
+/// property of keys, because it reads keys in the same way as the copy.
+fn untested_version(info: &replies::Info) -> Option<String> {
+    let numbers = |version: &str| {
+        let mut parts = version.split('.');
+        Some((parts.next()?.parse::<u32>().ok()?, parts.next()?.parse::<u32>().ok()?))
+    };
+    PRODUCTS.into_iter().find_map(|Product { name, field, tested }| {
+        let version = info.values(field).find(|it| numbers(it).is_none_or(|it| it > tested))?;
+        let (major, minor) = tested;
+        Some(format!(
+            "the source is {name} {version}, but moves are tested only up to {major}.{minor}, so \
+             newer properties of keys may stay behind unnoticed; check in its release notes that \
+             your programs use none"
+        ))
+    })
 }
 
 fn modules(info: &replies::Info) -> Vec<&str> {

@@ -21,6 +21,13 @@ impl Plan {
     pub(crate) fn copies_functions(&self) -> bool {
         self.pattern.is_none() && self.existing != Existing::Keep
     }
+
+    /// A move of one database deletes no libraries, because the programs of other databases may call them.
+    pub(crate) fn deletes_functions(&self) -> bool {
+        self.copies_functions()
+            && self.existing == Existing::Delete
+            && self.target.database.is_none()
+    }
 }
 
 /// A Redis server, a node of a Redis Cluster, or a gateway.
@@ -55,9 +62,15 @@ pub enum Existing {
 pub trait Operator {
     fn tell(&self, event: Event<'_>);
 
-    /// Whether the move may replace `replaced` keys of the target, and delete `deleted` keys.
-    /// `is_resumed` is true if the target has an unfinished move with the same plan.
-    fn allows_overwrite(&self, is_resumed: bool, replaced: usize, deleted: usize) -> bool;
+    /// Whether the move may replace `replaced` keys of the target, and delete `deleted` keys and the
+    /// `libraries`. `is_resumed` is true if the target has an unfinished move with the same plan.
+    fn allows_overwrite(
+        &self,
+        is_resumed: bool,
+        replaced: usize,
+        deleted: usize,
+        libraries: &[String],
+    ) -> bool;
 
     /// Whether the source should refuse all writes once the programs have stopped. The move asks
     /// this before the copy. `is_partial` is true if some keys stay behind, which other programs
@@ -93,7 +106,10 @@ pub enum Event<'a> {
     },
     /// All keys are compared. Now the source must stay unchanged for a moment.
     LastCheck,
-    StartPrograms,
+    StartPrograms {
+        /// The number of keys and libraries that the target lacks, because they cannot be copied.
+        skipped: usize,
+    },
     Warning(&'a str),
 }
 

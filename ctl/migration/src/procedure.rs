@@ -7,7 +7,7 @@ use crate::changes::{Changes, Feed};
 use crate::conditions::Conditions;
 use crate::copier::{Copier, Listing};
 use crate::error::{Error, Result};
-use crate::functions::{self, Libraries};
+use crate::functions::{Functions, Surplus};
 use crate::ledger::{Key, Task};
 use crate::mark::Mark;
 use crate::plan::{Event, Existing, Operator, Plan, Summary};
@@ -36,7 +36,7 @@ struct Move<'a> {
     conditions: Conditions,
     /// The indexes of the masters of the source that the move has blocked.
     blocked: Vec<usize>,
-    libraries: Libraries,
+    functions: Functions,
     summary: Summary,
 }
 
@@ -54,7 +54,7 @@ pub(crate) async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary>
         is_partial: plan.pattern.is_some() || has_other_databases,
         feed: None,
         mark: Mark::of(plan),
-        libraries: Libraries::new(),
+        functions: Functions::default(),
         summary: Summary::default(),
     };
     it.name_omissions().await?;
@@ -69,7 +69,7 @@ pub(crate) async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary>
         it.summary.keys += 1;
         it.summary.expiring += usize::from(seen.digest.has_deadlines());
     }
-    Ok(Summary { libraries: it.libraries.len(), ..it.summary })
+    Ok(Summary { libraries: it.functions.copied_count(), ..it.summary })
 }
 
 impl Move<'_> {
@@ -94,7 +94,7 @@ impl Move<'_> {
         }
         self.check_block().await?;
         self.finish().await?;
-        self.operator.tell(Event::StartPrograms);
+        self.operator.tell(Event::StartPrograms { skipped: self.summary.skipped.count() });
         // The move is complete, and the operator may already have stopped the source.
         match self.watch().await {
             Ok(()) => {}
@@ -141,6 +141,9 @@ impl Move<'_> {
     /// Warns of all remaining differences between both sides, and removes the mark.
     async fn finish(&mut self) -> Result<()> {
         self.name_omissions().await?;
+        if let Some(text) = Surplus::find(self.plan, self.copier.sides()).await?.warning() {
+            self.warn(text);
+        }
         let Copier { kept, ledger, .. } = &self.copier;
         let kept = Vec::from_iter(kept.iter().filter(|key| !ledger.contains(key)));
         self.summary.kept = kept.len();
@@ -221,15 +224,17 @@ impl Move<'_> {
     /// number of keys that both sides have. `own` is the number of keys that only the target has.
     async fn claim_target(&mut self, common: usize, own: usize) -> Result<()> {
         let is_resumed = self.mark.was_left(&mut self.copier.sides().target).await?;
+        let surplus = Surplus::find(self.plan, self.copier.sides()).await?;
+        let libraries = surplus.names_to_delete();
         match self.plan.existing {
-            _ if common + own == 0 => {}
+            _ if common + own + libraries.len() == 0 => {}
             Existing::Refuse if !is_resumed => return Err(Error::TargetHasKeys(common + own)),
             Existing::Replace if is_resumed && own > 0 => self.warn(format!(
                 "{own} keys stay that only the target has. Some may be from the interrupted run, and \
                  deleted at the source since then"
             )),
             Existing::Replace => {}
-            _ if self.operator.allows_overwrite(is_resumed, common, own) => {}
+            _ if self.operator.allows_overwrite(is_resumed, common, own, libraries) => self.functions.claim(libraries),
             _ => return Err(Error::Declined),
         }
         let Worker { source, target } = self.copier.sides();
@@ -421,17 +426,31 @@ impl Move<'_> {
                 break;
             }
         }
+        self.refuse_failure(false)?;
+        self.delete_left_out().await?;
         self.summary.pause = began.elapsed();
-        self.refuse_failure(false)
+        Ok(())
+    }
+
+    /// Deletes the target's versions of the skipped keys and libraries. Programs would take them for
+    /// the current ones.
+    async fn delete_left_out(&mut self) -> Result<()> {
+        let count = self.copier.delete_left_out().await?
+            + self.functions.delete_left_out(&mut self.copier.sides().target).await?;
+        if count > 0 {
+            self.warn(format!(
+                "deleted the target's old versions of the keys and libraries that are left out: {count}"
+            ));
+        }
+        Ok(())
     }
 
     /// Copies the libraries of functions. Then fails if libraries or keys cannot be copied, so that
     /// the operator sees all of them in one error.
     async fn copy_functions(&mut self) -> Result<()> {
         self.summary.skipped = self.copier.ledger.unsupported();
-        if self.plan.pattern.is_none() {
-            let Worker { source, target } = self.copier.sides();
-            functions::copy(source, target, &mut self.libraries, &mut self.summary.skipped).await?;
+        if self.plan.copies_functions() {
+            self.functions.copy(self.copier.sides(), &mut self.summary.skipped).await?;
         }
         self.refuse_unsupported()
     }

@@ -8,7 +8,7 @@ use redis_client::resp::Reply;
 use crate::error::Result;
 use crate::pipeline::{Pipeline, word};
 use crate::replies::{self, Parsed, UNKNOWN_FORM};
-use crate::server::Server;
+use crate::server::{Facts, Server};
 use crate::value::{Content, Element, Scanned, Value};
 
 /// The intended size of a page. A larger one would delay the other clients of the server.
@@ -123,7 +123,7 @@ pub(crate) async fn finish(
         let mut replies = server.call(&pipeline).await?.into_iter();
         for (reader, count) in asking {
             let own: Vec<Reply> = replies.by_ref().take(count).collect();
-            if let Err(reason) = reader.add(own, server.facts.has_field_expiry) {
+            if let Err(reason) = reader.add(own, &server.facts) {
                 reader.value = Err(reason);
                 reader.next = Next::Done;
             }
@@ -154,9 +154,12 @@ impl Reader<'_> {
                 };
                 out.push(&[scan, key, cursor, b"COUNT", &word(count)]);
             }
-            (Ok(Content::Scanned(_, fields)), Next::Deadlines { from, .. }) => {
+            (Ok(Content::Scanned(kind, fields)), Next::Deadlines { from, .. }) => {
                 let field_count = word(fields.len() - from);
-                let mut words: Vec<&[u8]> = vec![b"HPEXPIRETIME", key, b"FIELDS", &field_count];
+                let mut words: Vec<&[u8]> = match kind {
+                    Scanned::Set => vec![b"SPEXPIRETIME", key, b"MEMBERS", &field_count],
+                    _ => vec![b"HPEXPIRETIME", key, b"FIELDS", &field_count],
+                };
                 words.extend(fields[*from..].iter().map(|field| &field.name[..]));
                 out.push(&words);
             }
@@ -166,7 +169,7 @@ impl Reader<'_> {
     }
 
     /// Adds the replies to the commands of [`Reader::ask`] to the value, and chooses the next step.
-    fn add(&mut self, mut replies: Vec<Reply>, has_field_expiry: bool) -> Parsed<()> {
+    fn add(&mut self, mut replies: Vec<Reply>, facts: &Facts) -> Parsed<()> {
         let count = self.page_elements;
         if let Next::Page { .. } = self.next {
             // The pages of a large key grow step by step, because its elements may be large too.
@@ -194,8 +197,12 @@ impl Reader<'_> {
             (Content::Scanned(kind, elements), _) => {
                 let from = elements.len();
                 let then = add_page(*kind, elements, replies.remove(0))?;
-                let may_expire =
-                    *kind == Scanned::Hash && has_field_expiry && elements.len() > from;
+                let has_expiry = match kind {
+                    Scanned::Hash => facts.has_field_expiry,
+                    Scanned::Set => facts.has_member_expiry,
+                    Scanned::SortedSet => false,
+                };
+                let may_expire = has_expiry && elements.len() > from;
                 self.next =
                     if may_expire { Next::Deadlines { from, then } } else { Next::of(then) };
             }
@@ -225,7 +232,7 @@ fn add_page(kind: Scanned, elements: &mut Vec<Element>, reply: Reply) -> Parsed<
     Ok(cursor)
 }
 
-/// Sets the deadlines of `fields[from..]` from the reply to `HPEXPIRETIME`.
+/// Sets the deadlines of `fields[from..]` from the reply to `HPEXPIRETIME` or `SPEXPIRETIME`.
 fn add_deadlines(fields: &mut Vec<Element>, from: usize, reply: Reply) -> Parsed<()> {
     let mut deadlines = replies::array(reply)?.into_iter();
     for field in fields.split_off(from) {

@@ -37,6 +37,8 @@ pub(crate) struct Facts {
     /// Whether the server has `PEXPIRETIME`, which came with Redis 7.0.
     pub(crate) has_expire_time: bool,
     pub(crate) has_field_expiry: bool,
+    /// Whether the members of sets can expire.
+    pub(crate) has_member_expiry: bool,
     pub(crate) has_memory_usage: bool,
     pub(crate) word_bytes_max: usize,
     /// How far the server's clock is ahead of this machine's clock.
@@ -129,6 +131,7 @@ impl<'a> Server<'a> {
             is_paxos: info.values("paxos_node_version").next().is_some(),
             has_expire_time: first.knows(b"PEXPIRETIME").await?,
             has_field_expiry: first.knows(b"HPEXPIRETIME").await?,
+            has_member_expiry: first.knows(b"SPEXPIRETIME").await?,
             has_memory_usage: !matches!(memory_usage.error_word(), Some("ERR" | "NOPERM")),
             word_bytes_max: bulk_max.and_then(|it| it.parse().ok()).unwrap_or(WORD_BYTES_MAX),
             clock_ahead_ms: first.get(0, &[b"TIME"], replies::unix_ms).await? - local_ms(),

@@ -8,13 +8,14 @@ use crate::changes::Feed;
 use crate::conditions::Conditions;
 use crate::copier::{Copier, Listing};
 use crate::error::{Error, Result, Side};
+use crate::functions::{Found, Surplus};
 use crate::ledger::Task;
 use crate::mark::Mark;
+use crate::omissions;
 use crate::plan::{Existing, Operator, Plan};
 use crate::replies::{self, Info};
 use crate::server::Server;
 use crate::worker::Worker;
-use crate::{functions, omissions};
 
 /// The memory that an empty Paxos cluster reports as used.
 const EMPTY_CLUSTER_BYTES: u64 = 1 << 20;
@@ -46,6 +47,7 @@ pub(crate) async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Vec<Find
     findings.check_commands(copier.sides()).await?;
     let needed_bytes = findings.check_keys(plan, &mut copier).await?;
     let sides = copier.sides();
+    findings.check_surplus(&Surplus::find(plan, sides).await?);
     let (source, target) =
         (sides.source.info("default").await?, sides.target.info("default").await?);
     findings.check_memory(plan, needed_bytes, &target, sides.target.facts.is_paxos);
@@ -178,7 +180,7 @@ impl Findings {
         let mut unsupported = ledger.unsupported();
         if plan.copies_functions() {
             let source = &mut copier.sides().source;
-            for code in functions::read_source(source, &mut unsupported).await?.values() {
+            for code in Found::at(source).await?.into_supported(&mut unsupported).values() {
                 // A server keeps more than the text of a library.
                 needed_bytes += 1_024 + 2 * code.len() as u64;
             }
@@ -187,10 +189,27 @@ impl Findings {
         for line in unsupported.lines() {
             self.add(level, "keys", line);
         }
+        let old_count = copier.ledger.unsupported_keys().filter(|key| target.contains(key)).count();
+        if old_count > 0 {
+            let text = format!(
+                "it has {old_count} of the keys that cannot be copied; --skip-unsupported deletes them there"
+            );
+            self.add(Level::Warning, "target", text);
+        }
         if let Some((key, reason)) = copier.ledger.failure(false) {
             self.add(Level::Problem, "keys", format!("{key}: {reason}"));
         }
         Ok(needed_bytes)
+    }
+
+    fn check_surplus(&mut self, surplus: &Surplus) {
+        let names = surplus.names_to_delete().join(", ");
+        if !names.is_empty() {
+            let text = format!("these libraries are deleted at the target: {names}");
+            self.add(Level::Warning, "functions", text);
+        } else if let Some(text) = surplus.warning() {
+            self.add(Level::Warning, "functions", text);
+        }
     }
 
     fn check_memory(&mut self, plan: &Plan, needed_bytes: u64, target: &Info, is_paxos: bool) {

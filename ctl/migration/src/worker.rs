@@ -11,7 +11,7 @@ use crate::pipeline::Pipeline;
 use crate::reading::{self, Reader};
 use crate::replies::{self, Parsed};
 use crate::server::Server;
-use crate::value::{Content, Value};
+use crate::value::{Content, Scanned, Value};
 
 /// A worker holds about this much data at a time, or one larger key.
 const GROUP_BYTES: usize = 4 << 20;
@@ -87,6 +87,9 @@ impl Worker<'_> {
             Content::Foreign(name) => format!("the type {name} belongs to a module"),
             _ if size.element_bytes_max > bytes_max => {
                 format!("the target accepts no string or element above {bytes_max} bytes")
+            }
+            Content::Scanned(Scanned::Set, _) if digest.has_expiring_fields() => {
+                "the target has no expiry of set members".to_owned()
             }
             _ if digest.has_expiring_fields() && !self.target.facts.has_field_expiry => {
                 "the target has no expiry of hash fields, which needs Redis 7.4 or Valkey 9"

@@ -45,10 +45,12 @@ pub struct Options {
     /// Accept a target that has keys. Those with the same name are replaced, and the others stay.
     #[arg(long)]
     replace: bool,
-    /// Like --replace, but delete the other keys, so that both sides are equal. The command asks first.
+    /// Like --replace, but delete the other keys and functions, so that both sides are equal. The command
+    /// asks first. With DATABASE or --match, the other functions stay.
     #[arg(long, conflicts_with = "replace")]
     delete: bool,
-    /// Leave out the keys and functions that cannot be copied, and move the others.
+    /// Leave out the keys and functions that cannot be copied, and move the others. Their old versions at the
+    /// target are deleted, except with --missing.
     #[arg(long)]
     skip_unsupported: bool,
     #[command(flatten)]

@@ -19,7 +19,7 @@ impl Operator for Script<'_> {
         }
     }
 
-    fn allows_overwrite(&self, _: bool, _: usize, _: usize) -> bool {
+    fn allows_overwrite(&self, _: bool, _: usize, _: usize, _: &[String]) -> bool {
         false
     }
 

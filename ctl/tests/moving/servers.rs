@@ -67,14 +67,14 @@ impl Redis {
     }
 }
 
-pub(super) struct Cluster {
+pub(crate) struct Cluster {
     _process: ChildProcess,
     port: u16,
     pub(super) folder: TempDir,
 }
 
 impl Cluster {
-    pub(super) fn start(servers: u32) -> Cluster {
+    pub(crate) fn start(servers: u32) -> Cluster {
         let (folder, port) = (TempDir::new().unwrap(), free_base_port());
         let mut run = Command::new(paxosctl_binary());
         run.args(
@@ -87,11 +87,11 @@ impl Cluster {
         cluster
     }
 
-    pub(super) fn gateway(&self) -> SocketAddr {
+    pub(crate) fn gateway(&self) -> SocketAddr {
         ([127, 0, 0, 1], self.port + 3).into()
     }
 
-    pub(super) fn call(&self, lines: &str) -> String {
+    pub(crate) fn call(&self, lines: &str) -> String {
         call(self.gateway(), lines)
     }
 
@@ -101,7 +101,7 @@ impl Cluster {
         command
     }
 
-    pub(super) fn ctl(&self, words: &[&str]) -> Said {
+    pub(crate) fn ctl(&self, words: &[&str]) -> Said {
         Said::of(self.command(words).output().unwrap())
     }
 

@@ -118,11 +118,15 @@ impl Operator for Terminal<'_> {
                 }
             }
             Event::LastCheck => self.log(true, "checking that no program writes"),
-            Event::StartPrograms => {
+            Event::StartPrograms { skipped } => {
                 self.switched_at.set(Some(Instant::now()));
-                ui.say_wrapped(
-                    "==> both sides are equal. Now start your programs, with the new address",
-                );
+                let verdict = match skipped {
+                    0 => "both sides are equal".to_owned(),
+                    _ => format!("the copy is done (left out: {skipped})"),
+                };
+                ui.say_wrapped(format!(
+                    "==> {verdict}. Now start your programs, with the new address"
+                ));
                 let seconds = self.watch.as_secs_f64();
                 ui.step(
                     self.verb,
@@ -133,8 +137,20 @@ impl Operator for Terminal<'_> {
         }
     }
 
-    fn allows_overwrite(&self, is_resumed: bool, replaced: usize, deleted: usize) -> bool {
-        let (replaced, deleted) = (counted(replaced, "key"), counted(deleted, "key"));
+    fn allows_overwrite(
+        &self,
+        is_resumed: bool,
+        replaced: usize,
+        deleted: usize,
+        libraries: &[String],
+    ) -> bool {
+        let (replaced, mut deleted) = (counted(replaced, "key"), counted(deleted, "key"));
+        if !libraries.is_empty() {
+            deleted += &format!(
+                " and these libraries of functions: {}",
+                harmless_text(&libraries.join(", "))
+            );
+        }
         let lead = if is_resumed { "This continues an unfinished move. " } else { "" };
         let question =
             format!("{lead}At the target, replace up to {replaced} and delete {deleted}?");
