@@ -184,6 +184,7 @@ fn a_dead_host_and_a_dead_node_need_different_help(cluster: &Cluster) {
     });
     within("`status` with a dead host", began.elapsed(), Duration::from_secs(20));
     let said = said.expect(12).says("unreachable").says("check its power and its network");
+    let said = said.says(" member replace n");
     assert!(!said.stdout.contains(" up`"), "{}", said.stdout);
     cluster.site.heal("n2");
     cluster.ctl(&HEALTHY).expect(0);

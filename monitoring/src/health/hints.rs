@@ -44,6 +44,7 @@ impl View<'_> {
                 return None;
             }
             self.isolation_hint(sample)
+                .or_else(|| self.unreachable_hint(row, rows, verdict))
                 .map(Hint::from)
                 .or_else(|| node_hint(sample, row, self.is_alive_but_unread(sample)))
         };
@@ -107,6 +108,39 @@ impl View<'_> {
                  host. `paxosctl logs -n {name}` shows why its connections fail"
             )
         })
+    }
+
+    /// Describes a host that does not answer. Only a quorum of healthy voters can replace a member.
+    fn unreachable_hint(&self, row: &Row, rows: &[Row], verdict: Health) -> Option<String> {
+        let (name, reason) = (&row.node, row.reason.as_ref()?);
+        if row.state != State::Unreachable {
+            return None;
+        }
+        let mut hint = format!(
+            "the host of {name} answers neither HTTP nor ssh ({reason}): check its power and its \
+             network; `paxosctl check -n {name}` tries again"
+        );
+        if verdict == Health::Degraded
+            && self.healthy.len() >= self.quorum
+            && self.is_member(row.id)
+            && let Some(id) = self.id_for_replacement(row, rows)
+        {
+            hint += &format!(
+                ". If the host is lost for good, add a `[[host]]` with the name n{id} and the id {id} \
+                 to the inventory, and run `paxosctl member replace {name} n{id}`"
+            );
+        }
+        Some(hint)
+    }
+
+    /// Returns an id N that was never used, and whose name `nN` is free. Each lost host gets another one.
+    fn id_for_replacement(&self, lost: &Row, rows: &[Row]) -> Option<u32> {
+        let members = self.configuration.members.iter().map(|it| (it.id, &it.name));
+        let known = Vec::from_iter(rows.iter().map(|row| (row.id, &row.node)).chain(members));
+        let highest = known.iter().map(|(id, _)| id).chain(&self.configuration.removed).max()?;
+        let is_free = |id: &u32| known.iter().all(|(_, name)| **name != format!("n{id}"));
+        let earlier = rows.iter().filter(|row| row.state == State::Unreachable && row.id < lost.id);
+        (highest.checked_add(1)?..u32::MAX).filter(is_free).nth(earlier.count())
     }
 
     fn why_unavailable(&self) -> Hint {
@@ -291,10 +325,6 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
         // The finding has a hint of its own.
         (_, Ok(reading)) if findings::unreliable(&reading.status).is_some() => return None,
         (State::Down, _) => Hint::down(name, reason),
-        (State::Unreachable, _) => Hint::from(format!(
-            "the host of {name} answers neither HTTP nor ssh ({reason}): check its power and its \
-             network; `paxosctl check -n {name}` tries again"
-        )),
         (_, Err(Failure::Frozen(_))) => frozen_hint(name).into(),
         (State::NoAnswer, _) => Hint::from(format!(
             "{name} has not answered in time ({reason}): `paxosctl status --timeout 60s` waits \
