@@ -46,6 +46,7 @@ mod tracking;
 mod transactions;
 mod trials;
 mod users;
+mod write_trace;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -70,6 +71,7 @@ use self::tracking::Trackers;
 use self::trials::Trials;
 pub use self::trials::{FinishedTrial, Trial};
 pub use self::users::Deferred;
+use self::write_trace::WriteTrace;
 use crate::exchange::{Event, Lease, Report, Standing, ToConsensus, ToData};
 use crate::os::{crash, memory};
 use store::commands::TrackingFigures;
@@ -145,6 +147,7 @@ pub struct Data {
     pub counts: Counts,
     kept_replies: KeptReplies,
     monitors: Monitors,
+    write_trace: WriteTrace,
     blocking: Blocking,
     messages: Messages,
     /// See [`Effects::sent_away`].
@@ -186,6 +189,7 @@ impl Data {
             counts: Counts::default(),
             kept_replies: KeptReplies::default(),
             monitors: Monitors::default(),
+            write_trace: WriteTrace::default(),
             blocking: Blocking::default(),
             messages: Messages::new(memory::ring_bytes_max(&behaviour) as usize),
             sent_away: BTreeSet::new(),
@@ -449,6 +453,7 @@ impl Data {
 
     fn tick(&mut self, now: Now, spare_bytes: Option<u64>) {
         self.last_tick_us = now.mono_us;
+        self.write_trace.tick(now.mono_us);
         self.reads.confirmed.retry_set_aside();
         if !self.standing.service.leads()
             && self.reads.has_overdue(&self.clients.table, &self.behaviour, now)

@@ -12,7 +12,7 @@ use store::apply::{
 use store::commands::{Answered, Transaction};
 use store::resp::gateway::{ChunkId, Frame};
 use store::resp::{Command, Reply};
-use store::{Applying, Joined, KeyList, Limit, Reading, Settled, TooManySessions};
+use store::{Applying, Joined, KeyList, Limit, LoginId, Reading, Settled, TooManySessions};
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind};
@@ -21,6 +21,7 @@ use super::clients::{
     OwnedCommand, RequestId,
 };
 use super::kept_replies::ChunkReplies;
+use super::write_trace::WriteKind;
 use crate::exchange::ValidEntry;
 use crate::log::batch::{Batch, BatchedCommand};
 use crate::log::skip;
@@ -191,6 +192,9 @@ impl Data {
         match applied {
             Applied::Write(command, _) => {
                 self.note_write(current, command);
+                if log.flushed().is_some() || self.clients.statistics.activity.is_slow(&log) {
+                    self.trace_write(current.origin, command, &log);
+                }
                 if log.refusal() == Some(Limit::Steps) {
                     self.trials.suspect(command, None);
                     self.trials.forget_known();
@@ -263,6 +267,24 @@ impl Data {
         {
             client.connection.db = db;
         }
+    }
+
+    #[cold]
+    fn trace_write(&mut self, origin: Origin, command: Command<'_>, log: &CallLog) {
+        // A node without metrics loads its journal. These writes got their lines before its restart.
+        if self.clients.statistics.metrics.is_none() {
+            return;
+        }
+        let user = match origin.sender.login {
+            LoginId::OPEN => "default",
+            login => self.users.name(login),
+        };
+        let kind = WriteKind {
+            user: user.to_owned(),
+            command: String::from_utf8_lossy(command.name()).to_uppercase(),
+            flushed: log.flushed(),
+        };
+        self.write_trace.add(kind, log.took_us(), origin.applying.slot);
     }
 
     fn note_turn(&mut self, current: &Current, command: Command<'_>, reply_bytes: usize) {

@@ -10,7 +10,7 @@ mod slow_log;
 
 use std::collections::BTreeMap;
 
-pub use call_log::{CallLog, CommandTotals, Label};
+pub use call_log::{CallLog, CommandTotals, Databases, Label};
 pub(crate) use slow_log::{SlowEntry, SlowLog};
 
 use self::call_log::{KeptCall, shortened};
@@ -114,6 +114,12 @@ impl Activity {
     pub fn call_log(&self) -> CallLog {
         let keeps_from_us = if self.is_monitored { 0 } else { self.slow_log.threshold_us() };
         CallLog::new(self.clock_us, keeps_from_us)
+    }
+
+    /// Whether all commands of a request together reach the threshold of `SLOWLOG`.
+    #[inline]
+    pub fn is_slow(&self, log: &CallLog) -> bool {
+        log.took_us() >= self.slow_log.threshold_us()
     }
 
     /// Adds the commands of an executed request.

@@ -1,11 +1,12 @@
 //! The commands that one request has executed. A transaction or a script executes several.
 
 use std::cell::{Cell, RefCell};
+use std::fmt;
 
 use smallvec::SmallVec;
 
 use crate::budget::Limit;
-use crate::keyspace::KeyList;
+use crate::keyspace::{DATABASES, KeyList};
 use crate::resp::{Command, CommandBuf};
 
 /// A longer command is kept only in its [`shortened`] form.
@@ -32,6 +33,22 @@ impl Label {
     }
 }
 
+/// A set of databases, with one bit for each.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Databases(u16);
+
+const _: () = assert!(DATABASES as u32 == u16::BITS);
+
+impl fmt::Display for Databases {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0 == u16::MAX {
+            return out.write_str("all");
+        }
+        let numbers = (0..DATABASES).filter(|db| self.0 & (1 << db) != 0);
+        out.write_str(&Vec::from_iter(numbers.map(|db| db.to_string())).join(","))
+    }
+}
+
 pub struct CallLog {
     clock_us: fn() -> u64,
     /// The words of a command are kept if it takes at least this long.
@@ -50,6 +67,10 @@ pub(super) struct Calls {
     /// In the order in which the commands began.
     pub(super) kept: Vec<KeptCall>,
     kept_bytes: usize,
+    /// The time of all commands together.
+    took_us: u64,
+    /// Bit N is set if a command has flushed database N.
+    flushed: u16,
     pub(super) has_dropped: bool,
     /// Whether a script is running.
     is_in_script: bool,
@@ -116,6 +137,22 @@ impl CallLog {
         self.refusal.get()
     }
 
+    #[inline]
+    pub fn took_us(&self) -> u64 {
+        self.calls.borrow().took_us
+    }
+
+    pub(crate) fn note_flush(&self, db: u8) {
+        self.calls.borrow_mut().flushed |= 1 << db;
+    }
+
+    /// The databases that the request has flushed. A limit undoes the whole request.
+    #[inline]
+    pub fn flushed(&self) -> Option<Databases> {
+        let bits = self.calls.borrow().flushed;
+        (bits != 0 && self.refusal().is_none()).then_some(Databases(bits))
+    }
+
     /// Begins the list for [`CallLog::take_read_keys`].
     pub fn list_read_keys(&mut self) {
         self.read_keys = Some(Box::default());
@@ -155,6 +192,9 @@ impl CallLog {
         let mut calls = self.calls.borrow_mut();
         calls.is_in_script = is_in_script;
         calls.is_in_read = is_in_read;
+        if !is_in_script {
+            calls.took_us += took_us;
+        }
         let failed_calls = outcome.is_err().into();
         calls.count(
             label.name,

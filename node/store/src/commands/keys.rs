@@ -156,6 +156,7 @@ fn flushdb(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outco
     flush_mode(args)?;
     let mut db = db.open()?;
     db.clear(db.number());
+    db.execution.log().note_flush(db.number());
     reply.ok();
     Ok(())
 }
@@ -166,6 +167,7 @@ fn flushall(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outc
     let mut db = db.open()?;
     for number in 0..DATABASES {
         db.clear(number);
+        db.execution.log().note_flush(number);
     }
     reply.ok();
     Ok(())

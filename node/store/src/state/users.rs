@@ -114,8 +114,8 @@ impl Users {
         self.logins.get(&login).map(|index| &self.users[*index].0)
     }
 
-    /// Returns the name for the error about a missing right.
-    pub(crate) fn name(&self, login: LoginId) -> &str {
+    /// Returns the name for messages, such as the error about a missing right.
+    pub fn name(&self, login: LoginId) -> &str {
         self.of(login).map_or("(removed)", |user| &user.name)
     }
 

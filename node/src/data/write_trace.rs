@@ -1,0 +1,77 @@
+//! The lines in the trace about flushes and slow writes. They contain no keys and no values.
+//!
+//! Each node writes them, so they survive the loss of the client's node. In a flood, one line stands
+//! for many similar writes.
+
+use std::collections::BTreeMap;
+
+use store::activity::Databases;
+
+/// In each period, this many flushes get a line at once, and as many slow writes.
+const LINES_MAX: u64 = 10;
+const PERIOD_US: u64 = 5_000_000;
+
+/// Writes of the same kind can share a line.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct WriteKind {
+    pub user: String,
+    pub command: String,
+    /// `None` for a write that is only slow.
+    pub flushed: Option<Databases>,
+}
+
+/// The number of some writes, and the time and the slot of the slowest one.
+#[derive(Default)]
+struct Writes {
+    count: u64,
+    took_us: u64,
+    slot: u64,
+}
+
+#[derive(Default)]
+pub(super) struct WriteTrace {
+    period_began_us: u64,
+    /// The numbers of flushes and of slow writes in this period.
+    flush_count: u64,
+    slow_count: u64,
+    /// The writes that get their line at the end of this period.
+    waiting: BTreeMap<WriteKind, Writes>,
+}
+
+impl WriteTrace {
+    pub(super) fn add(&mut self, kind: WriteKind, took_us: u64, slot: u64) {
+        let count =
+            if kind.flushed.is_some() { &mut self.flush_count } else { &mut self.slow_count };
+        *count += 1;
+        if *count <= LINES_MAX {
+            return write_line(&kind, Writes { count: 1, took_us, slot });
+        }
+        let writes = self.waiting.entry(kind).or_default();
+        writes.count += 1;
+        if took_us >= writes.took_us {
+            writes.took_us = took_us;
+            writes.slot = slot;
+        }
+    }
+
+    pub(super) fn tick(&mut self, now_us: u64) {
+        if now_us < self.period_began_us + PERIOD_US {
+            return;
+        }
+        let next = WriteTrace { period_began_us: now_us, ..WriteTrace::default() };
+        for (kind, writes) in std::mem::replace(self, next).waiting {
+            write_line(&kind, writes);
+        }
+    }
+}
+
+fn write_line(kind: &WriteKind, Writes { count, took_us, slot }: Writes) {
+    let WriteKind { user, command, flushed } = kind;
+    let took_ms = took_us as f64 / 1_000.0;
+    match flushed {
+        Some(databases) => {
+            tracing::info!(%databases, user, %command, took_ms, slot, count, "flush")
+        }
+        None => tracing::info!(user, %command, took_ms, slot, count, "slow write"),
+    }
+}
