@@ -1,6 +1,7 @@
 //! Tests `paxosctl run` as a person would use it.
 
 mod faults;
+mod logs;
 mod other_terminal;
 
 use std::ffi::OsStr;

@@ -44,4 +44,4 @@ pub mod unfinished;
 pub mod users;
 
 pub use error::{Error, Kind, LoginFailure, Result};
-pub use paxos_host::{digest, layout, protocol};
+pub use paxos_host::{digest, layout, protocol, tail};

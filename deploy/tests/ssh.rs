@@ -112,7 +112,7 @@ async fn silent_followed_log_does_not_keep_ssh_running() {
     let Some(sshd) = Sshd::start() else { return };
     sshd.give_folders_away("n1");
     let session = Session::connect(&sshd.trusted()).await.unwrap();
-    let request = ReadLogs { lines: 1, grep: None, follows: true };
+    let request = ReadLogs { lines: 1, follows: true, ..ReadLogs::default() };
     let followed = session.follow("follow", request, |_| ());
     tokio::time::timeout(Duration::from_millis(500), followed).await.unwrap_err();
     drop(session);

@@ -1,4 +1,4 @@
-//! Formats dates.
+//! Formats and reads dates.
 
 use std::time::SystemTime;
 
@@ -11,6 +11,17 @@ pub fn rfc3339(time: SystemTime) -> String {
         Ok(timestamp) => format!("{timestamp:.0}"),
         Err(_) => "an invalid time".to_owned(),
     }
+}
+
+/// Reads a time with a zone: RFC 3339, `2026-01-02 03:04 UTC`, or `2026-01-02 03:04:05.6 +0100 CET`
+/// as Alertmanager prints it.
+pub fn parse(text: &str) -> Option<SystemTime> {
+    let text = match Vec::from_iter(text.split_whitespace())[..] {
+        [date, time, "UTC"] => format!("{date}T{time}Z"),
+        [date, time, offset, ..] => format!("{date}T{time}{offset}"),
+        _ => text.to_owned(),
+    };
+    text.parse::<Timestamp>().ok()?.try_into().ok()
 }
 
 #[cfg(test)]

@@ -1,14 +1,17 @@
 mod local;
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use deploy::fleet::{Fleet, Member};
-use deploy::protocol::ReadLogs;
+use deploy::protocol::{LogGap, ReadLogs};
+use monitoring::date;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
-use crate::run_cluster;
 use crate::ui::Style;
+use crate::{cli, run_cluster};
 
 /// Show the log messages of the nodes, merged by time.
 ///
@@ -16,9 +19,13 @@ use crate::ui::Style;
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// Number of newest lines to show from each node. With --grep, lines without the text are not
-    /// counted.
-    #[arg(long, default_value_t = 50, value_name = "N")]
-    lines: usize,
+    /// counted [default: 50, or 10000 with --since].
+    #[arg(long, value_name = "N")]
+    lines: Option<usize>,
+    /// Show the lines of the last TIME, such as 15m, or from a time on, such as 2026-01-02T03:04:05Z.
+    /// A warning says if some of them are missing.
+    #[arg(long, value_name = "TIME", value_parser = past_time)]
+    since: Option<SystemTime>,
     /// Also show new lines, until Ctrl-C.
     #[arg(short, long)]
     follow: bool,
@@ -28,11 +35,51 @@ pub struct Args {
 }
 
 impl Args {
+    fn lines(&self) -> usize {
+        self.lines.unwrap_or(if self.since.is_some() { 10_000 } else { 50 })
+    }
+
     fn request(&self) -> ReadLogs {
-        ReadLogs { lines: self.lines, grep: self.grep.clone(), follows: self.follow }
+        ReadLogs {
+            lines: self.lines(),
+            grep: self.grep.clone(),
+            follows: self.follow,
+            since: self.since,
+        }
+    }
+
+    fn warning(&self, node: &str, gap: LogGap) -> String {
+        match gap {
+            LogGap::OverLimit => format!(
+                "{node} has more lines since that time than the newest {}; raise --lines, or add --grep",
+                self.lines()
+            ),
+            LogGap::BeginsLater { time } => {
+                format!("{node} has no lines from before {}", date::rfc3339(time))
+            }
+            LogGap::Flood => {
+                format!("some lines of {node} are left out, because they came too fast; add --grep")
+            }
+        }
     }
 }
 
+fn past_time(text: &str) -> Result<SystemTime, &'static str> {
+    let now = SystemTime::now();
+    let time = match cli::duration(text) {
+        Ok(ago) => now.checked_sub(ago).unwrap_or(UNIX_EPOCH),
+        Err(_) => date::parse(text).ok_or(
+            "write a duration such as 15m or 48h, or a time with its zone, such as 2026-01-02T03:04:05Z",
+        )?,
+    };
+    if time > now {
+        return Err("this time is in the future; check its zone, and the clock of this machine");
+    }
+    Ok(time.max(UNIX_EPOCH))
+}
+
+/// A host reports at most one gap for its beginning, one for its output, and one for its trace.
+const GAPS_MAX: usize = 3;
 /// Longer lines are cut, because `logs -f` keeps many lines for a slow terminal.
 const LINE_CHARS_MAX: usize = 10_000;
 
@@ -63,40 +110,70 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     errors.extend(failed);
     let mut lines: Vec<Line> = traces
         .iter()
-        .flat_map(|(member, text)| timed(&member.host.name, text, args.lines))
+        .flat_map(|(member, text)| timed(&member.host.name, text, args.lines()))
         .collect();
     // The sort is stable, so the lines of one node stay in their order.
     lines.sort_by(|one, other| one.time.cmp(&other.time));
     for line in &lines {
         show(context, line);
     }
+    for (member, text) in &traces {
+        for gap in text.lines().filter_map(gap_in).take(GAPS_MAX) {
+            context.ui.warn(args.warning(&member.host.name, gap));
+        }
+    }
     Error::merge(errors)
 }
 
+enum News {
+    Line(Line),
+    /// The name of a host, and why some of its lines are missing.
+    Gap(String, LogGap),
+}
+
+fn gap_in(line: &str) -> Option<LogGap> {
+    serde_json::from_str(line).ok()
+}
+
 async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
-    let (sender, mut receiver) = mpsc::channel::<Line>(1_024);
+    /// Lines leave this many places of the queue free, so that each host can report dropped lines.
+    const ROOM_FOR_GAPS: usize = 1_024;
+    // The queue has room for the earlier lines, which all hosts send at once.
+    let room = ROOM_FOR_GAPS + 1_024 + 2 * args.lines().min(1 << 20) * fleet.members.len();
+    let (sender, mut receiver) = mpsc::channel(room);
     for member in fleet.members.clone() {
         let (sender, request) = (sender.clone(), args.request());
         tokio::spawn(async move {
             let (name, mut time) = (member.host.name.clone(), String::new());
+            let mut is_dropping = false;
             let followed = member.session.follow("follow the traces", request, |text| {
-                let line = time_line(&name, text, &mut time);
                 // If the terminal is too slow, drop lines to limit the memory.
-                let _ = sender.try_send(line);
+                let was_dropping = is_dropping;
+                is_dropping = sender.capacity() <= ROOM_FOR_GAPS;
+                let news = match gap_in(text) {
+                    _ if is_dropping && was_dropping => return,
+                    _ if is_dropping => News::Gap(name.clone(), LogGap::Flood),
+                    Some(gap) => News::Gap(name.clone(), gap),
+                    None => News::Line(time_line(&name, text, &mut time)),
+                };
+                let _ = sender.try_send(news);
             });
             let ended = match followed.await {
                 Err(error) => error.to_string(),
                 Ok(()) => "the host has no node".to_owned(),
             };
             let text = format!("no more log messages of this node are shown: {ended}");
-            let _ = sender.send(Line { time: String::new(), node: name.clone(), text }).await;
+            let _ = sender
+                .send(News::Line(Line { time: String::new(), node: name.clone(), text }))
+                .await;
         });
     }
     drop(sender);
     loop {
         tokio::select! {
-            line = receiver.recv() => match line {
-                Some(line) => show(context, &line),
+            news = receiver.recv() => match news {
+                Some(News::Line(line)) => show(context, &line),
+                Some(News::Gap(node, gap)) => context.ui.warn(args.warning(&node, gap)),
                 None => return Ok(()),
             },
             () = context.interrupt.requested() => return Ok(()),
@@ -108,8 +185,8 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
 /// are ignored, because many short lines would take much memory.
 fn timed(node: &str, text: &str, count: usize) -> Vec<Line> {
     let mut time = String::new();
-    let lines = text.lines().filter(|line| !line.is_empty()).take(count.saturating_mul(2));
-    lines.map(|line| time_line(node, line, &mut time)).collect()
+    let lines = text.lines().filter(|line| !line.is_empty() && gap_in(line).is_none());
+    lines.take(count.saturating_mul(2)).map(|line| time_line(node, line, &mut time)).collect()
 }
 
 fn time_line(node: &str, text: &str, last: &mut String) -> Line {

@@ -161,6 +161,8 @@ fn gateway_has_the_trials_and_the_commands_of_a_node() {
     system.ctl("start").expect(0);
     system.ctl("restart -n gw --yes").expect(0);
     system.ctl("logs -n gw").expect(0).says("serving HTTP pages");
+    let said = system.ctl("logs -n gw --since 9h --lines 1").expect(0).never_says("log_gap");
+    said.says("gw has no lines from before").says("gw has more lines since that time");
 
     system.write_inventory(&[1], "");
     system.ctl(&format!("destroy --gateway {} --yes", site.address("n2"))).expect(0);

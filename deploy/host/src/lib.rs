@@ -35,6 +35,7 @@ pub mod site;
 mod state;
 mod storage;
 mod survey;
+pub mod tail;
 pub mod watcher;
 
 pub use process::excerpt;

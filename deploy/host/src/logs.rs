@@ -1,8 +1,6 @@
 //! Reads the output and the trace of the node, for `paxosctl logs`.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
@@ -10,21 +8,18 @@ use crate::failure::Result;
 use crate::files::Dir;
 use crate::layout::{FORMER_OUTPUT, OUTPUT, TRACE};
 use crate::node::SendData;
-use crate::protocol::{PIECE_BYTES, ReadLogs};
+use crate::protocol::{LogGap, PIECE_BYTES, ReadLogs};
+use crate::tail::{self, Selection, Tail};
 
 const READ_EVERY: Duration = Duration::from_millis(200);
 /// `follows` drops the older lines of a flood, because the node could fill the memory of this process.
 const NEW_LINES_MAX: usize = 2_000;
-/// A longer line is split.
-const LINE_BYTES_MAX: u64 = 16 << 10;
 
 /// Reads files that grow and are renamed.
 struct Reader<'a> {
     data: &'a Dir,
-    grep: &'a str,
-    /// The number of bytes that were read from each file, by its inode. The open file keeps the
-    /// inode from being used again.
-    positions: BTreeMap<u64, (File, u64)>,
+    /// The files by their inodes. An open file keeps its inode from being used again.
+    tails: BTreeMap<u64, Tail>,
 }
 
 /// Sends the last lines of the output, such as a panic, then those of the trace. With `follows`,
@@ -36,21 +31,46 @@ pub(crate) fn send(
     has_ended: impl Fn() -> bool,
 ) -> Result<()> {
     let grep = request.grep.as_deref().unwrap_or_default();
-    let mut reader = Reader { data, grep, positions: BTreeMap::new() };
-    let mut count = request.lines;
+    let mut reader = Reader { data, tails: BTreeMap::new() };
+    let mut selection = Selection { count: request.lines, grep, since: request.since };
+    // Without `since`, the user has asked only for the last lines.
+    let mut gap_if_cut = request.since.map(|_| LogGap::OverLimit);
+    if let Some(gap) = late_beginning(data, request) {
+        send_lines([line_of(gap)].into(), send)?;
+    }
     loop {
         let outputs = [FORMER_OUTPUT, OUTPUT].map(str::to_owned);
         for names in [&outputs[..], &trace_files(data)] {
-            let lines = Vec::from(reader.new_lines(names, count)).concat();
-            lines.as_bytes().chunks(PIECE_BYTES).try_for_each(|piece| send(piece, 0))?;
+            let mut lines = reader.new_lines(names, selection.with_one_more());
+            if lines.len() > selection.count {
+                lines.pop_front();
+                lines.extend(gap_if_cut.map(line_of));
+            }
+            send_lines(lines, send)?;
         }
         if !request.follows || has_ended() {
             return Ok(());
         }
-        reader.positions.retain(|_, (file, _)| file.metadata().is_ok_and(|it| it.nlink() > 0));
-        count = NEW_LINES_MAX;
+        reader.tails.retain(|_, tail| tail.file().metadata().is_ok_and(|it| it.nlink() > 0));
+        selection = Selection { count: NEW_LINES_MAX, grep, since: None };
+        gap_if_cut = Some(LogGap::Flood);
         std::thread::sleep(READ_EVERY);
     }
+}
+
+fn send_lines(lines: VecDeque<String>, send: SendData<'_>) -> Result<()> {
+    let text = String::from_iter(lines.into_iter().map(|line| line + "\n"));
+    text.as_bytes().chunks(PIECE_BYTES).try_for_each(|piece| send(piece, 0))
+}
+
+fn line_of(gap: LogGap) -> String {
+    serde_json::to_string(&gap).expect("the time of a gap is after 1970, as that of its request")
+}
+
+fn late_beginning(data: &Dir, request: &ReadLogs) -> Option<LogGap> {
+    let since = request.since?;
+    let time = trace_files(data).iter().find_map(|name| tail::first_time(data.open(name).ok()?))?;
+    (time > since).then_some(LogGap::BeginsLater { time })
 }
 
 /// Returns the paths of the trace files in the data folder, oldest first.
@@ -60,43 +80,21 @@ pub(crate) fn trace_files(data: &Dir) -> Vec<String> {
 }
 
 impl Reader<'_> {
-    /// Returns the last `count` complete lines that are new in these files, and contain the text.
-    fn new_lines(&mut self, names: &[String], count: usize) -> VecDeque<String> {
+    /// Selects from the lines that are new in these files.
+    fn new_lines(&mut self, names: &[String], selection: Selection<'_>) -> VecDeque<String> {
         let mut lines = VecDeque::new();
         // Begin with the newest file, so that older ones need not be read.
         for name in names.iter().rev() {
-            let older = self.read(name, count - lines.len()).unwrap_or_default();
+            let rest = Selection { count: selection.count - lines.len(), ..selection };
+            let older = self.read(name, rest).unwrap_or_default();
             older.into_iter().rev().for_each(|line| lines.push_front(line));
         }
         lines
     }
 
-    fn read(&mut self, name: &str, count: usize) -> std::io::Result<VecDeque<String>> {
+    fn read(&mut self, name: &str, selection: Selection<'_>) -> std::io::Result<VecDeque<String>> {
         let file = self.data.open(name)?;
-        let metadata = file.metadata()?;
-        let (file, position) = self.positions.entry(metadata.ino()).or_insert((file, 0));
-        let mut lines = VecDeque::new();
-        if count == 0 {
-            *position = metadata.len();
-            return Ok(lines);
-        }
-        file.seek(SeekFrom::Start(*position))?;
-        let (mut from, mut line) = (BufReader::new(file), Vec::new());
-        loop {
-            line.clear();
-            let length = (&mut from).take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? as u64;
-            if length < LINE_BYTES_MAX && !line.ends_with(b"\n") {
-                return Ok(lines);
-            }
-            *position += length;
-            let text = String::from_utf8_lossy(&line);
-            if text.contains(self.grep) {
-                lines.push_back(format!("{}\n", text.trim_end_matches('\n')));
-            }
-            if lines.len() > count {
-                lines.pop_front();
-            }
-        }
+        self.tails.entry(file.metadata()?.ino()).or_insert(Tail::new(file)).read(selection)
     }
 }
 
@@ -104,6 +102,7 @@ impl Reader<'_> {
 mod tests {
     use std::fs;
     use std::sync::Mutex;
+    use std::time::UNIX_EPOCH;
 
     use super::*;
 
@@ -127,7 +126,9 @@ mod tests {
     }
 
     fn newest(folder: &tempfile::TempDir, lines: usize, grep: &str) -> String {
-        read(folder, ReadLogs { lines, grep: Some(grep.to_owned()), follows: false }, || true)
+        read(folder, ReadLogs { lines, grep: Some(grep.to_owned()), ..ReadLogs::default() }, || {
+            true
+        })
     }
 
     #[test]
@@ -154,6 +155,37 @@ mod tests {
     }
 
     #[test]
+    fn since_selects_across_files_and_reports_missing_lines() {
+        let time = |second| UNIX_EPOCH + Duration::from_secs(second);
+        let [a, b, c, d] = [10, 20, 30, 40].map(|it| format!("1970-01-01T00:00:{it}.000000Z x\n"));
+        let folder = folder_with(&[
+            ("node.out.1", "old panic\n"),
+            ("node.out", "panic\n"),
+            ("1.log", &format!("{a}of a\n{b}{c}of c\n")),
+            ("2.log", &d),
+        ]);
+        fs::File::open(folder.path().join(FORMER_OUTPUT)).unwrap().set_modified(time(1)).unwrap();
+        let since = |second, lines| {
+            let request = ReadLogs { lines, since: Some(time(second)), ..ReadLogs::default() };
+            read(&folder, request, || true)
+        };
+        assert_eq!(since(30, 3), format!("panic\n{c}of c\n{d}"));
+        assert_eq!(since(30, 1), format!("panic\n{d}{}\n", line_of(LogGap::OverLimit)));
+        let late = line_of(LogGap::BeginsLater { time: time(10) });
+        assert_eq!(since(9, 50), format!("{late}\npanic\n{a}of a\n{b}{c}of c\n{d}"));
+    }
+
+    #[test]
+    fn follow_reports_the_lines_that_it_drops() {
+        let folder = folder_with(&[]);
+        let path = folder.path().join(OUTPUT);
+        let flood_once =
+            || path.exists() || fs::write(&path, "x\n".repeat(NEW_LINES_MAX + 1)).is_err();
+        let text = read(&folder, ReadLogs { follows: true, ..ReadLogs::default() }, flood_once);
+        assert_eq!(text.lines().last(), Some(&*line_of(LogGap::Flood)));
+    }
+
+    #[test]
     fn follow_shows_each_new_line_once_although_files_are_added_and_renamed() {
         let folder = folder_with(&[("node.out", "old\n"), ("1.log", "a\n"), ("2.log", "b\nhal")]);
         let trace = folder.path().join(TRACE);
@@ -168,7 +200,7 @@ mod tests {
             fs::write(trace.join("3.log"), "c\n").unwrap();
             false
         };
-        let request = ReadLogs { lines: 1, grep: None, follows: true };
+        let request = ReadLogs { lines: 1, follows: true, ..ReadLogs::default() };
         assert_eq!(read(&folder, request, change_once), "old\nb\nnew\nhalf\nc\n");
     }
 }

@@ -9,7 +9,7 @@ use crate::ssh::last_lines;
 const LAST_LINES: usize = 12;
 
 pub(crate) async fn exited(member: &Member) -> Error {
-    let request = ReadLogs { lines: LAST_LINES, grep: None, follows: false };
+    let request = ReadLogs { lines: LAST_LINES, ..ReadLogs::default() };
     let said = member.session.collect("read the end of the node's log", request).await;
     let said = last_lines(&said.unwrap_or_default(), 2 * LAST_LINES);
     Error::new(Kind::Remote, "the node has stopped unexpectedly")

@@ -1,6 +1,7 @@
 //! What `paxosctl` can ask of a host. The table in [`super`] has the type of each answer.
 
 use std::net::IpAddr;
+use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
@@ -53,13 +54,28 @@ pub struct ReadAudit {
 }
 
 /// Sends lines as data: the last `lines` of the node's output, then those of its trace.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ReadLogs {
     pub lines: usize,
     /// Only lines with this text count.
     pub grep: Option<String>,
     /// True if new lines follow, until the connection ends.
     pub follows: bool,
+    /// Only lines from this time on count.
+    pub since: Option<SystemTime>,
+}
+
+/// A reason why the answer to [`ReadLogs`] lacks lines. It is a line of JSON among the other lines,
+/// because an answer with `follows` has no end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "log_gap")]
+pub enum LogGap {
+    /// More than `lines` lines were written after `since`.
+    OverLimit,
+    /// The oldest remaining line is newer than `since`.
+    BeginsLater { time: SystemTime },
+    /// New lines came faster than they were passed on.
+    Flood,
 }
 
 /// Reads the item of `paxosctl debug bundle` that has this file name.

@@ -98,7 +98,7 @@ fn links_in_the_data_folder_gain_the_node_nothing() {
     let mut seen = String::new();
     let attempts: [fn(&mut Serve) -> String; 9] = [
         |serve| format!("{:?}", serve.try_ask(SURVEY)),
-        |serve| format!("{:?}", serve.try_ask(ReadLogs { lines: 9, grep: None, follows: false })),
+        |serve| format!("{:?}", serve.try_ask(ReadLogs { lines: 9, ..ReadLogs::default() })),
         |serve| format!("{:?} {:?}", serve.try_ask(START), serve.try_ask(Stop)),
         |serve| format!("{:?}", serve.put(Place::RecoveredLog { id: 2 }, b"log")),
         |serve| format!("{:?}", serve.put(Place::Backup, b"backup")),

@@ -1,0 +1,94 @@
+//! Selects the lines of one log file for `paxosctl logs`, on hosts and for `paxosctl run`.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::time::{Duration, SystemTime};
+
+/// A longer line is split.
+const LINE_BYTES_MAX: u64 = 16 << 10;
+/// The time of a file may be this much earlier than the time in its last line.
+const FILE_TIME_ERROR: Duration = Duration::from_secs(2);
+
+/// The last `count` lines that contain `grep`, and are not older than `since`.
+#[derive(Clone, Copy)]
+pub struct Selection<'a> {
+    pub count: usize,
+    pub grep: &'a str,
+    pub since: Option<SystemTime>,
+}
+
+impl Selection<'_> {
+    /// The additional line shows whether `count` leaves lines out.
+    pub fn with_one_more(self) -> Self {
+        Selection { count: self.count.saturating_add(1), ..self }
+    }
+}
+
+/// A file that grows.
+pub struct Tail {
+    file: File,
+    /// The number of bytes that were read.
+    position: u64,
+}
+
+impl Tail {
+    pub fn new(file: File) -> Tail {
+        Tail { file, position: 0 }
+    }
+
+    pub(crate) fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// Selects from the complete lines that are new since the last call. A line without a time, such
+    /// as a panic, counts as old only if a later line or the whole file is old.
+    pub fn read(&mut self, selection: Selection<'_>) -> io::Result<VecDeque<String>> {
+        let Selection { count, grep, mut since } = selection;
+        let (metadata, mut lines) = (self.file.metadata()?, VecDeque::new());
+        let modified = metadata.modified()?;
+        let age = since.and_then(|since| since.duration_since(modified).ok());
+        if count == 0 || age.is_some_and(|age| age > FILE_TIME_ERROR) {
+            self.position = metadata.len();
+            return Ok(lines);
+        }
+        self.file.seek(SeekFrom::Start(self.position))?;
+        let (mut from, mut line) = (BufReader::new(&self.file), Vec::new());
+        loop {
+            line.clear();
+            let length = (&mut from).take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? as u64;
+            if length < LINE_BYTES_MAX && !line.ends_with(b"\n") {
+                return Ok(lines);
+            }
+            self.position += length;
+            let text = String::from_utf8_lossy(&line);
+            let text = text.trim_end_matches('\n');
+            if let Some(first) = since
+                && let Some(time) = time_of(text)
+            {
+                if time < first {
+                    lines.clear();
+                    continue;
+                }
+                // All further lines were written later, even if the clock was set back.
+                since = None;
+            }
+            if !text.is_empty() && text.contains(grep) {
+                lines.push_back(text.to_owned());
+            }
+            if lines.len() > count {
+                lines.pop_front();
+            }
+        }
+    }
+}
+
+/// Returns the time of the first line that has one.
+pub(crate) fn first_time(file: File) -> Option<SystemTime> {
+    let lines = BufReader::new(file.take(LINE_BYTES_MAX)).lines();
+    lines.map_while(Result::ok).find_map(|line| time_of(&line))
+}
+
+fn time_of(line: &str) -> Option<SystemTime> {
+    line.split(' ').next()?.parse::<jiff::Timestamp>().ok()?.try_into().ok()
+}
