@@ -53,7 +53,7 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
     system.ctl("up -n monitor").expect(2).says("this machine cannot read");
 
     write_secrets("127.0.0.1:1");
-    system.ctl("up --yes").expect(0).never_says("s3cret").never_says("restart");
+    system.ctl("up --yes").expect(0).never_says("s3cret").never_says("restart the");
     let said = system.ctl("monitor test-alert").expect(4).says("not delivered to webhook");
     said.says("connection refused").says("delivered to slack").never_says("s3cret");
     system.await_status(&["alerts do not reach webhook", "no heartbeat"]);
