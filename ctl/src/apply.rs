@@ -1,267 +1,393 @@
-//! Runs commands that change the cluster: plans, asks the user, and executes under a lock.
+//! The driver of all commands that change hosts. [`apply`] has the stages, and [`Driver::run_stage`] the
+//! procedure of one stage. Nodes, gateways and the monitor pass the same procedure.
 
-use std::collections::BTreeSet;
+mod applied;
+mod dialog;
+mod lock_wait;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use deploy::execute::under_lock;
-use deploy::facts::{AllFacts, survey};
-use deploy::fleet::Fleet;
+use deploy::facts::{self, AllFacts};
+use deploy::fleet::{Fleet, in_parallel};
 use deploy::lock::{self, Holder};
-use deploy::plan::{self, Plan, Risk};
-use deploy::progress::Progress;
+use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request, Risk, Stage};
+use deploy::progress::{Event, Progress};
 use deploy::run::Run;
-use hosts::Inventory;
-use serde_json::{Value, json};
+use deploy::{audit, cluster_state, preflight, role};
+use hosts::{Host, Inventory};
+use serde_json::json;
 
-use crate::common::{self, Context, merge};
+pub use self::applied::Applied;
+pub use self::dialog::{confirm_restarts, confirm_risks, restart_question};
+pub use self::lock_wait::LockWait;
+use crate::common::{self, Context};
+use crate::created;
 use crate::error::{self, Error, Kind, Result};
-use crate::passes::{self, UpOptions};
-use crate::ui::{Style, Ui};
 
-const RETRY_LOCK_AFTER: Duration = Duration::from_secs(2);
-
-/// The option `--lock-wait`, for commands that can wait for the operator lock.
-#[derive(Debug, clap::Args)]
-pub struct LockWait {
-    /// Maximum time to wait if another operator holds the lock, such as `5m` [default: do not
-    /// wait]. The command makes its plan after the wait.
-    #[arg(long, value_name = "TIME", value_parser = crate::cli::duration)]
-    lock_wait: Option<Duration>,
-}
-
-impl LockWait {
-    fn may_wait(&self, context: &Context) -> bool {
-        self.lock_wait.is_some_and(|limit| context.began.elapsed() < limit)
-            && !context.interrupt.is_requested()
-    }
-
-    /// Waits while another command holds the operator lock, at most for the time of `--lock-wait`.
-    /// Returns true if it had to wait.
-    async fn until_free(&self, context: &Context, fleet: &Fleet) -> bool {
-        let mut has_waited = false;
-        while self.may_wait(context)
-            && let Some(Holder { who, what, .. }) = lock::live(fleet).await
-        {
-            if !std::mem::replace(&mut has_waited, true) {
-                context.ui.say(format!("waiting for the operator lock: {who} runs {what:?}"));
-            }
-            tokio::time::sleep(RETRY_LOCK_AFTER).await;
-        }
-        has_waited
-    }
-
-    /// Runs `work` under the operator lock. Returns the id of the audit log entry, and the result
-    /// of `work`.
-    pub async fn hold<T>(
-        &self,
-        context: &Context,
-        inventory: &Inventory,
-        fleet: &Fleet,
-        command: &str,
-        progress: &Progress,
-        work: impl AsyncFn(&Fleet) -> Result<T>,
-    ) -> Result<(String, T)> {
-        loop {
-            self.until_free(context, fleet).await;
-            lock::await_last_requests(fleet, progress).await;
-            let outcome = under_lock(inventory, fleet, command, progress, &work).await;
-            context.ui.finish_progress();
-            match outcome {
-                // Another command has taken the lock first. Wait for the lock again.
-                Err(error) if error.kind == Kind::Lock && self.may_wait(context) => {}
-                outcome => return outcome,
-            }
-        }
-    }
-}
-
-/// Asks the user about the risks of a plan that `--allow` does not name. `--yes` is not sufficient.
-pub fn confirm_risks(context: &Context, risks: &BTreeSet<Risk>) -> Result<()> {
-    let open = || risks.iter().filter(|risk| !context.global.allow.contains(&risk.kind));
-    let mut kinds = Vec::from_iter(open().map(|risk| risk.kind.to_string()));
-    kinds.dedup();
-    if kinds.is_empty() {
-        return Ok(());
-    }
-    for remedy in BTreeSet::from_iter(open().map(|risk| &risk.remedy)) {
-        context.ui.hint(remedy);
-    }
-    let effects = Vec::from_iter(open().map(|risk| risk.effect.as_str())).join(". It ");
-    let question = format!("This plan {effects}. Do you want that?");
-    context.ui.confirm_phrase(&question, "allow", &format!("--allow {}", kinds.join(",")))
-}
-
-/// Asks the user before nodes are restarted. With one or two voters, the cluster does not serve
-/// requests during a restart, so scripts need `--yes`.
-pub fn confirm_restarts(ui: &Ui, plan: &Plan) -> Result<()> {
-    let ask = if plan.voters <= 2 { Ui::confirm } else { Ui::confirm_on_terminal };
-    restart_question(plan).map_or(Ok(()), |question| ask(ui, &question))
-}
-
-/// Returns the question before the restarts of a plan, or `None` if it restarts no node.
-pub fn restart_question(plan: &Plan) -> Option<String> {
-    let verb = if plan.hosts.iter().any(|host| host.reboots()) { "Reboot" } else { "Restart" };
-    let restarts = plan.hosts.iter().filter(|host| host.restarts() || host.reboots());
-    let names: Vec<&str> = restarts.map(|host| host.name.as_str()).collect();
-    Some(match names.as_slice() {
-        [] => return None,
-        _ if plan.voters <= 2 => {
-            "The cluster does not serve requests while a node restarts. Continue?".to_owned()
-        }
-        [name] => format!("{verb} {name}?"),
-        names => format!("{verb} {}, one after the other?", names.join(", ")),
-    })
-}
-
-/// A command that changes the cluster. [`apply`] calls `plan` before it asks the user, and again
-/// under the operator lock.
+/// What a command adds to its [`Operation`].
 pub trait Change {
-    /// `errors` holds one error for each host that could not be reached or read.
-    fn plan(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan>;
-
-    /// `up` returns its options here, so that its own [`passes`] run too.
-    fn up_options(&self) -> Option<UpOptions<'_>> {
-        None
+    /// Drafts the plan for the nodes. `_unasked` has one error for each host that could not be read.
+    fn draft(&self, request: &Request<'_>, facts: &AllFacts, _unasked: &[Error]) -> Result<Plan> {
+        request.draft(Group::Nodes, facts)
     }
 
-    fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
-        confirm_restarts(&context.ui, plan)
+    /// Asks the user before the plan for the nodes is executed.
+    fn confirm(&self, context: &Context, plan: &Plan, facts: &AllFacts) -> Result<()>;
+
+    /// True if an option of the command has answered the question about the services.
+    fn confirms_services(&self) -> bool {
+        false
     }
 
-    async fn execute(&self, run: Run<'_>) -> Result<()>;
+    /// The time that a started process gets to become healthy.
+    fn healthy_within(&self) -> Duration {
+        Duration::from_secs(60)
+    }
+
+    /// Executes the plan for the nodes.
+    async fn execute(&self, run: Run<'_>) -> Result<()> {
+        run.execute().await
+    }
 }
 
-pub struct Applied {
-    /// The executed plan. If nothing was changed, this is the plan that was shown.
-    pub plan: Plan,
-    /// Errors of the hosts that could not be reached or read.
-    pub errors: Vec<Error>,
-    /// Id of the entry in the audit log. `None` if nothing was changed.
-    pub audit_id: Option<String>,
+pub fn request<'a>(
+    context: &'a Context,
+    operation: Operation<'a>,
+    desired: DesiredState<'a>,
+    selected: Vec<&'a Host>,
+) -> Request<'a> {
+    Request {
+        operation,
+        desired,
+        selected,
+        has_selection: !context.selection_flags().is_empty(),
+        named: &context.global.node,
+        operator: audit::operator(),
+        is_recorded: created::is_recorded(context, desired.inventory),
+        is_dry_run: context.global.dry_run,
+    }
 }
 
-/// Shows the plan of a change, asks the user, and executes it under the operator lock. `command` is
-/// the command as the user types it. With `--dry-run`, only shows the plan.
-pub async fn apply(
+/// Connects to all nodes, because the quorum also depends on those that are not selected. An operation on
+/// services alone needs the nodes only to learn the members.
+pub async fn connect_nodes(context: &Context, request: &Request<'_>) -> Fleet {
+    if request.selected_nodes().is_empty() && !request.operation.sends_members() {
+        return Fleet::default();
+    }
+    common::connect_to_change(context, request.desired.inventory).await
+}
+
+/// Changes the nodes, and then the services. `command` is the command as the user types it.
+pub async fn apply<'a>(
     context: &Context,
-    inventory: &Inventory,
-    fleet: &Fleet,
+    request: &Request<'a>,
+    nodes: &Fleet,
     lock_wait: &LockWait,
     command: &str,
     change: &impl Change,
-) -> Result<Applied> {
-    let progress = common::progress(context);
-    let work = async {
-        loop {
-            // While another command changes the hosts, a plan would soon be outdated. So wait until
-            // this command has ended.
-            if lock_wait.until_free(context, fleet).await && lock_wait.may_wait(context) {
-                context.ui.say("the operator lock is free; making the plan");
-            }
-            lock::await_last_requests(fleet, &progress).await;
-            let (facts, errors) = survey(fleet).await;
-            let mut plan = match make_plan(context, inventory, change, &facts, &errors) {
-                Ok(plan) => plan,
-                Err(error) => return Err(lock::explain(error, fleet).await),
-            };
-            plan.foresee_quorum(inventory, &facts);
-            if !context.json() {
-                context.ui.data_wrapped(text(context, &plan));
-            }
-            if context.global.dry_run
-                && let Some(Holder { who, what, .. }) = lock::live(fleet).await
-            {
-                context.ui.warn(format!(
-                    "{who} is changing the hosts with {what:?}, so this plan may be outdated in a \
-                     moment"
-                ));
-            }
-            if plan.is_empty() || context.global.dry_run {
-                return Ok(Applied { plan, errors, audit_id: None });
-            }
-            confirm_risks(context, &plan.risks)?;
-            change.confirm(context, &plan, &facts)?;
-            // The hosts may have changed while the user answered. So make the plan again.
-            let execute = async |fleet: &Fleet| {
-                let (facts, errors) = survey(fleet).await;
-                let now = make_plan(context, inventory, change, &facts, &errors)?;
-                if now.exceeds(&plan) {
-                    return Err(plan::outdated());
-                }
-                change.execute(Run::new(inventory, &now, fleet, &progress)).await?;
-                Ok((now, errors))
-            };
-            match lock_wait.hold(context, inventory, fleet, command, &progress, execute).await {
-                Ok((id, (plan, errors))) => {
-                    return Ok(Applied { plan, errors, audit_id: Some(id) });
-                }
-                Err(error) if error.kind == Kind::Outdated && lock_wait.may_wait(context) => {
-                    context.ui.say("the hosts have changed; making a new plan");
-                }
-                Err(error) => return Err(error),
-            }
-        }
-    };
-    work.await.inspect_err(|error| {
+) -> Result<Applied<'a>> {
+    let mut applied = Applied::new(request);
+    let mut driver =
+        Driver { context, request: request.clone(), nodes, lock_wait, command, change };
+    driver.run_stage(Stage::Nodes, &mut applied).await.inspect_err(|error| {
         let (result, text) = (error::word(error.kind), context.ui.describe(error));
         context.print_result(json!({ "result": result, "error": text }));
-    })
+    })?;
+    let inventory = inventory_for_services(request, nodes).await;
+    driver.request.desired.inventory = &inventory;
+    driver.run_stage(Stage::Services, &mut applied).await?;
+    Ok(applied)
 }
 
-fn make_plan(
-    context: &Context,
-    inventory: &Inventory,
-    change: &impl Change,
-    facts: &AllFacts,
-    unasked: &[Error],
-) -> Result<Plan> {
-    let input = passes::Input { context, inventory, facts, unasked, up: change.up_options() };
-    let mut plan = change.plan(facts, unasked).map_err(|error| input.explain(error))?;
-    passes::run(&mut plan, &input)?;
-    if facts.is_empty() {
-        // Without any answer, an empty plan does not mean that nothing is left to do.
-        Error::merge(unasked.to_vec())?;
+/// Returns the inventory without the hosts that the nodes do not name as members.
+async fn inventory_for_services(request: &Request<'_>, nodes: &Fleet) -> Inventory {
+    let mut inventory = request.desired.inventory.clone();
+    if request.operation.sends_members()
+        && !inventory.services.is_empty()
+        && let Some(members) = cluster_state::read(nodes).await.configuration()
+        && inventory.hosts.iter().any(|host| members.member(host.id).is_some())
+    {
+        inventory.hosts.retain(|host| members.member(host.id).is_some());
     }
-    Ok(plan)
+    // A dry run has not created the first CA.
+    inventory.tls.take_if(|tls| {
+        request.is_dry_run && tls.certificates.authority().is_some_and(|(ca, _)| !ca.exists())
+    });
+    inventory
 }
 
-impl Applied {
-    /// Prints the result of the command. The JSON output also contains the plan. Returns true if
-    /// the caller should print what to do next.
-    pub fn report(&self, context: &Context, command: &str, own: Value) -> bool {
-        let plan = json!({
-            "dry_run": context.global.dry_run,
-            "summary": self.plan.summary(),
-            "changes": self.plan.named_changes(),
-            "steps": self.plan.schedule(),
-            "plan": self.plan,
-        });
-        if self.audit_id.is_none() && !self.plan.is_empty() && !context.json() {
-            context.ui.say("dry run: nothing was changed");
+struct Driver<'a, C> {
+    context: &'a Context,
+    request: Request<'a>,
+    nodes: &'a Fleet,
+    lock_wait: &'a LockWait,
+    command: &'a str,
+    change: &'a C,
+}
+
+/// The plan of a group, and what it is based on.
+struct Planned<'a> {
+    group: Group<'a>,
+    plan: Plan,
+    facts: AllFacts,
+    /// One error for each host that could not be reached or read.
+    unasked: Vec<Error>,
+    /// True after [`Plan::postpone_start`].
+    is_postponed: bool,
+}
+
+/// The id of the entry in the audit log, and the executed plan.
+type Executed<'a> = Result<(String, Planned<'a>)>;
+
+impl<'a, C: Change> Driver<'a, C> {
+    /// Plans, shows, asks and executes. With `--lock-wait`, repeats this for the groups that another
+    /// operator has changed meanwhile.
+    async fn run_stage(&self, stage: Stage, applied: &mut Applied<'_>) -> Result<()> {
+        let mut groups = self.request.groups(stage);
+        while !groups.is_empty() {
+            let mut plans = self.plan_all(std::mem::take(&mut groups), applied).await?;
+            dialog::show(self.context, &plans, applied.failed_services.len());
+            if self.request.is_dry_run {
+                break;
+            }
+            plans.retain(|it| !it.plan.is_empty());
+            let plans = self.ask_about_risks(plans, applied)?;
+            if let Err(error) = self.confirm(&plans) {
+                return plans.iter().try_for_each(|it| applied.fail(it.group, error.clone()));
+            }
+            for (group, executed) in self.execute_all(&plans).await {
+                match executed {
+                    Ok((audit_id, planned)) => applied.note(&planned, Some(audit_id)),
+                    Err(error)
+                        if error.kind == Kind::Outdated
+                            && self.lock_wait.may_wait(self.context) =>
+                    {
+                        self.context.ui.say("the hosts have changed; making a new plan");
+                        groups.push(group);
+                    }
+                    Err(error) => applied.fail(group, error)?,
+                }
+            }
         }
-        context.report(command, self.audit_id.as_deref(), merge(plan, own))
+        Ok(())
     }
-}
 
-fn text(context: &Context, plan: &Plan) -> String {
-    let plan = Plan { notes: context.ui.merged(&plan.notes), ..plan.clone() };
-    let text = styled(context, &plan.lines());
-    let gap = if text.is_empty() { "" } else { "\n" };
-    text + gap + &plan.summary()
-}
+    async fn plan_all(
+        &self,
+        groups: Vec<Group<'a>>,
+        applied: &mut Applied<'_>,
+    ) -> Result<Vec<Planned<'a>>> {
+        let plan = async |group| (group, self.plan_without_lock(group).await);
+        let mut plans = Vec::new();
+        for (group, outcome) in in_parallel(groups, self.parallel(), plan).await {
+            match outcome {
+                Ok(planned) => {
+                    applied.note(&planned, None);
+                    plans.push(planned);
+                }
+                Err(error) => applied.fail(group, error)?,
+            }
+        }
+        Ok(plans)
+    }
 
-/// Gives each line of a plan the colour of its sign.
-pub fn styled(context: &Context, lines: &[String]) -> String {
-    let mut text = String::new();
-    for line in lines {
-        let style = match line.trim_start().chars().next() {
-            Some('+') => Style::Good,
-            Some('-') => Style::Bad,
-            Some('~' | '!') => Style::Warn,
-            _ => Style::Plain,
+    /// While another command changes the hosts, a plan would soon be outdated. So this waits for it first.
+    async fn plan_without_lock(&self, group: Group<'a>) -> Result<Planned<'a>> {
+        let Driver { context, lock_wait, .. } = self;
+        let fleet = self.connect(group).await?;
+        if lock_wait.until_free(context, &fleet).await && lock_wait.may_wait(context) {
+            context.ui.say("the operator lock is free; making the plan");
+        }
+        lock::await_last_requests(&fleet, &self.progress(group)).await;
+        let planned = match self.plan(group, &fleet).await {
+            Ok(planned) => planned,
+            Err(error) => return Err(lock::explain(error, &fleet).await),
         };
-        text += &context.ui.on_stdout(line, style);
-        text.push('\n');
+        if self.request.is_dry_run
+            && let Some(Holder { who, what, .. }) = lock::live(&fleet).await
+        {
+            context.ui.warn(format!(
+                "{who} is changing the hosts with {what:?}, so this plan may be outdated in a moment"
+            ));
+        }
+        Ok(planned)
     }
-    text
+
+    async fn plan(&self, group: Group<'a>, fleet: &Fleet) -> Result<Planned<'a>> {
+        let (facts, unasked) = facts::survey(fleet).await;
+        let draft = match group {
+            Group::Nodes => self.change.draft(&self.request, &facts, &unasked),
+            Group::Service(_) => {
+                Error::merge(unasked.clone())?;
+                self.request.draft(group, &facts)
+            }
+        };
+        let plan = draft
+            .and_then(|draft| self.request.review(group, draft, &facts))
+            .map_err(|error| cluster_state::explain(error, &facts::by_node(&facts), &unasked))?;
+        if facts.is_empty() {
+            // Without any answer, an empty plan does not mean that nothing is left to do.
+            Error::merge(unasked.clone())?;
+        }
+        if let Some(member) = fleet.service() {
+            preflight::refuse_hopeless_start(member, &facts[&member.host.id], &plan.hosts[0])
+                .await?;
+        }
+        Ok(Planned { group, plan, facts, unasked, is_postponed: false })
+    }
+
+    /// Returns the plans that may run. Groups with equal risks share one question.
+    fn ask_about_risks(
+        &self,
+        plans: Vec<Planned<'a>>,
+        applied: &mut Applied<'_>,
+    ) -> Result<Vec<Planned<'a>>> {
+        let mut answers: BTreeMap<BTreeSet<Risk>, Result<()>> = BTreeMap::new();
+        let mut ask = |risks| {
+            answers.entry(risks).or_insert_with_key(|it| confirm_risks(self.context, it)).clone()
+        };
+        let (mut allowed, mut warnings) = (Vec::new(), Vec::new());
+        for mut planned in plans {
+            let may_postpone =
+                matches!(planned.group, Group::Service(_)) && !self.request.has_selection;
+            let (postponable, others): (BTreeSet<_>, _) = planned
+                .plan
+                .risks
+                .iter()
+                .cloned()
+                .partition(|it| may_postpone && it.kind.postponement().is_some());
+            if let Err(refusal) = ask(others) {
+                // Scripts rely on the exit code of a guard for a service.
+                let kind =
+                    if let Group::Nodes = planned.group { refusal.kind } else { Kind::Guard };
+                applied.fail(planned.group, Error { kind, ..refusal })?;
+                continue;
+            }
+            if let Some(&Risk { kind, .. }) = postponable.first()
+                && ask(postponable).is_err()
+            {
+                planned.plan.postpone_start();
+                planned.is_postponed = true;
+                let name = &planned.plan.hosts[0].name;
+                warnings.extend(kind.postponement().map(|why| format!("{name}: {why}")));
+                applied.postponed.entry(kind).or_default().push(name.clone());
+            }
+            if !planned.plan.is_empty() {
+                allowed.push(planned);
+            }
+        }
+        self.context.ui.warn_all(warnings);
+        Ok(allowed)
+    }
+
+    fn confirm(&self, plans: &[Planned<'_>]) -> Result<()> {
+        match plans {
+            [] => Ok(()),
+            [Planned { group: Group::Nodes, plan, facts, .. }] => {
+                self.change.confirm(self.context, plan, facts)
+            }
+            _ if self.change.confirms_services() => Ok(()),
+            _ => dialog::confirm_services(&self.context.ui, self.request.operation, plans),
+        }
+    }
+
+    /// Restarts come one by one, so that a bad release hits the programs of one machine only. So does the work
+    /// on one machine, whose accounts and crontabs allow one change at a time.
+    async fn execute_all(&self, plans: &[Planned<'a>]) -> Vec<(Group<'a>, Executed<'a>)> {
+        let mut of_machine: BTreeMap<&str, Vec<&Planned<'a>>> = BTreeMap::new();
+        let mut one_by_one = Vec::new();
+        for planned in plans {
+            match planned.group {
+                Group::Service(host) if planned.plan.restarts() == 0 => {
+                    of_machine.entry(&host.address).or_default().push(planned);
+                }
+                _ => one_by_one.push(planned),
+            }
+        }
+        let queues = Vec::from_iter(of_machine.into_values());
+        let results =
+            in_parallel(queues, self.parallel(), async |it| self.execute_in_order(it).await).await;
+        let mut results = Vec::from_iter(results.into_iter().flatten());
+        results.extend(self.execute_in_order(one_by_one).await);
+        self.context.ui.finish_progress();
+        results
+    }
+
+    /// Ends at the first restart that fails.
+    async fn execute_in_order(&self, plans: Vec<&Planned<'a>>) -> Vec<(Group<'a>, Executed<'a>)> {
+        let (mut results, mut failed_host) = (Vec::new(), None);
+        for planned in plans {
+            let executed = match failed_host {
+                None => self.execute(planned).await,
+                Some(name) => Err(Error::new(
+                    Kind::Guard,
+                    format!("not changed, because the restart of {name} has failed"),
+                )),
+            };
+            if planned.plan.restarts() > 0
+                && matches!(executed, Err(Error { kind: Kind::Remote | Kind::Partly, .. }))
+            {
+                failed_host = Some(&planned.plan.hosts[0].name);
+            }
+            results.push((planned.group, executed));
+        }
+        results
+    }
+
+    /// Takes the lock, and plans again, because the hosts may have changed while the user answered.
+    async fn execute(&self, shown: &Planned<'a>) -> Executed<'a> {
+        let (group, inventory) = (shown.group, self.request.desired.inventory);
+        let progress = self.progress(group);
+        let work = async |fleet: &Fleet| {
+            let mut now = self.plan(group, fleet).await?;
+            if shown.is_postponed {
+                now.plan.postpone_start();
+            }
+            if now.plan.exceeds(&shown.plan) {
+                return Err(plan::outdated());
+            }
+            let mut run = Run::new(inventory, &now.plan, fleet, &progress);
+            run.healthy_within = role::healthy_within(now.plan.role, self.change.healthy_within());
+            match group {
+                Group::Nodes => self.change.execute(run).await?,
+                Group::Service(host) => {
+                    run.execute().await?;
+                    self.context
+                        .ui
+                        .step(&host.name, if shown.is_postponed { "prepared" } else { "done" });
+                }
+            }
+            Ok(now)
+        };
+        let fleet = self.connect(group).await?;
+        self.lock_wait.hold(self.context, inventory, &fleet, self.command, &progress, work).await
+    }
+
+    /// No connection to a service stays open while the user answers, because there can be hundreds.
+    async fn connect(&self, group: Group<'_>) -> Result<Fleet> {
+        let Group::Service(host) = group else { return Ok(self.nodes.clone()) };
+        if self.context.interrupt.is_requested() {
+            return Err(Error::new(Kind::Stopped, "stopped before this host"));
+        }
+        role::report::connect(self.request.desired.inventory, host).await
+    }
+
+    /// Many services work at once, so each of them gets only one line.
+    fn progress(&self, group: Group<'_>) -> Progress {
+        if let Group::Nodes = group {
+            return common::progress(self.context);
+        }
+        let ui = self.context.ui.clone();
+        let progress = Progress::new(move |event| {
+            if let Event::Step { host, text } = event {
+                ui.tick(&host, &text);
+            }
+        });
+        common::until_interrupted(self.context, progress)
+    }
+
+    fn parallel(&self) -> usize {
+        common::parallel(self.context, self.request.desired.inventory)
+    }
 }

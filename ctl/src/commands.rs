@@ -165,10 +165,10 @@ impl Verb {
             Verb::Run(verb) => match verb {
                 Run::Here(args) =>        Job::new(Refused, ByItself, run::run(args, context)),
                 Run::Gateway(args) =>     Job::new(Refused, ByItself, gateway::run(args, context)),
-                Run::Start(args) =>       Job::new(Accepted, AfterStep, start::run("start", args, context)),
+                Run::Start(args) =>       Job::new(Accepted, AfterStep, start::run(start::Action::Start, args, context)),
                 Run::Stop(args) =>        Job::new(Accepted, AfterStep, stop::run(args, context)),
                 Run::Restart(args) =>     Job::new(Accepted, AfterStep, start::restart(args, context)),
-                Run::Rollback(args) =>    Job::new(Accepted, AfterStep, start::run("rollback", args, context)),
+                Run::Rollback(args) =>    Job::new(Accepted, AfterStep, start::run(start::Action::RollBack, args, context)),
                 Run::Exec(args) =>        Job::new(Refused, AtOnce, exec::run(args, context)),
                 Run::Destroy(args) =>     Job::new(Accepted, AfterStep, destroy::run(args, context)),
             },

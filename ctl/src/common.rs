@@ -272,7 +272,7 @@ pub fn select_by_kind<'a>(
     context: &Context,
     inventory: &'a Inventory,
 ) -> Result<(Vec<&'a Host>, Vec<&'a Host>)> {
-    Ok(select_all(context, inventory)?.into_iter().partition(|host| host.companion.is_none()))
+    Ok(select_all(context, inventory)?.into_iter().partition(|host| host.is_node()))
 }
 
 /// Returns the hosts of any kind that `-n` and `-l` select. Without these options, returns the nodes.

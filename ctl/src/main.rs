@@ -6,11 +6,9 @@
 mod apply;
 mod backup_file;
 mod commands;
-mod companions;
 mod created;
 mod help;
 mod marks;
-mod passes;
 mod run_cluster;
 
 use std::process::ExitCode;

@@ -132,10 +132,14 @@ impl Site {
 
     /// Holds the operator lock of a host for another operator, until the returned file is dropped.
     pub(crate) fn hold_lock(&self, host: &str) -> fs::File {
+        self.hold_lock_in(host, "opt/paxos")
+    }
+
+    pub(crate) fn hold_lock_in(&self, host: &str, deploy_dir: &str) -> fs::File {
         let holder = serde_json::json!({
             "token": "abc", "who": "ann@desk", "what": "upgrade", "since": "2026-01-02T03:04:05Z",
         });
-        let folder = self.disk(host).join("opt/paxos");
+        let folder = self.disk(host).join(deploy_dir);
         fs::create_dir_all(&folder).unwrap();
         let mut file = fs::File::create(folder.join("lock")).unwrap();
         file.lock().unwrap();

@@ -8,7 +8,7 @@ use monitoring::format::harmless_text;
 use paxos_host::protocol::Deployment;
 use serde::{Deserialize, Serialize};
 
-use crate::certificates;
+use crate::{certificates, role};
 
 /// A text that may come from a host. It cannot forge a line of output, or a command in a hint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -64,6 +64,10 @@ impl Values {
     /// Reads the text of a `node.toml`. Accepts unknown keys, because a newer release may have
     /// written the file. A damaged file has no values.
     pub fn parse(node_toml: &str) -> Values {
+        if let Some(named) = role::settings::named_values(node_toml) {
+            let entry = |(name, value): (&str, String)| (Key::Setting(name.into()), value.into());
+            return Values(named.into_iter().map(entry).collect());
+        }
         let mut settings: toml::Table = toml::from_str(node_toml).unwrap_or_default();
         let mut values = BTreeMap::new();
         // Take only the known keys of this table, because it contains a private key.
@@ -105,10 +109,11 @@ impl Values {
         self.0.get(key)
     }
 
-    /// Returns whether both states belong to the same node of the same cluster.
+    /// Returns whether both states belong to the same node of the same cluster, or to the same service.
     pub fn is_same_node(&self, other: &Values) -> bool {
-        let keys = ["cluster_uuid", "id"].map(|name| Key::Setting(name.into()));
-        keys.iter().all(|key| self.get(key).is_some() && self.get(key) == other.get(key))
+        let is_same =
+            |name| self.setting(name).is_some() && self.setting(name) == other.setting(name);
+        is_same("cluster_uuid") && is_same("id") || is_same("role")
     }
 
     /// Returns the value of a setting such as `security.clients`, without its quotation marks.

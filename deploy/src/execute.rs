@@ -33,7 +33,8 @@ pub async fn under_lock<T>(
         what: what.to_owned(),
         since: entry.time.clone(),
     };
-    let renewal = lock::take(fleet, inventory.hosts.len(), &holder, progress).await?;
+    let host_count = if fleet.service().is_some() { 1 } else { inventory.hosts.len() };
+    let renewal = lock::take(fleet, host_count, &holder, progress).await?;
     audit::append(fleet, &entry).await;
     let outcome = work(fleet).await;
     entry.end(&outcome, began.elapsed());
@@ -52,10 +53,11 @@ impl Run<'_> {
         let schedule = self.plan.schedule();
         let mut shown = None;
         for (position, scheduled) in schedule.iter().enumerate() {
-            let title = scheduled.step.words().title;
-            let mut outcome = self.pause(title);
+            let title = scheduled.step.words(self.plan.role).title;
+            let mut outcome = self.pause(&title);
             if outcome.is_ok() {
-                if shown.replace(title) != Some(title) {
+                if shown.as_ref() != Some(&title) {
+                    shown = Some(title.clone());
                     self.progress.phase(title);
                 }
                 outcome = self.step(scheduled).await;
@@ -202,11 +204,12 @@ impl Run<'_> {
             Some(_) => format!("{resume} continues after them"),
             None => format!("run {resume} again to continue"),
         };
-        let doing = format!("stopped at: {} ({before})", left[0].step.words().title);
+        let doing = format!("stopped at: {} ({before})", left[0].step.words(self.plan.role).title);
         let mut out = Error { hint: error.hint.take(), ..Error::new(Kind::Partly, doing) }
             .and_hint(&format!("the completed steps stay in effect; {next}"));
         if self.plan.change.is_some() {
-            let left: Vec<&str> = left.iter().map(|it| it.step.words().title).collect();
+            let left: Vec<String> =
+                left.iter().map(|it| it.step.words(self.plan.role).title).collect();
             out = out.because(format!("left to do: {}", left.join(", ")));
         }
         out.others = std::mem::take(&mut error.others);

@@ -103,7 +103,10 @@ pub struct Facts {
     pub status: Option<NodeStatus>,
     /// The status of a gateway or a monitor, which never has the `status` of a node.
     #[serde(skip)]
-    pub companion: Option<companion::Status>,
+    pub service_status: Option<companion::Status>,
+    /// The addresses of the nodes in the settings of a gateway or a monitor.
+    #[serde(skip)]
+    pub configured_nodes: Vec<String>,
     #[serde(skip)]
     pub crashes: Option<CrashReport>,
 }
@@ -149,7 +152,9 @@ impl Facts {
     }
 
     pub fn set_node_toml(&mut self, text: &str) {
-        config::split_node_toml(text).0.clone_into(&mut self.settings);
+        let (settings, access) = config::split_node_toml(text);
+        settings.clone_into(&mut self.settings);
+        self.configured_nodes = crate::role::settings::nodes_in(access);
         self.values = Values::parse(text);
         self.tls = crate::certificates::installed(text);
     }
@@ -251,10 +256,10 @@ pub async fn read(member: &Member) -> Result<Facts> {
         forbids_cron: supervisor.forbids_cron(),
     };
     let mut survey = member.ask(doing, request).await?;
-    let page = survey.status.take_if(|_| member.host.companion.is_some());
+    let page = survey.status.take_if(|_| !member.host.is_node());
     let facts = validate(survey)
         .map_err(|cause| member.session.error(Kind::Remote, doing).because(cause))?;
-    Ok(Facts { companion: page.as_deref().and_then(companion::Status::parse), ..facts })
+    Ok(Facts { service_status: page.as_deref().and_then(companion::Status::parse), ..facts })
 }
 
 /// Returns the facts, and one error for each host that could not be reached or read.

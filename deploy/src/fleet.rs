@@ -77,6 +77,11 @@ pub async fn connect(
 }
 
 impl Fleet {
+    /// Returns the gateway or the monitor, if this is the fleet of one.
+    pub fn service(&self) -> Option<&Member> {
+        self.members.first().filter(|member| !member.host.is_node())
+    }
+
     pub fn member(&self, id: u32) -> Option<&Member> {
         self.members.iter().find(|member| member.host.id == id)
     }

@@ -38,7 +38,7 @@ pub fn voters(
         Some(newest) => newest.voters().map(|m| (m.id, newest.name_of(m.id))).collect(),
         None => hosts
             .iter()
-            .filter(|host| host.role == hosts::Role::Voter)
+            .filter(|host| host.votes())
             .map(|host| (host.id, host.name.clone()))
             .collect(),
     };

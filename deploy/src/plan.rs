@@ -1,5 +1,5 @@
 //! Computes what to do on each host, without touching any host. The executor makes no further
-//! decisions, so a dry run only has to print the plan.
+//! decisions, so a dry run only has to print the plan. Begin with [`operation`].
 //!
 //! - *No disk is formatted twice.* If any host has a list of members (`members.toml`), the cluster
 //!   has started before, and a blank data folder means a lost disk. A voter that lost its disk may
@@ -10,13 +10,13 @@
 pub mod addresses;
 mod backups;
 pub mod cluster_settings;
-pub mod companion;
 mod drift;
 mod installed;
 pub mod lost_cluster;
 pub mod member;
 mod membership;
 mod new_settings;
+mod operation;
 mod operators;
 mod preconditions;
 mod reboot;
@@ -24,6 +24,7 @@ mod reload;
 mod restore;
 mod risks;
 mod schedule;
+mod service;
 mod show;
 mod skip;
 mod step;
@@ -32,7 +33,7 @@ mod up;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hosts::{Host, Inventory};
+use hosts::{Host, Inventory, Role};
 use paxos_host::protocol::{Boot, Deployment, Trial};
 use serde::Serialize;
 
@@ -46,6 +47,7 @@ use addresses::Addresses;
 pub use drift::{difference, warnings};
 pub use installed::{restart, roll_back, start};
 pub use membership::{Membership, membership_of, newest_configuration};
+pub use operation::{Group, MemberChange, Operation, Request, Stage};
 pub use operators::{NamedChanges, Transition, Undone};
 pub use reboot::reboot;
 pub use restore::{interrupted_restore, read_disks, restore};
@@ -60,6 +62,9 @@ pub use up::up;
 pub struct Plan {
     pub cluster: String,
     pub cluster_uuid: String,
+    /// A plan has either the nodes, or one gateway, or the monitor.
+    #[serde(skip)]
+    pub role: Role,
     pub hosts: Vec<HostPlan>,
     pub voters: usize,
     pub quorum: Quorum,
@@ -76,12 +81,12 @@ pub struct Plan {
     pub has_unread_hosts: bool,
     /// True if the inventory has gateways or a monitor. They have their own plans.
     #[serde(skip)]
-    pub has_companions: bool,
+    pub has_services: bool,
     pub notes: Vec<String>,
     /// The store version that stays off after this plan, until `up --finish`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unfinished_store_version: Option<u32>,
-    /// The changes of other operators that this plan undoes, oldest first. See [`Plan::review`].
+    /// The changes of other operators that this plan undoes, oldest first. See [`Plan::find_undone`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub undone: Vec<Undone>,
     /// The effects that need the consent of the operator. See [`Plan::find_risks`].
@@ -157,12 +162,21 @@ pub struct HostPlan {
     pub history: History,
 }
 
+#[derive(Clone, Copy)]
 pub struct DesiredState<'a> {
     pub inventory: &'a Inventory,
     /// The node's program for each architecture.
     pub releases: &'a BTreeMap<String, Release>,
     /// The uuid for a new cluster. It is used only if no host belongs to a cluster yet.
     pub fresh_uuid: &'a str,
+}
+
+impl DesiredState<'_> {
+    /// For operations that install nothing.
+    pub fn without_release(inventory: &Inventory) -> DesiredState<'_> {
+        static NONE: BTreeMap<String, Release> = BTreeMap::new();
+        DesiredState { inventory, releases: &NONE, fresh_uuid: "" }
+    }
 }
 
 /// Returns the plan that stops the nodes of `hosts`. If `wipe` is true, it also removes their data.
@@ -227,6 +241,10 @@ pub fn outdated() -> Error {
 }
 
 impl Plan {
+    pub fn empty(inventory: &Inventory) -> Plan {
+        Plan::new(inventory, &AllFacts::new(), Goal::Inventory)
+    }
+
     /// Returns the hosts on which this plan stops a node.
     pub fn stopped_hosts<'a>(&self, inventory: &'a Inventory) -> Vec<&'a Host> {
         let stopped = self.hosts.iter().filter(|host| host.steps.contains(&Step::Stop));
@@ -241,6 +259,7 @@ impl Plan {
         Plan {
             cluster: inventory.cluster.name.clone(),
             cluster_uuid: String::new(),
+            role: Role::Node,
             hosts: Vec::new(),
             voters,
             quorum: if voters <= 2 { Quorum::MayBeLost } else { Quorum::Keep },
@@ -248,7 +267,7 @@ impl Plan {
             change: None,
             goal,
             has_unread_hosts: inventory.hosts.iter().any(|host| !facts.contains_key(&host.id)),
-            has_companions: !inventory.companions.is_empty(),
+            has_services: !inventory.services.is_empty(),
             notes: drift::warnings(inventory, facts),
             unfinished_store_version: None,
             undone: Vec::new(),
@@ -323,7 +342,7 @@ impl Plan {
     pub fn refuse_troubles(&self, inventory: &Inventory, facts: &AllFacts) -> Result<()> {
         let refusal = |plan: &HostPlan| {
             let trouble = facts.get(&plan.id)?.troubles.first()?;
-            Some(diagnosis::of(inventory.host_by_id(plan.id)?, trouble).refusal())
+            Some(diagnosis::of(plan.host(inventory)?, trouble).refusal())
         };
         let installs = self.hosts.iter().filter(|host| host.steps.iter().any(Step::installs));
         Error::merge(installs.filter_map(refusal).collect())
@@ -345,6 +364,11 @@ impl Plan {
 }
 
 impl HostPlan {
+    fn host<'a>(&self, inventory: &'a Inventory) -> Option<&'a Host> {
+        let service = || inventory.services.iter().find(|host| host.name == self.name);
+        inventory.host_by_id(self.id).or_else(service)
+    }
+
     /// Returns how the step [`Step::Deploy`] takes effect, if the host has this step.
     pub fn activation(&self) -> Option<Activation> {
         self.steps.iter().find_map(|step| match step {
@@ -384,7 +408,7 @@ impl HostPlan {
         HostPlan {
             name: host.name.clone(),
             id: host.id,
-            votes: host.role == hosts::Role::Voter,
+            votes: host.votes(),
             is_leader: facts.status.as_ref().is_some_and(|status| status.leader == Some(host.id)),
             stays_out,
             starts_itself: facts.process.is_none() && facts.service.is_watched,

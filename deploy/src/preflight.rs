@@ -15,7 +15,7 @@ use crate::error::Result;
 use crate::facts::{self, AllFacts, Facts};
 use crate::fleet::{Fleet, Member};
 
-pub use companion::{check_companion, refuse_taken_ports};
+pub use companion::{check_companion, refuse_hopeless_start};
 pub use reach::are_blocked;
 pub(crate) use reach::{blocked_peer_ports, connect_from_here};
 
@@ -58,7 +58,7 @@ async fn examine(member: Member) -> Result<Examined> {
     }
     let (clock_doubt_ms, clock_offset_ms) = clock;
     let ports = member.host.ports().into_iter().map(|(_, port)| port).collect();
-    let syncs = if member.host.companion.is_none() { SYNCS } else { 0 };
+    let syncs = if member.host.is_node() { SYNCS } else { 0 };
     let request = RunProbe { listen: member.host.listen, ports, syncs };
     let probe = member.ask("check whether the host can run a node", request).await?;
     Ok(Examined { facts: facts::read(&member).await?, probe, clock_offset_ms, clock_doubt_ms })

@@ -12,7 +12,7 @@ const TRANSFER_TOLD_EVERY: Duration = Duration::from_secs(1);
 #[serde(tag = "event", rename_all = "lowercase")]
 pub enum Event {
     /// Steps of another kind begin.
-    Phase { title: &'static str },
+    Phase { title: String },
     /// A step on a host begins or ends. There are few of these events.
     Step { host: String, text: String },
     /// The progress of the present step on a host. It changes many times a second.
@@ -50,7 +50,7 @@ impl Progress {
         self.stop.get().map(String::as_str)
     }
 
-    pub fn phase(&self, title: &'static str) {
+    pub fn phase(&self, title: String) {
         (self.tell)(Event::Phase { title });
     }
 

@@ -1,6 +1,5 @@
 //! Generates the files for a node and its machine. The same inventory gives the same bytes.
 
-pub mod companion;
 pub mod compose;
 mod template;
 
@@ -24,9 +23,9 @@ pub fn setup(inventory: &hosts::Inventory, host: &hosts::Host) -> Setup {
     };
     Setup {
         unit: format!("paxos-{cluster}-{name}{suffix}.service"),
-        description: match host.companion {
-            None => format!("Paxos node {name} (id {}) of cluster {cluster}", host.id),
-            Some(_) => format!("Paxos {} {name} of cluster {cluster}", host.kind()),
+        description: match host.role() {
+            hosts::Role::Node => format!("Paxos node {name} (id {}) of cluster {cluster}", host.id),
+            role => format!("Paxos {role} {name} of cluster {cluster}"),
         },
         data_dir,
         allows_systemd: host.supervisor.allows_systemd(),
@@ -80,7 +79,7 @@ pub fn members_toml(
         members.push(MemberConfig {
             id: host.id,
             name: host.name.clone(),
-            role: host.role,
+            role: host.member_role,
             incarnation: identity.incarnation.clone(),
             public_key: identity.public_key.clone(),
             peer: host.peer_endpoint(),

@@ -235,7 +235,7 @@ fn renewal_does_not_hide_that_an_inventory_is_outdated() {
     site.up("ann");
     site.world.inventory = older;
     let mut plan = site.world.plan().unwrap();
-    plan.review("bob", &site.world.facts);
+    plan.find_undone("bob", &site.world.facts);
     assert_eq!(plan.undone.len(), 1, "{}", text(&plan));
 }
 

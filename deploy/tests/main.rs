@@ -5,6 +5,7 @@ mod certificates;
 mod identity;
 mod installed_plan;
 mod member_plan;
+mod operation_table;
 mod operators;
 mod plan;
 mod reboot_plan;

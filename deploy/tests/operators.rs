@@ -31,7 +31,7 @@ pub(crate) fn use_release(world: &mut World, letter: &str) {
 
 fn plan_of(world: &World, who: &str) -> Result<Plan> {
     let mut plan = world.plan()?;
-    plan.review(who, &world.facts);
+    plan.find_undone(who, &world.facts);
     plan.find_risks(&world.inventory, &world.facts, &[]);
     Ok(plan)
 }

@@ -449,7 +449,7 @@ fn display_has_the_order_of_the_execution_and_the_leader_restarts_last() {
         for (line, scheduled) in lines[lines.len() - schedule.len()..].iter().zip(&schedule) {
             let names = Vec::from_iter(scheduled.hosts.iter().map(|host| &*host.name)).join(",");
             assert_eq!(line.split_whitespace().nth(1), Some(&*names), "{lines:#?}");
-            assert!(line.ends_with(&scheduled.step.words().text), "{lines:#?}");
+            assert!(line.ends_with(&scheduled.step.words(hosts::Role::Node).text), "{lines:#?}");
             if let Step::Restart { .. } = scheduled.step {
                 restarted.push(names);
             }

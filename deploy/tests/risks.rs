@@ -13,7 +13,7 @@ use hosts::ConfigChoice;
 use monitoring::crash::{CrashReport, DataRefusal};
 
 fn reviewed(world: &World, mut plan: Plan) -> Plan {
-    plan.review("ann", &world.facts);
+    plan.find_undone("ann", &world.facts);
     plan.find_risks(&world.inventory, &world.facts, &[]);
     plan
 }

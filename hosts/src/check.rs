@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use config::reader::Findings;
 use config::spanned::{Spanned, Value};
-use config::{PeerSecurity, Problem, Role, Span, VOTERS_MAX};
+use config::{PeerSecurity, Problem, Span, VOTERS_MAX};
 
 use crate::model::{ConfigChoice, Host, is_same_address};
 use crate::read::Draft;
@@ -42,7 +42,7 @@ impl<'a> PlacedHost<'a> {
     }
 
     fn is_voter(&self) -> bool {
-        self.host.role == Role::Voter
+        self.host.votes()
     }
 }
 
@@ -81,7 +81,7 @@ fn names_and_ids(hosts: &[PlacedHost<'_>], findings: &Findings) {
                 .conflict(first.place("name"), "already used here");
             findings.add(problem);
         }
-        if host.companion.is_none()
+        if host.is_node()
             && let Some(first) = ids.insert(host.id, this)
         {
             let message = format!("two hosts have the id {}", host.id);
@@ -135,9 +135,10 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
         host.advertise
     );
     let free = before.ports().into_iter().map(|(_, port)| port).max().unwrap_or_default();
-    let keys = match host.companion {
-        None => "client_port, peer_port and http_port".to_owned(),
-        Some(_) => Vec::from_iter(clashing.iter().map(|(key, ..)| *key)).join(" and "),
+    let keys = if host.is_node() {
+        "client_port, peer_port and http_port".to_owned()
+    } else {
+        Vec::from_iter(clashing.iter().map(|(key, ..)| *key)).join(" and ")
     };
     let problem = Problem::error(places[0], message)
         .label(host.name.clone())

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use config::{ClientSecurity, PeerSecurity, Problems, Role, Security, words};
+use config::{ClientSecurity, PeerSecurity, Problems, Role as MemberRole, Security, words};
 
 use crate::backup::Backup;
 use crate::tls::{Certificates, Tls};
@@ -19,7 +19,7 @@ pub struct Inventory {
     /// The hosts of the nodes.
     pub hosts: Vec<Host>,
     /// The hosts of the gateways, and then that of the monitor.
-    pub companions: Vec<Host>,
+    pub services: Vec<Host>,
     /// A `[[gateway]]` that sets no key. It has no name and no address.
     pub default_gateway: Host,
     pub guard: Guard,
@@ -78,7 +78,7 @@ pub struct Host {
     /// The address that peers and clients connect to.
     pub advertise: String,
     pub listen: IpAddr,
-    pub role: Role,
+    pub member_role: MemberRole,
     pub labels: BTreeMap<String, String>,
     pub client_port: u16,
     pub peer_port: u16,
@@ -88,13 +88,24 @@ pub struct Host {
     pub supervisor: Supervisor,
     pub ssh: Ssh,
     pub limits: Limits,
-    /// `None` for a node. A companion has the id 0, and uses only the ports that [`Host::ports`] names.
-    pub companion: Option<Companion>,
+    /// A gateway or a monitor has the id 0, and uses only the ports that [`Host::ports`] names.
+    pub role_settings: RoleSettings,
 }
 
-/// A process that `up` installs beside the cluster. It is no member, and the nodes never wait for it.
+/// What a host runs. The word is the noun in messages, and the value for `-l kind=…`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Node,
+    Gateway,
+    Monitor,
+}
+
+words!(Role { Node = "node", Gateway = "gateway", Monitor = "monitor" });
+
+/// The settings that only one [`Role`] has.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Companion {
+pub enum RoleSettings {
+    Node,
     Gateway { hold: Duration, memory_bytes: u64 },
     Monitor(Monitor),
 }
@@ -206,15 +217,15 @@ impl Inventory {
 
     /// Returns the hosts of the nodes, and then those of the companions.
     pub fn all_hosts(&self) -> impl Iterator<Item = &Host> {
-        self.hosts.iter().chain(&self.companions)
+        self.hosts.iter().chain(&self.services)
     }
 
     pub fn gateways(&self) -> impl Iterator<Item = &Host> {
-        self.companions.iter().filter(|host| host.monitor().is_none())
+        self.services.iter().filter(|host| host.role() == Role::Gateway)
     }
 
     pub fn monitor_host(&self) -> Option<&Host> {
-        self.companions.iter().find(|host| host.monitor().is_some())
+        self.services.iter().find(|host| host.monitor().is_some())
     }
 
     pub fn host_by_id(&self, id: u32) -> Option<&Host> {
@@ -243,7 +254,7 @@ impl Inventory {
     }
 
     pub fn voters(&self) -> impl Iterator<Item = &Host> {
-        self.hosts.iter().filter(|host| host.role == Role::Voter)
+        self.hosts.iter().filter(|host| host.votes())
     }
 
     /// Returns the settings that are less secure than the defaults, for `up` and `status`.
@@ -281,28 +292,35 @@ impl Inventory {
 }
 
 impl Host {
-    /// Returns what the host runs. `-l kind=…` selects hosts by this word.
-    pub fn kind(&self) -> &'static str {
-        match self.companion {
-            None => "node",
-            Some(Companion::Gateway { .. }) => "gateway",
-            Some(Companion::Monitor(_)) => "monitor",
+    pub fn role(&self) -> Role {
+        match self.role_settings {
+            RoleSettings::Node => Role::Node,
+            RoleSettings::Gateway { .. } => Role::Gateway,
+            RoleSettings::Monitor(_) => Role::Monitor,
         }
     }
 
+    pub fn is_node(&self) -> bool {
+        self.role() == Role::Node
+    }
+
+    pub fn votes(&self) -> bool {
+        self.is_node() && self.member_role == MemberRole::Voter
+    }
+
     pub fn monitor(&self) -> Option<&Monitor> {
-        match &self.companion {
-            Some(Companion::Monitor(monitor)) => Some(monitor),
+        match &self.role_settings {
+            RoleSettings::Monitor(monitor) => Some(monitor),
             _ => None,
         }
     }
 
     pub fn ports(&self) -> Vec<(&'static str, u16)> {
         let (client, http) = (("client_port", self.client_port), ("http_port", self.http_port));
-        match &self.companion {
-            None => vec![client, ("peer_port", self.peer_port), http],
-            Some(Companion::Gateway { .. }) => vec![client, http],
-            Some(Companion::Monitor(monitor)) => vec![
+        match &self.role_settings {
+            RoleSettings::Node => vec![client, ("peer_port", self.peer_port), http],
+            RoleSettings::Gateway { .. } => vec![client, http],
+            RoleSettings::Monitor(monitor) => vec![
                 ("prometheus_port", monitor.prometheus_port),
                 ("grafana_port", monitor.grafana_port),
                 ("alertmanager_port", monitor.alertmanager_port),
@@ -313,10 +331,10 @@ impl Host {
 
     /// Returns the address on which the HTTP port listens. Prometheus reads a gateway through the network.
     pub fn http_listen(&self) -> IpAddr {
-        match self.companion {
-            None => self.listen,
-            Some(Companion::Gateway { .. }) => listen_for(&self.advertise),
-            Some(Companion::Monitor(_)) => Ipv4Addr::LOCALHOST.into(),
+        match self.role_settings {
+            RoleSettings::Node => self.listen,
+            RoleSettings::Gateway { .. } => listen_for(&self.advertise),
+            RoleSettings::Monitor(_) => Ipv4Addr::LOCALHOST.into(),
         }
     }
 

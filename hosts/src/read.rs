@@ -12,8 +12,8 @@ use config::validate::{duration, size, word};
 use config::{Problem, Problems, Role};
 
 use crate::model::{
-    Binary, Cluster, Companion, ConfigChoice, Guard, Host, Inventory, Limits, Monitor, Monitoring,
-    Ssh, Supervisor, listen_for, local_path,
+    Binary, Cluster, ConfigChoice, Guard, Host, Inventory, Limits, Monitor, Monitoring,
+    RoleSettings, Ssh, Supervisor, listen_for, local_path,
 };
 use crate::{Alerts, alerts, backup, tls, validate};
 
@@ -41,7 +41,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
     let mut inventory = Inventory {
         cluster: Cluster::default(),
         hosts: Vec::new(),
-        companions: Vec::new(),
+        services: Vec::new(),
         default_gateway: default_host(folder),
         guard: Guard { spread: None, max_lag_slots: 1_000 },
         security: Default::default(),
@@ -108,10 +108,10 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
     inventory.default_gateway = Host {
         client_port: 6_379,
         http_port: 7_383,
-        companion: Some(Companion::Gateway {
+        role_settings: RoleSettings::Gateway {
             hold: Duration::from_secs(15),
             memory_bytes: 1 << 30,
-        }),
+        },
         ..default_companion(&defaults, &inventory.cluster.name, "gateway")
     };
     let gateways = root.tables("gateway", |table| {
@@ -119,7 +119,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
     });
     inventory.security.scrape_from.extend(monitor.iter().map(|(host, _)| host.advertise.clone()));
     for (host, table) in gateways.into_iter().flatten().chain(monitor) {
-        inventory.companions.push(host);
+        inventory.services.push(host);
         tables.push(table);
     }
     Draft { inventory, root: root.content, tables, incomplete }
@@ -154,7 +154,7 @@ fn default_host(folder: &Path) -> Host {
         address: String::new(),
         advertise: String::new(),
         listen: Ipv4Addr::UNSPECIFIED.into(),
-        role: Role::Voter,
+        member_role: Role::Voter,
         labels: BTreeMap::new(),
         client_port: 6_379,
         peer_port: 7_380,
@@ -164,7 +164,7 @@ fn default_host(folder: &Path) -> Host {
         supervisor: Supervisor::Auto,
         ssh: Ssh::new(folder.join("known_hosts")),
         limits: Limits::default(),
-        companion: None,
+        role_settings: RoleSettings::Node,
     }
 }
 
@@ -225,7 +225,7 @@ fn read_host(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host
             .map_err(|_| "the listen address of a node must be an IP address".to_owned())
     });
     let mut host = defaults.clone();
-    set(&mut host.role, table.word("role"));
+    set(&mut host.member_role, table.word("role"));
     host.labels = read_labels(table);
     read_settings(table, &mut host);
     table.table("ssh", |ssh| read_ssh(ssh, &mut host.ssh, folder));
@@ -254,7 +254,7 @@ fn read_companion(table: &Section<'_>, mut host: Host, folder: &Path) -> Option<
 fn read_gateway(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host> {
     let mut host = defaults.clone();
     set(&mut host.client_port, table.integer("client_port", PORT));
-    if let Some(Companion::Gateway { hold, memory_bytes }) = &mut host.companion {
+    if let RoleSettings::Gateway { hold, memory_bytes } = &mut host.role_settings {
         let memory = |text: &str| match size(text)? {
             bytes if bytes < 4 << 20 => Err("write at least 4M".to_owned()),
             bytes => Ok(bytes),
@@ -284,8 +284,8 @@ fn read_monitor(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<H
         alertmanager_config: table.parsed("alertmanager_config", file),
         alertmanagers: table.list("alertmanagers", |url| Ok(url.to_owned())).unwrap_or_default(),
     };
-    let (name, companion) = ("monitor".to_owned(), Some(Companion::Monitor(monitor)));
-    let host = Host { name, http_port: 7_384, companion, ..defaults.clone() };
+    let (name, role_settings) = ("monitor".to_owned(), RoleSettings::Monitor(monitor));
+    let host = Host { name, http_port: 7_384, role_settings, ..defaults.clone() };
     let host = read_companion(table, host, folder)?;
     if host.advertise.parse::<IpAddr>().is_err() {
         let message = "the nodes need the IP address of the monitor, to let it read their metrics";

@@ -25,7 +25,8 @@ impl Selection {
     fn admits(&self, host: &Host) -> bool {
         let named = self.names.is_empty() || self.names.contains(&host.name);
         let has = |(key, value): &(String, String)| {
-            host.labels.get(key) == Some(value) || (key == "kind" && value == host.kind())
+            host.labels.get(key) == Some(value)
+                || (key == "kind" && *value == host.role().to_string())
         };
         named && self.labels.iter().all(has)
     }
@@ -36,10 +37,10 @@ impl Inventory {
     pub fn select(&self, selection: &Selection) -> Result<Vec<&Host>, SelectionError> {
         let mut hosts = self.select_all(selection)?;
         let first = hosts[0];
-        hosts.retain(|host| host.companion.is_none());
+        hosts.retain(|host| host.is_node());
         if hosts.is_empty() {
             return Err(SelectionError {
-                message: format!("{} is a {}, but this needs a node", first.name, first.kind()),
+                message: format!("{} is a {}, but this needs a node", first.name, first.role()),
                 hint: "`paxosctl status` lists the nodes".to_owned(),
             });
         }

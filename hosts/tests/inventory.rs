@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use hosts::{ClientSecurity, ConfigChoice, HostKeys, Inventory, PeerSecurity, Problems, Role};
+use hosts::{ClientSecurity, ConfigChoice, HostKeys, Inventory, PeerSecurity, Problems};
 
 const THREE_HOSTS: &str = r#"schema = 1
 [cluster]
@@ -89,7 +89,7 @@ fn everything_that_is_left_out_has_a_value() {
         (2, "10.0.0.12", "10.0.0.12")
     );
     assert_eq!(host.listen, IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-    assert_eq!(host.role, Role::Voter);
+    assert!(host.votes());
     assert_eq!(host.client_endpoint(), "10.0.0.12:6379");
     assert_eq!(host.peer_endpoint(), "10.0.0.12:7380");
     assert_eq!(host.http_endpoint(), "10.0.0.12:7381");

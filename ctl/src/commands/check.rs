@@ -121,7 +121,7 @@ fn refusal_of_up(
     desired: &DesiredState<'_>,
     facts: &AllFacts,
 ) -> Option<Finding> {
-    let error = match up::authority::plan(desired, facts, true) {
+    let error = match up::authority::plan(desired, facts, true, |it| deploy::plan::up(&it, facts)) {
         Ok(plan) => {
             let is_recorded = created::is_recorded(context, desired.inventory);
             let Risk { effect, remedy, .. } = lost_cluster::risk(&plan, facts, is_recorded)?;

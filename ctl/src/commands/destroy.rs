@@ -1,13 +1,11 @@
 use deploy::facts::AllFacts;
-use deploy::plan::companion::Order;
-use deploy::plan::{self, Plan, Quorum};
-use deploy::run::Run;
+use deploy::plan::{DesiredState, Group, Operation, Plan, Request};
 use hosts::{Host, Inventory, SshAddress};
+use serde_json::Value;
 
 use super::stop::describe;
-use crate::apply::{Change, LockWait, apply};
+use crate::apply::{self, Change, LockWait, apply};
 use crate::common::{self, Context};
-use crate::companions::Task;
 use crate::created;
 use crate::error::{Error, Kind, Result};
 
@@ -35,22 +33,25 @@ pub struct Args {
 struct Destroy<'a> {
     args: &'a Args,
     inventory: &'a Inventory,
-    hosts: Vec<&'a Host>,
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
-    let (hosts, others) = common::select_by_kind(context, &inventory)?;
-    let mut task = Task::new(context, &inventory, Order::Remove, "destroy");
-    task.is_confirmed = args.yes_destroy.as_ref() == Some(&inventory.cluster.name);
-    if let Some(typed) = &args.gateway {
+    let former =
+        args.gateway.as_ref().map(|typed| former_gateway(&inventory, typed)).transpose()?;
+    let mut selected = common::select_all(context, &inventory)?;
+    if let Some(gateway) = &former {
         common::refuse_selection(context, "--gateway names the only host of this command")?;
-        return task.run(&[&former_gateway(&inventory, typed)?]).await.finish(context, "destroy");
+        selected = vec![gateway];
     }
-    if hosts.is_empty() {
-        return task.run(&others).await.finish(context, "destroy");
-    }
-    if hosts.len() < inventory.hosts.len() {
+    let request = apply::request(
+        context,
+        Operation::Destroy,
+        DesiredState::without_release(&inventory),
+        selected,
+    );
+    let node_count = request.selected_nodes().len();
+    if (1..inventory.hosts.len()).contains(&node_count) {
         return Err(Error::new(Kind::Guard, "cannot remove the data of only some nodes")
             .because("a voter that lost its data must never vote again under its id")
             .hint(
@@ -58,16 +59,17 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
                  node",
             ));
     }
-    let fleet = common::connect_to_change(context, &inventory).await;
-    let destroy = Destroy { args: &args, inventory: &inventory, hosts };
-    let applied = apply(context, &inventory, &fleet, &args.lock, "destroy", &destroy).await?;
-    created::forget(context);
-    let rest = task.run(&others).await;
-    if applied.report(context, "destroy", rest.json()) {
+    let fleet = apply::connect_nodes(context, &request).await;
+    let destroy = Destroy { args: &args, inventory: &inventory };
+    let applied = apply(context, &request, &fleet, &args.lock, "destroy", &destroy).await?;
+    if node_count > 0 {
+        created::forget(context);
+    }
+    if applied.report(context, "destroy", Value::Null) {
         let paxosctl = &context.ui.paxosctl;
         context.ui.say(format!("next: {paxosctl} up   (starts a new, empty cluster)"));
     }
-    common::except_on(rest.errors)
+    applied.into_result()
 }
 
 fn former_gateway(inventory: &Inventory, typed: &str) -> Result<Host> {
@@ -84,14 +86,18 @@ fn former_gateway(inventory: &Inventory, typed: &str) -> Result<Host> {
 }
 
 impl Change for Destroy<'_> {
-    fn plan(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
+    fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         Error::merge(errors.to_vec()).map_err(|error| {
             error.and_hint(
                 "data is removed only if all nodes can be stopped: make this host reachable \
                  first, or remove it from the inventory",
             )
         })?;
-        plan::stop(self.inventory, &self.hosts, facts, Quorum::MayBeLost, true)
+        request.draft(Group::Nodes, facts)
+    }
+
+    fn confirms_services(&self) -> bool {
+        self.args.yes_destroy.as_ref() == Some(&self.inventory.cluster.name)
     }
 
     fn confirm(&self, context: &Context, _plan: &Plan, facts: &AllFacts) -> Result<()> {
@@ -104,15 +110,11 @@ impl Change for Destroy<'_> {
             None => context.ui.confirm_phrase(
                 &format!(
                     "This removes the data of cluster {name} permanently:{}",
-                    describe(&self.hosts, facts)
+                    describe(&Vec::from_iter(&self.inventory.hosts), facts)
                 ),
                 &format!("destroy {name}"),
                 &format!("--yes-destroy {name}"),
             ),
         }
-    }
-
-    async fn execute(&self, run: Run<'_>) -> Result<()> {
-        run.execute().await
     }
 }

@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use deploy::facts::AllFacts;
 use deploy::guard::{self, Redundancy};
-use deploy::plan::cluster_settings::{self, ClusterSettings};
-use deploy::plan::companion::Order;
-use deploy::plan::member::{self, DepartingMember};
-use deploy::plan::{DesiredState, Plan};
+use deploy::plan::cluster_settings::ClusterSettings;
+use deploy::plan::member::DepartingMember;
+use deploy::plan::{DesiredState, MemberChange, Operation, Plan};
 use deploy::run::Run;
 use serde_json::json;
 
@@ -21,7 +20,6 @@ use super::monitor;
 use crate::apply::{self, LockWait, apply};
 use crate::cli;
 use crate::common::{self, Context};
-use crate::companions;
 use crate::error::{Error, Kind, Result};
 
 /// Change the members of the running cluster, its leader, or its shared settings.
@@ -120,14 +118,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
 }
 
-struct MemberChange<'a> {
+struct MemberCommand<'a> {
     action: &'a Change,
     command: String,
     /// The node that is added, promoted or removed. For `replace`, this is the new node. Empty if
     /// only settings change.
     node: &'a str,
-    settings: ClusterSettings,
-    desired: DesiredState<'a>,
     catch_up_within: Duration,
     edit: Option<rebuild::Edit>,
 }
@@ -145,13 +141,18 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
             ("", Duration::ZERO, lock, settings)
         }
     };
-    let command = match action {
-        Change::Add(_) => format!("member add {node}"),
-        Change::Promote(_) => format!("member promote {node}"),
-        Change::Rebuild(_) => format!("member rebuild {node}"),
-        Change::Remove { .. } => format!("member remove {node}"),
-        Change::Replace { old, .. } => format!("member replace {old} {node}"),
-        Change::Settings { .. } => format!("member settings {}", settings.flags().join(" ")),
+    let (wanted, command) = match action {
+        Change::Add(_) => (MemberChange::Add(node), format!("member add {node}")),
+        Change::Promote(_) => (MemberChange::Promote(node), format!("member promote {node}")),
+        Change::Rebuild(_) => (MemberChange::Rebuild(node), format!("member rebuild {node}")),
+        Change::Remove { .. } => (MemberChange::Remove(node), format!("member remove {node}")),
+        Change::Replace { old, .. } => {
+            (MemberChange::Replace { old, new: node }, format!("member replace {old} {node}"))
+        }
+        Change::Settings { .. } => (
+            MemberChange::Settings(settings),
+            format!("member settings {}", settings.flags().join(" ")),
+        ),
     };
     let inventory = common::load_inventory(context)?;
     common::show_insecure(context, &inventory);
@@ -170,13 +171,19 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let skipped = fleet.unasked.iter().filter(|error| error.host.as_deref() != joining);
     context.ui.warn_all(skipped.map(|error| format!("{error}; skipping this host")));
     let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
-    let change = MemberChange { action, command, node, settings, desired, catch_up_within, edit };
+    let change = MemberCommand { action, command, node, catch_up_within, edit };
     let leaving = match action {
         Change::Remove { name, .. } | Change::Replace { old: name, .. } => Some(name),
         _ => None,
     };
-    let applied = apply(context, &inventory, &fleet, lock, &change.command, &change).await;
-    let applied = applied.map_err(|error| match leaving {
+    let request = apply::request(
+        context,
+        Operation::Member(wanted),
+        desired,
+        inventory.all_hosts().collect(),
+    );
+    let applied = apply(context, &request, &fleet, lock, &change.command, &change).await;
+    let mut applied = applied.map_err(|error| match leaving {
         Some(name) if !matches!(error.kind, Kind::Usage | Kind::Guard | Kind::Lock) => {
             error.and_hint(&format!(
                 "if the host of {name} makes this command fail, delete its [[host]] from the inventory \
@@ -188,7 +195,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     let is_dry_run = applied.audit_id.is_none() && !applied.plan.is_empty();
     let redundancy = if is_dry_run { None } else { Some(guard::redundancy(&fleet).await) };
     monitor::follow_members(&inventory, &fleet, context).await;
-    companions::follow(context, &inventory, &fleet, Order::Follow, &change.command).await;
+    applied.tolerate_failures(context);
     let departed = applied.plan.change.as_ref().and_then(|change| change.leaves.as_ref());
     if let Some(redundancy) = redundancy.as_ref().filter(|_| !context.json()) {
         context.ui.data(change.redundancy_in_words(redundancy));
@@ -237,19 +244,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     Ok(())
 }
 
-impl apply::Change for MemberChange<'_> {
-    fn plan(&self, facts: &AllFacts, _errors: &[Error]) -> Result<Plan> {
-        let (desired, node) = (&self.desired, self.node);
-        match self.action {
-            Change::Add(_) => member::add(desired, facts, node),
-            Change::Promote(_) => member::promote(desired, facts, node),
-            Change::Rebuild(_) => member::rebuild(desired, facts, node),
-            Change::Remove { .. } => member::remove(desired, facts, node),
-            Change::Replace { old, .. } => member::replace(desired, facts, old, node),
-            Change::Settings { .. } => cluster_settings::change(desired, facts, self.settings),
-        }
-    }
-
+impl apply::Change for MemberCommand<'_> {
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
         let cluster = &plan.cluster;
         let departing = plan.change.as_ref().and_then(|change| change.leaves.as_ref());
@@ -280,7 +275,7 @@ impl apply::Change for MemberChange<'_> {
     }
 }
 
-impl MemberChange<'_> {
+impl MemberCommand<'_> {
     /// Describes how many voters the cluster can still lose, for example `redundancy restored: 3 of
     /// 3 voters caught up, can lose 1 more`.
     fn redundancy_in_words(&self, redundancy: &Redundancy) -> String {

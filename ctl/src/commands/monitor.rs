@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use deploy::cluster_state;
 use deploy::fleet::Fleet;
-use deploy::render::companion::scrape_target;
+use deploy::role::settings::scrape_target;
 use deploy::route::{Port, Routes};
 use hosts::Inventory;
 use monitoring::alertmanager::Alertmanager;

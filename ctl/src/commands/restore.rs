@@ -6,20 +6,18 @@ use deploy::backup::BackupFile;
 use deploy::facts::{AllFacts, survey_all};
 use deploy::fleet::Fleet;
 use deploy::lost_members::{self, FormerCluster, LostMember, refuse_living, refuse_living_source};
-use deploy::plan::companion::Order;
-use deploy::plan::{self, DesiredState, Plan};
+use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request};
 use deploy::run::Run;
 use deploy::ssh::quote_path;
 use monitoring::backup::CheckedBackup;
 use monitoring::format::harmless_text;
 use serde_json::json;
 
-use crate::apply::{Change, LockWait, apply};
+use crate::apply::{self, Change, LockWait, apply};
 use crate::backup_file;
 use crate::cli;
 use crate::commands::{monitor, user};
 use crate::common::{self, Context};
-use crate::companions;
 use crate::created;
 use crate::error::{Error, Result};
 
@@ -168,16 +166,18 @@ pub struct Restore<'a> {
 impl Restore<'_> {
     pub async fn run(&self, context: &Context, fleet: &Fleet) -> Result<()> {
         let (inventory, lock) = (self.desired.inventory, &self.start.lock);
-        let applied = apply(context, inventory, fleet, lock, &self.as_typed(), self).await?;
+        let is_drill = matches!(self.source, Source::MayRun);
+        let operation =
+            Operation::Restore { file: &self.file, set_aside: self.set_aside, is_drill };
+        let request =
+            apply::request(context, operation, *self.desired, inventory.all_hosts().collect());
+        let mut applied = apply(context, &request, fleet, lock, &self.as_typed(), self).await?;
+        applied.tolerate_failures(context);
         if !context.global.dry_run {
             // Ignore the error, because only `recover` writes this file.
             let _ = std::fs::remove_file(backup_file::unfinished_mark(&self.file.path));
         }
         monitor::follow_members(inventory, fleet, context).await;
-        // The inventory of a drill may still list the gateways of the real cluster.
-        if !matches!(self.source, Source::MayRun) {
-            companions::follow(context, inventory, fleet, Order::Resume, self.command).await;
-        }
         if applied.report(context, self.command, json!({ "file": self.file })) {
             context.say_next("");
             user::suggest_first(context, inventory, fleet).await;
@@ -207,9 +207,9 @@ impl Restore<'_> {
 }
 
 impl Change for Restore<'_> {
-    fn plan(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
+    fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         Error::merge(errors.to_vec())?;
-        plan::restore(self.desired, facts, &self.file, self.set_aside)
+        request.draft(Group::Nodes, facts)
     }
 
     fn confirm(&self, context: &Context, _: &Plan, _: &AllFacts) -> Result<()> {
@@ -219,11 +219,14 @@ impl Change for Restore<'_> {
         Ok(())
     }
 
+    fn healthy_within(&self) -> Duration {
+        self.start.settle
+    }
+
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         // The user may have answered hours after the first check. Lost hosts may have booted since
         // then, and their nodes may serve clients again.
         self.refuse_living(run.fleet).await?;
-        run.healthy_within = self.start.settle;
         run.resume = format!("`paxosctl {}`", self.as_typed());
         run.execute().await
     }

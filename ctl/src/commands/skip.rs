@@ -1,15 +1,13 @@
 use std::time::Duration;
 
 use deploy::facts::AllFacts;
-use deploy::plan::{self, Plan};
-use deploy::run::Run;
-use hosts::Inventory;
+use deploy::plan::{DesiredState, Operation, Plan};
 use serde_json::json;
 
-use crate::apply::{Change, LockWait, apply};
+use crate::apply::{self, Change, LockWait, apply};
 use crate::cli;
 use crate::common::{self, Context};
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 /// Leave out a request that crashes all nodes.
 ///
@@ -32,11 +30,6 @@ pub struct Args {
     lock: LockWait,
 }
 
-struct Skip<'a> {
-    args: &'a Args,
-    inventory: &'a Inventory,
-}
-
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     common::refuse_selection(context, "`skip` works on the whole cluster, not on selected nodes")?;
     let inventory = common::load_inventory(context)?;
@@ -45,25 +38,23 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         [] => "skip".to_owned(),
         names => format!("skip --unchecked {}", names.join(",")),
     };
-    let skip = Skip { args: &args, inventory: &inventory };
-    let applied = apply(context, &inventory, &fleet, &args.lock, &command, &skip).await?;
+    let operation = Operation::Skip { unchecked: &args.unchecked };
+    let desired = DesiredState::without_release(&inventory);
+    let request = apply::request(context, operation, desired, inventory.all_hosts().collect());
+    let mut applied = apply(context, &request, &fleet, &args.lock, &command, &args).await?;
+    applied.tolerate_failures(context);
     if applied.report(context, "skip", json!({})) {
         context.say_next("");
     }
     Ok(())
 }
 
-impl Change for Skip<'_> {
-    fn plan(&self, facts: &AllFacts, _errors: &[Error]) -> Result<Plan> {
-        plan::skip(self.inventory, facts, &self.args.unchecked)
-    }
-
+impl Change for Args {
     fn confirm(&self, context: &Context, _plan: &Plan, _facts: &AllFacts) -> Result<()> {
         context.ui.confirm("Leave out this request permanently?")
     }
 
-    async fn execute(&self, mut run: Run<'_>) -> Result<()> {
-        run.healthy_within = self.args.settle;
-        run.execute().await
+    fn healthy_within(&self) -> Duration {
+        self.settle
     }
 }

@@ -8,16 +8,15 @@ use std::time::Duration;
 use deploy::differences::Key;
 use deploy::facts::AllFacts;
 use deploy::fleet::Member;
-use deploy::plan::companion::Order;
-use deploy::plan::{self, Plan, Step};
+use deploy::plan::{DesiredState, Group, Operation, Plan, Request, Step};
 use deploy::protocol::{Machine, TestReboot};
 use deploy::run::Run;
-use hosts::{Host, Inventory};
+use hosts::Inventory;
+use serde_json::Value;
 
-use crate::apply::{Change, LockWait, apply, restart_question};
+use crate::apply::{self, Change, LockWait, apply, restart_question};
 use crate::cli;
 use crate::common::{self, Context};
-use crate::companions::Task;
 use crate::error::{Error, Result};
 use crate::run_cluster;
 
@@ -50,94 +49,75 @@ pub struct Restart {
     options: Options,
 }
 
+/// The commands of this file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    Start,
+    Restart,
+    Reboot { boots_within: Duration },
+    RollBack,
+}
+
 struct Installed<'a> {
-    verb: &'static str,
+    action: Action,
     /// The verb with the options that select nodes.
     command: &'a str,
     inventory: &'a Inventory,
-    selected: Vec<&'a Host>,
-    skip_unreachable: bool,
-    healthy_within: Duration,
-    /// `Some` if the hosts reboot.
-    boots_within: Option<Duration>,
-}
-
-pub async fn run(verb: &'static str, args: Options, context: &Context) -> Result<()> {
-    change(verb, args, None, context).await
+    options: &'a Options,
 }
 
 pub async fn restart(args: Restart, context: &Context) -> Result<()> {
-    change("restart", args.options, args.reboot.then_some(args.boot_within), context).await
+    let reboot = Action::Reboot { boots_within: args.boot_within };
+    run(if args.reboot { reboot } else { Action::Restart }, args.options, context).await
 }
 
-async fn change(
-    verb: &'static str,
-    args: Options,
-    boots_within: Option<Duration>,
-    context: &Context,
-) -> Result<()> {
-    let (inventory, local) = match verb {
-        "start" => run_cluster::load(context, common::load_inventory)?,
+pub async fn run(action: Action, options: Options, context: &Context) -> Result<()> {
+    let (inventory, local) = match action {
+        Action::Start => run_cluster::load(context, common::load_inventory)?,
         _ => (common::load_inventory(context)?, None),
     };
-    // The machines of companions belong to other programs, and a gateway works with nodes of any release.
-    let is_for_nodes =
-        boots_within.is_some() || verb == "rollback" && context.selection_flags().is_empty();
-    let (selected, others) = match is_for_nodes {
-        true => (common::select(context, &inventory)?, Vec::new()),
-        false => common::select_by_kind(context, &inventory)?,
+    let selected = match action {
+        Action::Reboot { .. } => common::select(context, &inventory)?,
+        _ => common::select_all(context, &inventory)?,
     };
     if let Some(cluster) = local {
-        return local::run(&cluster, &selected, args.settle, context).await;
+        return local::run(&cluster, &selected, options.settle, context).await;
     }
-    let order = match verb {
-        "start" => Order::Start,
-        "restart" => Order::Restart,
-        _ => Order::RollBack,
+    let own_machine = &Machine::own();
+    let (verb, operation) = match action {
+        Action::Start => ("start", Operation::Start),
+        Action::Restart => ("restart", Operation::Restart),
+        Action::Reboot { .. } => ("restart", Operation::Reboot { own_machine }),
+        Action::RollBack => ("rollback", Operation::RollBack),
     };
-    let task = Task { healthy_within: args.settle, ..Task::new(context, &inventory, order, verb) };
-    if selected.is_empty() {
-        return task.run(&others).await.finish(context, verb);
-    }
-    let fleet = common::connect_to_change(context, &inventory).await;
+    let request =
+        apply::request(context, operation, DesiredState::without_release(&inventory), selected);
+    let fleet = apply::connect_nodes(context, &request).await;
     let mut command = verb.to_owned();
-    if boots_within.is_some() {
+    if let Action::Reboot { .. } = action {
         command += " --reboot";
         let test = async |member: Member| member.ask("reboot the host", TestReboot).await;
-        let tested = fleet.all(|host| selected.iter().any(|it| it.id == host.id), test).await;
+        let tested = fleet.all(|host| request.selected.contains(&host), test).await;
         tested.map_err(|error| error.and_hint("no host was rebooted"))?;
     }
     command += &context.selection_flags();
-    let installed = Installed {
-        verb,
-        command: &command,
-        inventory: &inventory,
-        selected,
-        skip_unreachable: args.skip_unreachable,
-        healthy_within: args.settle,
-        boots_within,
-    };
-    let applied = apply(context, &inventory, &fleet, &args.lock, &command, &installed).await?;
-    let skipped = common::of_selected(&installed.selected, applied.errors.clone());
-    let rest = task.run(&others).await.with_skipped(skipped);
-    if applied.report(context, verb, rest.json()) {
+    let installed =
+        Installed { action, command: &command, inventory: &inventory, options: &options };
+    let applied = apply(context, &request, &fleet, &options.lock, &command, &installed).await?;
+    if applied.report(context, verb, Value::Null) {
         installed.say_what_is_next(&applied.plan, context);
     }
-    common::except_on(rest.errors)
+    applied.into_result()
 }
 
 impl Change for Installed<'_> {
-    fn plan(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
-        common::refuse_skipped(&self.selected, errors, self.skip_unreachable)?;
-        if self.boots_within.is_some() {
-            return plan::reboot(self.inventory, &self.selected, facts, &Machine::own());
-        }
-        let plan = match self.verb {
-            "start" => plan::start,
-            "restart" => plan::restart,
-            _ => plan::roll_back,
-        };
-        plan(self.inventory, &self.selected, facts)
+    fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
+        common::refuse_skipped(&request.selected, errors, self.options.skip_unreachable)?;
+        request.draft(Group::Nodes, facts)
+    }
+
+    fn healthy_within(&self) -> Duration {
+        self.options.settle
     }
 
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
@@ -145,13 +125,14 @@ impl Change for Installed<'_> {
     }
 
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
-        run.healthy_within = self.healthy_within;
-        run.boots_within = self.boots_within.unwrap_or_default();
+        if let Action::Reboot { boots_within } = self.action {
+            run.boots_within = boots_within;
+        }
         run.resume = format!("`paxosctl {}`", self.command);
         let outcome = run.execute().await;
         let was_asked_to_stop = run.progress.stopped_because().is_some();
-        outcome.map_err(|error| match self.verb {
-            "rollback" if !was_asked_to_stop => with_another_way_back(error),
+        outcome.map_err(|error| match self.action {
+            Action::RollBack if !was_asked_to_stop => with_another_way_back(error),
             _ => error,
         })
     }
@@ -179,9 +160,9 @@ impl Installed<'_> {
         // that were running before.
         let started = plan.hosts.iter().filter(|host| host.steps.contains(&Step::Start));
         let started: Vec<&str> = started.map(|host| host.name.as_str()).collect();
-        context.say_next(&match self.verb {
-            "start" if started.len() == self.inventory.hosts.len() => "stop --all".to_owned(),
-            "start" => format!("stop -n {}", started.join(",")),
+        context.say_next(&match self.action {
+            Action::Start if started.len() == self.inventory.hosts.len() => "stop --all".to_owned(),
+            Action::Start => format!("stop -n {}", started.join(",")),
             _ => String::new(),
         });
         let returned = plan.hosts.iter().find_map(|host| {

@@ -486,8 +486,8 @@ impl StatusReader {
         let has_drift = rows.iter().any(|row| row.version_drift);
         for (host, row) in self.hosts.iter().zip(rows) {
             let is_down = row.state == State::Down;
-            let has_other_role = row.state == State::NonMember
-                || row.state == State::Learner && host.role == hosts::Role::Voter;
+            let has_other_role =
+                row.state == State::NonMember || row.state == State::Learner && host.votes();
             let may_roll_back = has_drift && row.via.is_some();
             if !(is_down || has_other_role || may_roll_back) {
                 continue;

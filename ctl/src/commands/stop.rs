@@ -1,16 +1,11 @@
-use std::collections::BTreeSet;
-
 use deploy::facts::AllFacts;
-use deploy::guard;
-use deploy::plan::companion::Order;
-use deploy::plan::{self, Goal, Plan, Quorum};
-use deploy::run::Run;
+use deploy::plan::{DesiredState, Group, Operation, Plan, Quorum, Request};
 use hosts::{Host, Inventory};
+use serde_json::Value;
 
-use crate::apply::{Change, LockWait, apply};
+use crate::apply::{self, Change, LockWait, apply};
 use crate::common::{self, Context};
-use crate::companions::Task;
-use crate::error::{Error, Kind, Result};
+use crate::error::{Error, Result};
 
 /// Stop nodes, and keep their data.
 ///
@@ -37,8 +32,6 @@ pub struct Args {
 struct Stop<'a> {
     args: &'a Args,
     inventory: &'a Inventory,
-    hosts: Vec<&'a Host>,
-    quorum: Quorum,
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
@@ -51,61 +44,37 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         ));
     }
     let inventory = common::load_inventory(context)?;
-    let (hosts, others) = common::select_by_kind(context, &inventory)?;
-    let task = Task::new(context, &inventory, Order::Stop, "stop");
-    if hosts.is_empty() {
-        return task.run(&others).await.finish(context, "stop");
-    }
-    // Read the state of all hosts, because the quorum check also needs the nodes that keep running.
-    let fleet = common::connect_to_change(context, &inventory).await;
+    let selected = common::select_all(context, &inventory)?;
     // The user may not know that a selection such as `-l rack=r1` contains all hosts. So a
     // selection does not permit the loss of the quorum, unless the cluster has only one host.
     let may_be_lost = args.all || inventory.hosts.len() == 1 || args.accept_quorum_loss;
     let quorum = if may_be_lost { Quorum::MayBeLost } else { Quorum::Keep };
-    let stop = Stop { args: &args, inventory: &inventory, hosts, quorum };
+    let request = apply::request(
+        context,
+        Operation::Stop { quorum },
+        DesiredState::without_release(&inventory),
+        selected,
+    );
+    let fleet = apply::connect_nodes(context, &request).await;
+    let stop = Stop { args: &args, inventory: &inventory };
     let command = format!("stop{}", if args.all { " --all" } else { &selection });
-    let applied = apply(context, &inventory, &fleet, &args.lock, &command, &stop).await?;
-    let rest = task.run(&others).await.with_skipped(stop.skipped(&applied.errors));
-    if applied.report(context, "stop", rest.json()) {
+    let applied = apply(context, &request, &fleet, &args.lock, &command, &stop).await?;
+    if applied.report(context, "stop", Value::Null) {
         context.ui.say(format!("undo: {} start{selection}", context.ui.paxosctl));
     }
-    common::except_on(rest.errors)
-}
-
-impl Stop<'_> {
-    fn skipped(&self, errors: &[Error]) -> Vec<Error> {
-        common::of_selected(&self.hosts, errors.to_vec())
-    }
-
-    /// Returns an error if the cluster would have no quorum without the nodes that `plan` stops.
-    fn check_quorum(&self, plan: &Plan, facts: &AllFacts) -> Result<()> {
-        let voters = guard::voters_in_facts(self.inventory, facts);
-        let stopped = plan.stopped_hosts(self.inventory);
-        let stopped: BTreeSet<u32> = stopped.iter().map(|host| host.id).collect();
-        guard::may_stop(&voters, &stopped).map_err(|refusal| {
-            Error::new(Kind::Guard, "cannot stop the selected nodes").because(refusal).hint(
-                "wait until the other nodes have caught up (`paxosctl status` shows this), or stop \
-                 fewer nodes. `--accept-quorum-loss` stops the nodes anyway",
-            )
-        })
-    }
+    applied.into_result()
 }
 
 impl Change for Stop<'_> {
-    fn plan(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
+    fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         if !self.args.skip_unreachable {
-            Error::merge(self.skipped(errors)).map_err(|error| {
-                error.and_hint("`--skip-unreachable` stops the other nodes and skips this host")
-            })?;
+            Error::merge(common::of_selected(&request.selected, errors.to_vec())).map_err(
+                |error| {
+                    error.and_hint("`--skip-unreachable` stops the other nodes and skips this host")
+                },
+            )?;
         }
-        let mut plan = plan::stop(self.inventory, &self.hosts, facts, self.quorum, false)?;
-        if !self.args.all {
-            plan.goal = Goal::Held;
-        }
-        if self.quorum == Quorum::Keep {
-            self.check_quorum(&plan, facts)?;
-        }
-        Ok(plan)
+        request.draft(Group::Nodes, facts)
     }
 
     fn confirm(&self, context: &Context, plan: &Plan, facts: &AllFacts) -> Result<()> {
@@ -113,10 +82,6 @@ impl Change for Stop<'_> {
         let cluster = &self.inventory.cluster.name;
         let nodes = describe(&stopped, facts);
         context.ui.confirm(&format!("Stop these nodes of cluster {cluster}?{nodes}\n"))
-    }
-
-    async fn execute(&self, run: Run<'_>) -> Result<()> {
-        run.execute().await
     }
 }
 

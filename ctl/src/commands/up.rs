@@ -8,19 +8,15 @@ use std::time::Duration;
 
 use deploy::facts::{self, AllFacts};
 use deploy::fleet::Fleet;
-use deploy::plan::companion::Order;
-use deploy::plan::{DesiredState, HostPlan, Plan, Step};
+use deploy::plan::{DesiredState, Group, HostPlan, Operation, Plan, Request, Step};
 use deploy::run::Run;
-use hosts::Host;
+use serde_json::Value;
 
-use crate::apply::{Change, apply, confirm_restarts};
+use crate::apply::{self, Change, apply, confirm_restarts};
 use crate::commands::{monitor, start, user};
 use crate::common::{self, Context};
-use crate::companions::{self, Task};
 use crate::created;
 use crate::error::{Error, Kind, Result};
-use crate::passes::{self, UpOptions};
-use saved::Saved;
 
 /// Install, start and update all that the inventory has.
 ///
@@ -75,13 +71,8 @@ pub struct Args {
 const HAS_CHANGES: u8 = 10;
 
 struct Up<'a> {
-    desired: DesiredState<'a>,
-    selected: Vec<&'a Host>,
-    saved: Option<Saved>,
-    skip_unreachable: bool,
-    is_dry_run: bool,
-    no_restart: bool,
-    healthy_within: Duration,
+    request: &'a Request<'a>,
+    options: &'a start::Options,
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
@@ -104,10 +95,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         ));
     }
     common::show_insecure(context, &inventory);
-    let (selected, mut others) = common::select_by_kind(context, &inventory)?;
+    let mut selected = common::select_all(context, &inventory)?;
     if args.plan.is_some() || args.out.is_some() {
         common::refuse_selection(context, "a saved plan cannot be limited to selected nodes")?;
-        if !std::mem::take(&mut others).is_empty() {
+        selected.retain(|host| host.is_node());
+        if !inventory.services.is_empty() {
             context.ui.warn(
                 "a saved plan has only the nodes; `paxosctl up` then updates gateways and monitor",
             );
@@ -115,7 +107,6 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     }
     let releases = deploy::release::find(&inventory.cluster.binary)?;
     let fleet = common::connect_to_change(context, &inventory).await;
-    let skip_unreachable = args.options.skip_unreachable || is_dry_run;
     let saved = args.plan.as_deref().map(saved::read).transpose()?;
     let fresh_uuid = match &saved {
         Some(saved) => saved.cluster_uuid.clone(),
@@ -123,33 +114,20 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     };
     let desired =
         DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: &fresh_uuid };
-    let up = Up {
-        desired,
-        selected,
-        saved,
-        skip_unreachable,
-        is_dry_run,
-        no_restart: args.no_restart,
-        healthy_within: args.options.settle,
+    let (verb, operation) = match args.no_restart {
+        true => ("up --no-restart", Operation::Reload),
+        false => ("up", Operation::Up { saved_pins: saved.as_ref().map(|saved| &saved.pins) }),
     };
-    let verb = if args.no_restart { "up --no-restart" } else { "up" };
+    let request = apply::request(context, operation, desired, selected);
     let command = verb.to_owned() + &context.selection_flags();
-    let update_others = async || {
-        let mut members = companions::only_members(&inventory, &fleet).await;
-        // A dry run has not created the first CA.
-        members.tls.take_if(|tls| {
-            is_dry_run && tls.certificates.authority().is_some_and(|(ca, _)| !ca.exists())
-        });
-        let order = if args.no_restart { Order::Follow } else { Order::Up(&releases) };
-        let task = Task::new(context, &members, order, &command);
-        Task { healthy_within: args.options.settle, ..task }.run(&others).await
-    };
-    if up.selected.is_empty() {
-        let rest = update_others().await;
-        let code = exit_code(rest.differs());
-        return rest.finish(context, "up").map(|()| code);
+    let up = Up { request: &request, options: &args.options };
+    let applied = apply(context, &request, &fleet, &args.options.lock, &command, &up).await?;
+    let code = exit_code(applied.differs());
+    let nodes = request.selected_nodes();
+    if nodes.is_empty() {
+        applied.report(context, "up", Value::Null);
+        return applied.into_result().map(|()| code);
     }
-    let applied = apply(context, &inventory, &fleet, &args.options.lock, &command, &up).await?;
     if inventory.backup.is_some() {
         created::record(context, &inventory);
     }
@@ -157,11 +135,10 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     if let Some(path) = &args.out {
         saved::write(&applied.plan, path)?;
     }
-    let rest = update_others().await.with_skipped(up.skipped(&applied.errors));
-    if applied.report(context, "up", rest.json()) {
+    if applied.report(context, "up", Value::Null) {
         context.say_next(&undo(&applied.plan, &context.selection_flags()));
         let paxosctl = &context.ui.paxosctl;
-        if up.selected.len() < inventory.hosts.len() {
+        if nodes.len() < inventory.hosts.len() {
             context.ui.say(format!("then: {paxosctl} {verb}   (updates the other nodes)"));
         } else if applied.plan.unfinished_store_version.is_some() {
             context.ui.say(format!("then: {paxosctl} up --finish   (when you trust this release)"));
@@ -169,7 +146,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     }
     let is_new = applied.plan.hosts.iter().any(|host| host.steps.contains(&Step::Format));
     if is_new && applied.audit_id.is_some() && !context.json() {
-        monitor::page::show(context, &inventory, &up.selected).await;
+        monitor::page::show(context, &inventory, &nodes).await;
         context.ui.hint("`paxosctl monitor page` shows the way to the status page again");
         // Otherwise `user add` is the next step, and gives this hint.
         if !inventory.needs_login() {
@@ -177,28 +154,13 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         }
     }
     user::suggest_first(context, &inventory, &fleet).await;
-    let code = exit_code(applied.plan.differs() || rest.differs());
-    common::except_on(rest.errors).map(|()| code)
+    applied.into_result().map(|()| code)
 }
 
 impl Up<'_> {
-    fn skipped(&self, errors: &[Error]) -> Vec<Error> {
-        common::of_selected(&self.selected, errors.to_vec())
-    }
-
-    fn options(&self) -> UpOptions<'_> {
-        UpOptions {
-            selected: &self.selected,
-            no_restart: self.no_restart,
-            saved_pins: self.saved.as_ref().map(|saved| &saved.pins),
-        }
-    }
-
     async fn check_result(&self, fleet: &Fleet) -> Result<()> {
         let (facts, errors) = facts::survey(fleet).await;
-        let mut left = self.plan(&facts, &errors)?;
-        // This run has changed the hosts, so they no longer match a saved plan.
-        passes::run_only_up(&mut left, &UpOptions { saved_pins: None, ..self.options() }, &facts)?;
+        let left = self.draft(self.request, &facts, &errors)?;
         if left.is_empty() {
             return Ok(());
         }
@@ -209,17 +171,22 @@ impl Up<'_> {
 }
 
 impl Change for Up<'_> {
-    fn plan(&self, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
-        common::refuse_skipped(&self.selected, errors, self.skip_unreachable)?;
-        authority::plan(&self.desired, facts, self.is_dry_run).map_err(|error| {
+    fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
+        let Request { desired, selected, is_dry_run, .. } = request;
+        common::refuse_skipped(selected, errors, self.options.skip_unreachable || *is_dry_run)?;
+        let draft = |desired: DesiredState<'_>| {
+            Request { desired, ..request.clone() }.draft(Group::Nodes, facts)
+        };
+        authority::plan(desired, facts, *is_dry_run, draft).map_err(|error| {
             // A dry run skips hosts although the user has not asked for it. A skipped host is
             // probably why there is no plan, so return the error of this host.
-            Error::merge(self.skipped(errors)).err().filter(|_| self.is_dry_run).unwrap_or(error)
+            let skipped = common::of_selected(selected, errors.to_vec());
+            Error::merge(skipped).err().filter(|_| *is_dry_run).unwrap_or(error)
         })
     }
 
-    fn up_options(&self) -> Option<UpOptions<'_>> {
-        Some(self.options())
+    fn healthy_within(&self) -> Duration {
+        self.options.settle
     }
 
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
@@ -241,8 +208,7 @@ impl Change for Up<'_> {
         confirm_restarts(&context.ui, plan)
     }
 
-    async fn execute(&self, mut run: Run<'_>) -> Result<()> {
-        run.healthy_within = self.healthy_within;
+    async fn execute(&self, run: Run<'_>) -> Result<()> {
         run.execute().await?;
         self.check_result(run.fleet).await
     }

@@ -7,7 +7,7 @@ mod system;
 
 use std::fs;
 use std::net::TcpStream;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use redis::Commands;
 use serde_json::Value;
@@ -15,7 +15,7 @@ use wait::blocking::until;
 
 use self::system::System;
 use super::monitor::exchange;
-use crate::lab_site::Site;
+use crate::lab_site::{Said, Site, read_until};
 use crate::skipped;
 
 #[test]
@@ -70,7 +70,8 @@ fn whole_system_runs(system: &System) {
 
     system.with_queue(["n1", "n4"], || {
         let release = system.releases.build("second");
-        system.ctl("up --yes").expect(0).says("not restarted, because it has clients");
+        let said = system.ctl("up --yes").expect(0).says("not restarted, because it has clients");
+        said.says("still to do: ").says("up -n near,far --allow disconnect").never_says("up: done");
         assert_eq!(site.running_release("n5"), Some(release));
         system.write_inventory(&[1, 2, 3, 5], &companions);
         system.ctl("member replace n3 n5 --yes").expect(0).says("send the list of targets");
@@ -183,10 +184,11 @@ fn gateway_has_the_trials_and_the_commands_of_a_node() {
 
     system.ctl("stop -n gw").expect(2).says("--yes");
     system.ctl("stop -n gw --yes").expect(0);
-    system.ctl("up --yes").expect(0).says("an operator has stopped it");
+    system.ctl("up --yes").expect(9).says("--allow undo-rollback");
+    system.ctl("up --yes --allow undo-rollback").expect(0).says("an operator has stopped it");
     system.ctl("status").expect(12).says("start -n gw");
     system.ctl("start").expect(0);
-    system.ctl("restart -n gw --yes").expect(0);
+    restart_waits_for_the_lock(&system);
     system.ctl("logs -n gw").expect(0).says("serving HTTP pages");
     let said = system.ctl("logs -n gw --since 9h --lines 1").expect(0).never_says("log_gap");
     said.says("gw has no lines from before").says("gw has more lines since that time");
@@ -199,6 +201,18 @@ fn gateway_has_the_trials_and_the_commands_of_a_node() {
         "/var/lib/shop/orders\n"
     );
     system.ctl("call GET k").expect(0).says("v");
+}
+
+fn restart_waits_for_the_lock(system: &System) {
+    let site = system.site();
+    let lock = site.hold_lock_in("n2", &format!("opt/paxos-{}-gateway", site.lab.name()));
+    system.ctl("restart -n gw --yes").expect(8);
+    let words = ["restart", "-n", "gw", "--yes", "--lock-wait", "10m"];
+    let mut waiting =
+        site.command(&system.releases.inventory, &words).stderr(Stdio::piped()).spawn().unwrap();
+    read_until(waiting.stderr.as_mut().unwrap(), "waiting for the operator lock");
+    drop(lock);
+    Said::of(waiting.wait_with_output().unwrap()).expect(0);
 }
 
 #[test]

@@ -41,9 +41,9 @@ fn notes_by_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -
 }
 
 pub fn difference(host: &Host, live: &Configuration) -> Option<String> {
-    let wanted = match host.role {
-        hosts::Role::Voter => MemberRole::Voter,
-        hosts::Role::Learner => MemberRole::Learner,
+    let wanted = match host.member_role {
+        hosts::MemberRole::Voter => MemberRole::Voter,
+        hosts::MemberRole::Learner => MemberRole::Learner,
     };
     membership::difference(&host.name, host.id, Some(wanted), live)
 }

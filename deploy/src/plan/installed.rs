@@ -195,8 +195,9 @@ pub(super) fn way_back(facts: &Facts) -> Option<&Former> {
 
 pub(super) fn is_installed(host: &Host, facts: &Facts) -> Result<()> {
     let up = format!("`paxosctl up -n {}`", host.name);
+    let role = host.role();
     let error = |cause: &str| {
-        Error::new(Kind::Guard, "cannot start the node")
+        Error::new(Kind::Guard, format!("cannot start the {role}"))
             .on(&*host.name)
             .because(cause)
             .hint(format!("{up} completes the installation"))
@@ -206,24 +207,24 @@ pub(super) fn is_installed(host: &Host, facts: &Facts) -> Result<()> {
             .hint("run the interrupted command again; `paxosctl status` names it"));
     }
     if !facts.has_settings() {
-        return Err(error(&format!("no {} is installed on this host", host.kind())));
+        return Err(error(&format!("no {role} is installed on this host")));
     }
     if let Some(part) = facts.changed_part() {
         return Err(error(&format!(
-            "the node {part} was changed or deleted after its installation"
+            "the {role} {part} was changed or deleted after its installation"
         )));
     }
     if facts.service.setup.is_none() {
-        return Err(error("the watcher that runs the node is missing on this host"));
+        return Err(error(&format!("the watcher that runs the {role} is missing on this host")));
     }
     if !preconditions::has_data_dir_of(host, facts) {
         return Err(error("the settings on this host name another data_dir than the inventory"));
     }
     if facts.data == Data::Blank {
-        let cause = format!("{} holds no data of a node", host.data_dir.display());
+        let cause = format!("{} holds no data of a {role}", host.data_dir.display());
         return Err(error(&cause).hint(format!(
             "if the data is on a disk that is not mounted, mount it and run the command again. If the \
-             node is new or has lost its disk, {up} says what to do"
+             {role} is new or has lost its disk, {up} says what to do"
         )));
     }
     Ok(())

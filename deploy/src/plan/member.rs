@@ -159,7 +159,7 @@ impl<'a> MembershipPlanner<'a> {
     /// Returns an error if the host is a learner in the inventory, because `command` would make it
     /// a voter.
     fn refuse_learner(&self, host: &Host, command: &str) -> Result<()> {
-        if host.role == hosts::Role::Voter {
+        if host.votes() {
             return Ok(());
         }
         let name = &host.name;
@@ -263,7 +263,7 @@ impl<'a> MembershipPlanner<'a> {
     fn admit(&self, host: &Host) -> Result<Plan> {
         self.refuse_taken(host, None)?;
         let mut plan = self.bring(host)?;
-        if host.role == hosts::Role::Voter && !self.live.is_voter(host.id) {
+        if host.votes() && !self.live.is_voter(host.id) {
             plan.steps.push(Step::Promote);
         }
         Ok(self.plan(vec![plan], None))

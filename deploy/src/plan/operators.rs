@@ -72,13 +72,13 @@ fn record(plan: &mut HostPlan, present: Values, wanted: Values, facts: &AllFacts
 
 impl Plan {
     /// Sets [`Plan::undone`]. Call this after [`Plan::limit_to`].
-    pub fn review(&mut self, operator: &str, facts: &AllFacts) {
+    pub fn find_undone(&mut self, operator: &str, facts: &AllFacts) {
         let operator = Text::from(operator);
         let mut undone: BTreeMap<&Author, BTreeSet<Difference>> = BTreeMap::new();
         for host in &self.hosts {
             let Transition { present, wanted } = &host.transition;
-            let history = &facts[&host.id].history;
-            for (author, difference) in history.undone(present, wanted) {
+            let Some(found) = facts.get(&host.id) else { continue };
+            for (author, difference) in found.history.undone(present, wanted) {
                 if author.who != operator {
                     undone.entry(author).or_default().insert(difference.clone());
                 }

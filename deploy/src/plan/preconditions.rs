@@ -323,7 +323,7 @@ pub(super) fn no_lost_disk(
             lost.id
         ));
     }
-    let voters = || members.iter().copied().filter(|host| host.role == hosts::Role::Voter);
+    let voters = || members.iter().copied().filter(|host| host.votes());
     let error = error.hint(match 2 * voters().filter(is_blank).count() < voters().count() {
         true => replace_lost_disk(lost),
         false => {

@@ -54,6 +54,16 @@ pub struct Risk {
 }
 
 impl RiskKind {
+    /// Returns why a service was not started again, if this risk comes from a normal state of it. A busy or
+    /// a stopped gateway must not fail each update of the nodes.
+    pub fn postponement(self) -> Option<&'static str> {
+        match self {
+            RiskKind::Disconnect => Some("not restarted, because it has clients"),
+            RiskKind::UndoStop => Some("not started, because an operator has stopped it"),
+            _ => None,
+        }
+    }
+
     pub(super) fn risk(self, effect: impl Into<String>, remedy: impl Into<String>) -> Risk {
         Risk { kind: self, effect: effect.into(), remedy: remedy.into() }
     }
@@ -136,7 +146,7 @@ fn of_foreign_node(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> 
 /// Returns a risk for each volatile folder that the plan begins to use, or whose host it reboots. A node
 /// that uses such a folder already can be updated, stopped and started without a question.
 fn of_storage(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Vec<Risk> {
-    let (Some(host), Some(found)) = (inventory.host_by_id(plan.id), facts.get(&plan.id)) else {
+    let (Some(host), Some(found)) = (plan.host(inventory), facts.get(&plan.id)) else {
         return Vec::new();
     };
     let moves = plan.activation().is_some() && !preconditions::has_data_dir_of(host, found);
@@ -169,7 +179,10 @@ fn of_installation(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> 
     let mut models = Vec::from_iter(facts.keys().filter(|id| has_served(**id, facts)));
     if has_served(host.id, facts) {
         models = vec![&host.id];
+    }
+    if has_served(host.id, facts) || host.host(inventory).is_some_and(|it| !it.is_node()) {
         risks.extend(of_client_port(&own.values, &wanted));
+        risks.extend(of_opened_ports(&own.values, &wanted));
     }
     for id in models {
         risks.extend(of_tls(inventory, &facts[id], host));
@@ -306,14 +319,22 @@ fn of_client_port(present: &Values, wanted: &Values) -> Vec<Risk> {
             "to keep the port, correct `client_port` in the inventory",
         ));
     }
-    let remedy = "to keep the address, correct `listen` in the inventory";
     if old.ip() != new.ip() && !new.ip().is_unspecified() {
         let effect = format!("locks out clients that use another address than {}", new.ip());
-        risks.push(RiskKind::Lockout.risk(effect, remedy));
-    }
-    if !old.ip().is_unspecified() && new.ip().is_unspecified() {
-        let effect = format!("opens the ports on all addresses, instead of only {}", old.ip());
-        risks.push(RiskKind::LessSecurity.risk(effect, remedy));
+        risks.push(RiskKind::Lockout.risk(effect, CORRECT_LISTEN));
     }
     risks
+}
+
+const CORRECT_LISTEN: &str = "to keep the address, correct `listen` in the inventory";
+
+fn of_opened_ports(present: &Values, wanted: &Values) -> Option<Risk> {
+    let ip = |values: &Values| {
+        let listen = values.setting("listen.client").or(values.setting("listen.prometheus"))?;
+        Some(listen.parse::<SocketAddr>().ok()?.ip())
+    };
+    let (old, new) = (ip(present)?, ip(wanted)?);
+    let effect = format!("opens the ports on all addresses, instead of only {old}");
+    (!old.is_unspecified() && new.is_unspecified())
+        .then(|| RiskKind::LessSecurity.risk(effect, CORRECT_LISTEN))
 }

@@ -1,5 +1,7 @@
 //! Formats plans as text for the operator.
 
+use hosts::Role;
+
 use super::member::Change;
 use super::{Goal, HostPlan, Plan, Risk, Scheduled, Step};
 
@@ -19,7 +21,7 @@ impl Plan {
             |it: &Scheduled<'_>| Vec::from_iter(it.hosts.iter().map(|host| &*host.name)).join(",");
         let width = schedule.iter().map(|it| names(it).len()).max().unwrap_or(0);
         for scheduled in &schedule {
-            let words = scheduled.step.words();
+            let words = scheduled.step.words(self.role);
             lines.push(format!("{} {:width$}  {}", words.sign, names(scheduled), words.text));
         }
         for note in &self.notes {
@@ -30,6 +32,17 @@ impl Plan {
                 "! the update is not finished until `paxosctl up --finish` switches store version \
                  {version} on"
             ));
+        }
+        lines.extend(self.risks.iter().map(Risk::line));
+        lines
+    }
+
+    /// Like [`Plan::lines`] for one host, but without its name. So equal plans can be shown once.
+    pub fn lines_without_name(&self) -> Vec<String> {
+        let mut lines = Vec::from_iter(self.named_changes().into_iter().flat_map(|it| it.changes));
+        for scheduled in self.schedule() {
+            let words = scheduled.step.words(self.role);
+            lines.push(format!("{} {}", words.sign, words.text));
         }
         lines.extend(self.risks.iter().map(Risk::line));
         lines
@@ -52,7 +65,7 @@ impl Plan {
                 Goal::Inventory if self.hosts.iter().any(|host| host.stays_out) => {
                     "The hosts of all members match the inventory"
                 }
-                Goal::Inventory if self.has_companions => "The nodes match the inventory",
+                Goal::Inventory if self.has_services => "The nodes match the inventory",
                 Goal::Inventory => "The hosts match the inventory",
             };
             return format!("No changes. {why}.");
@@ -141,7 +154,7 @@ impl HostPlan {
     fn sign(&self) -> char {
         if self.steps.iter().any(|step| matches!(step, Step::Format | Step::AddLearner)) {
             '+'
-        } else if self.steps.iter().all(|step| step.words().sign == '-') {
+        } else if self.steps.iter().all(|step| step.words(Role::Node).sign == '-') {
             '-'
         } else {
             '~'

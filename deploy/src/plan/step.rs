@@ -1,6 +1,7 @@
 //! The steps of all plans. The order of the variants is the order of their execution, for every
 //! command. Each step can be repeated, so the operator can run an interrupted command again.
 
+use hosts::Role;
 use monitoring::crash::Position;
 use monitoring::format::mebibytes;
 use paxos_host::protocol::Boot;
@@ -119,12 +120,17 @@ pub struct Words {
     /// The line in the plan.
     pub text: String,
     /// The heading while steps of this kind are executed.
-    pub title: &'static str,
+    pub title: String,
 }
 
 impl Step {
-    pub fn words(&self) -> Words {
-        let words = |sign, title, text: &str| Words { sign, text: text.to_owned(), title };
+    pub fn words(&self, role: Role) -> Words {
+        let words = |sign, title: &str, text: &str| Words {
+            sign,
+            text: text.to_owned(),
+            title: title.to_owned(),
+        };
+        let is_node = role == Role::Node;
         match self {
             Step::Claim => words('+', "prepare the hosts", "prepare the folders"),
             Step::Upload { release, bytes } => words(
@@ -142,7 +148,7 @@ impl Step {
                 "record the change on the hosts",
                 "record the change in the history of the host",
             ),
-            Step::Stop => words('-', "stop nodes", "stop the node"),
+            Step::Stop => words('-', &format!("stop {role}s"), &format!("stop the {role}")),
             Step::StopFormer { pid } => words(
                 '-',
                 "stop the former node of the host",
@@ -159,12 +165,12 @@ impl Step {
             ),
             Step::SetUpService { boot } => {
                 let text = match boot {
-                    Boot::None => {
-                        "start the node again after a crash (nothing can start it at boot: see `paxosctl check`)"
-                    }
-                    _ => &format!("start the node at boot and after a crash, with {boot}"),
+                    Boot::None => &format!(
+                        "start the {role} again after a crash (nothing can start it at boot: see `paxosctl check`)"
+                    ),
+                    _ => &format!("start the {role} at boot and after a crash, with {boot}"),
                 };
-                words('~', "install the service that starts each node", text)
+                words('~', &format!("install the service that starts each {role}"), text)
             }
             Step::Deploy { from, to, activation } => {
                 let sign = if from.is_some() { '~' } else { '+' };
@@ -179,9 +185,13 @@ impl Step {
                 words('~', text, text)
             }
             Step::WriteAccess { reloads } => {
-                let text = match reloads {
-                    true => "reload the access settings, without a restart",
-                    false => "write the access settings",
+                let text = match role {
+                    Role::Gateway => {
+                        "send the addresses of the members, and their CA if they have one"
+                    }
+                    Role::Monitor => "send the list of targets, and the receivers of alerts",
+                    Role::Node if *reloads => "reload the access settings, without a restart",
+                    Role::Node => "write the access settings",
                 };
                 words('~', "write the access settings", text)
             }
@@ -190,6 +200,9 @@ impl Step {
                 "copy the backup to the hosts",
                 &format!("copy the backup ({})", mebibytes(file.bytes)),
             ),
+            Step::Format if !is_node => {
+                words('+', "create the data folder", "create the data folder")
+            }
             Step::Format => words(
                 '+',
                 "format new nodes",
@@ -206,27 +219,31 @@ impl Step {
                 "write the list of current members",
                 "write members.toml with the current members",
             ),
-            Step::Start => words('+', "start nodes", "start the node"),
+            Step::Start => words('+', &format!("start {role}s"), &format!("start the {role}")),
             Step::ChangeAddresses { from, now, to } => words(
                 '~',
                 "change addresses of members in the log",
                 &addresses::show(from, now, to),
             ),
             Step::WaitHealthy => {
-                let text = "wait for a leader, and until all nodes have caught up";
+                let text = if is_node {
+                    "wait for a leader, and until all nodes have caught up"
+                } else {
+                    &format!("wait until the {role} works")
+                };
                 words('~', text, text)
             }
             Step::Confirm => words(
                 '~',
                 "keep the changes that are on trial",
-                "keep the release and settings that the node runs on trial",
+                &format!("keep the release and settings that the {role} runs on trial"),
             ),
             Step::Restart { because } => {
                 let colon = if because.is_empty() { "" } else { ": " };
                 words(
                     '~',
-                    "restart nodes one by one",
-                    &format!("restart the node{colon}{}", because.join(", ")),
+                    &format!("restart {role}s one by one"),
+                    &format!("restart the {role}{colon}{}", because.join(", ")),
                 )
             }
             Step::Reboot { .. } => words('~', "reboot hosts one by one", "reboot the host"),
@@ -282,6 +299,9 @@ impl Step {
             Step::StopBackups => words('-', "switch backups off", "send no more backups"),
             Step::BeginWipe => {
                 words('-', "mark the hosts", "record that the removal of the data has begun")
+            }
+            Step::Wipe { .. } if !is_node => {
+                words('-', "remove data", &format!("remove the {role} with all its data"))
             }
             Step::Wipe { old_data, .. } if old_data.is_empty() => {
                 words('-', "remove data", "remove the node's data")

@@ -13,7 +13,7 @@ use super::{
 use crate::differences::Values;
 use crate::error::{Error, Result};
 use crate::facts::{AllFacts, Data, Facts, SETTINGS};
-use crate::{certificate_findings, certificates, digest, layout, render};
+use crate::{certificate_findings, certificates, digest, layout, render, role};
 
 /// Returns the plan for `up`. A host that could not be reached or read is missing in `facts`, and
 /// the plan has no steps for it.
@@ -68,7 +68,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         let rendered = certificates::pin(inventory, &host_plan.node_toml, found.tls.as_ref());
         plan.pins.insert(format!("node.toml of {}", host.name), rendered);
         if let Some(step) = backups::step(inventory, found)? {
-            plan.pins.insert(format!("backups of {}", host.name), step.words().text);
+            plan.pins.insert(format!("backups of {}", host.name), step.words(plan.role).text);
         }
         plan.hosts.push(host_plan);
     }
@@ -84,7 +84,7 @@ pub(super) fn host_plan(
     uuid: &str,
     lives: bool,
 ) -> Result<HostPlan> {
-    let is_node = host.companion.is_none();
+    let is_node = host.is_node();
     let release = desired.releases.get(&facts.arch).ok_or_else(|| {
         let have: Vec<&str> = desired.releases.keys().map(String::as_str).collect();
         Error::usage("there is no paxos-node program for this host")
@@ -96,12 +96,7 @@ pub(super) fn host_plan(
             ))
             .hint(crate::release::FOR_BOTH_PROCESSORS)
     })?;
-    let node_toml = if is_node {
-        render::node_toml(desired.inventory, host, uuid)?
-            + &certificates::table(desired.inventory, host, facts.tls.as_ref())?
-    } else {
-        render::companion::settings_toml(desired.inventory, host)?
-    };
+    let node_toml = role::settings_toml(desired.inventory, host, facts, uuid)?;
     let (settings, access) = config::split_node_toml(&node_toml);
     let name = release.name();
     let settings = digest::name(&digest::of_bytes(settings.as_bytes())).to_owned();
@@ -170,7 +165,7 @@ pub(super) fn host_plan(
         || facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes()))
     {
         // A node that does not answer cannot reload, but reads the file at its restart.
-        let answers = facts.status.is_some() || facts.companion.is_some();
+        let answers = facts.status.is_some() || facts.service_status.is_some();
         let reloads = running.is_some() && (answers || because.is_empty());
         steps.push(Step::WriteAccess { reloads });
     }
@@ -207,7 +202,7 @@ fn can_return(host: &Host, facts: &Facts, node_toml: &str) -> bool {
         && facts.has_settings()
         && !facts.has_changed_program()
         && !facts.has_changed_settings()
-        && (is_same_member || host.companion.is_some())
+        && (is_same_member || !host.is_node())
         && preconditions::has_data_dir_of(host, facts)
 }
 

@@ -1,6 +1,6 @@
 //! Checks that the voters have the program for backups, and that this machine has its variables.
 
-use hosts::{Backup, Inventory, Role};
+use hosts::{Backup, Inventory};
 use paxos_host::protocol::{BackupEnvironment, FindProgram};
 
 use super::{Finding, Outcome};
@@ -14,7 +14,7 @@ pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> 
         member.ask("search the program for backups", FindProgram(program.clone())).await
     };
     let mut findings = Vec::from_iter(missing_environment(backup));
-    for (member, is_found) in fleet.each(|host| host.role == Role::Voter, search).await {
+    for (member, is_found) in fleet.each(|host| host.votes(), search).await {
         let (result, message) = match is_found {
             Ok(true) => (Outcome::Pass, format!("{program} is installed")),
             Ok(false) => (

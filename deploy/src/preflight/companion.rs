@@ -4,11 +4,12 @@ use hosts::{Host, Inventory, Monitor};
 use paxos_host::protocol::{Connect, Connection, FindProgram, RunProbe};
 
 use super::{Finding, Outcome, examine, judge, reach};
-use crate::companions::{connect, reword};
 use crate::error::{Error, Kind, Result};
 use crate::facts::Facts;
 use crate::fleet::Member;
-use crate::{alerts, render};
+use crate::plan::{HostPlan, Step};
+use crate::role::report::connect;
+use crate::{alerts, role};
 
 /// Fails if the host cannot be reached or read.
 pub async fn check_companion(
@@ -26,9 +27,6 @@ pub async fn check_companion(
         ("ports", Some(_)) => examined.facts.process.is_none(),
         _ => true,
     });
-    for finding in &mut findings {
-        finding.message = reword(&finding.message, host);
-    }
     if let Some(monitor) = host.monitor() {
         findings.extend(packages(inventory, member, monitor).await?);
         let (result, message) =
@@ -42,9 +40,22 @@ pub async fn check_companion(
     Ok(findings)
 }
 
-/// Call this before a start. The watcher would try again for ever, and take the port when its owner restarts.
+/// Fails if the plan starts a service that cannot work. These checks need more than the facts of its host.
+pub async fn refuse_hopeless_start(member: &Member, facts: &Facts, plan: &HostPlan) -> Result<()> {
+    let starts = plan.steps.contains(&Step::Start);
+    if starts && facts.process.is_none() {
+        refuse_taken_ports(member).await?;
+    }
+    // A rollback returns to other settings than those of the inventory.
+    if (starts || plan.restarts()) && !plan.goes_back() {
+        alerts::check_own_config(member, facts).await?;
+    }
+    Ok(())
+}
+
+/// The watcher would try again for ever, and take the port when its owner restarts.
 /// The clients of that program would then write to this cluster.
-pub async fn refuse_taken_ports(member: &Member) -> Result<()> {
+async fn refuse_taken_ports(member: &Member) -> Result<()> {
     let host = &member.host;
     let ports = host.ports().into_iter().map(|(_, port)| port).collect();
     let probe =
@@ -52,7 +63,7 @@ pub async fn refuse_taken_ports(member: &Member) -> Result<()> {
     let failed =
         judge::ports(host, &probe).into_iter().filter(|(result, _)| *result == Outcome::Fail);
     let error = |(_, why)| {
-        Error::new(Kind::Guard, format!("cannot start the {}", host.kind())).because(why)
+        Error::new(Kind::Guard, format!("cannot start the {}", host.role())).because(why)
     };
     Error::merge(failed.map(error).collect())
 }
@@ -68,7 +79,7 @@ async fn packages(
         findings.push(Finding { node: host.name.clone(), check, result, message })
     };
     for command in
-        render::companion::monitor_settings(inventory, host, monitor).commands(&host.data_dir)
+        role::settings::monitor_settings(inventory, host, monitor).commands(&host.data_dir)
     {
         let mut is_found = false;
         for program in command.programs {
@@ -98,10 +109,10 @@ async fn way_of_alerts(
     monitor: &Monitor,
     facts: &Facts,
 ) -> Result<(Outcome, String)> {
-    render::companion::access(inventory, &member.host)?;
+    role::settings::access(inventory, &member.host)?;
     alerts::secrets_differ(&inventory.monitoring.alerts, facts)?;
     alerts::check_own_config(member, facts).await?;
-    let reported = facts.companion.as_ref().and_then(|status| status.alerts.as_ref());
+    let reported = facts.service_status.as_ref().and_then(|status| status.alerts.as_ref());
     // Failing deliveries are no `Fail`, because `check && up` must be able to repair them.
     let warning = if !has_receivers(inventory, monitor) && monitor.alertmanagers.is_empty() {
         "alerts reach nobody: name a receiver under [monitoring.alerts]"

@@ -90,9 +90,10 @@ fn login(host: &Host, facts: &Facts) -> Judgement {
 }
 
 fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
+    let role = host.role();
     let wanted = host.limits.nofile.unwrap_or(NOFILE_WARN);
     if facts.service.offered == Boot::System {
-        return pass("systemd sets the limit of open files for the node");
+        return pass(format!("systemd sets the limit of open files for the {role}"));
     }
     let (limit, running) = (probe.nofile, probe.nofile_of_node.unwrap_or(u64::MAX));
     if limit >= wanted {
@@ -101,7 +102,7 @@ fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
             return pass(limit.to_string());
         }
         return warn(format!(
-            "the running node may open only {running} files, but it needs {wanted}: it was started \
+            "the running {role} may open only {running} files, but it needs {wanted}: it was started \
              with a lower limit than a login has. Raise the limit for cron and systemd too, then \
              restart the host"
         ));
@@ -109,7 +110,7 @@ fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     let is_short = host.limits.nofile.is_some() || limit < NOFILE_FAIL;
     let judge = if is_short { fail } else { warn };
     judge(format!(
-        "the limit of open files is {limit}, but the node needs {wanted}: raise the limit in \
+        "the limit of open files is {limit}, but the {role} needs {wanted}: raise the limit in \
          /etc/security/limits.conf"
     ))
 }
@@ -126,12 +127,13 @@ fn clock(probe: &Examined) -> Judgement {
 }
 
 fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
+    let role = host.role();
     let user = &facts.user;
     if !probe.kills_user_processes || matches!(facts.service.offered, Boot::System | Boot::User) {
         return Vec::new();
     }
     vec![warn(format!(
-        "systemd stops the node when {user} logs out (KillUserProcesses=yes): run `loginctl \
+        "systemd stops the {role} when {user} logs out (KillUserProcesses=yes): run `loginctl \
          enable-linger {}` to prevent this",
         diagnosis::login_in_hints(host)
     ))]
@@ -149,6 +151,7 @@ fn folders(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
 }
 
 fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judgement> {
+    let role = host.role();
     let remedy = diagnosis::CHOOSE_A_DISK;
     let mut found = Vec::new();
     for folder in examined.facts.volatile_folders(host) {
@@ -168,7 +171,7 @@ fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judge
         }
         if examined.probe.mounted_by_hand.contains(&folder) {
             found.push(warn(format!(
-                "the disk of {} is not in /etc/fstab, so the node may not start after a reboot: add \
+                "the disk of {} is not in /etc/fstab, so the {role} may not start after a reboot: add \
                  the disk there",
                 path.display()
             )));
@@ -185,11 +188,12 @@ fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judge
 }
 
 fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
+    let role = host.role();
     let is_wanted = host.supervisor != hosts::Supervisor::None;
     if is_wanted && facts.service.offered == Boot::None && probe.is_refused_by_cron {
         let account = if facts.user == "root" { NODE_ACCOUNT } else { &facts.user };
         return fail(format!(
-            "nothing can start the node when this host starts, because cron refuses the account \
+            "nothing can start the {role} when this host starts, because cron refuses the account \
              {account}: add it to /etc/cron.allow if this file exists, or remove it from \
              /etc/cron.deny"
         ));
@@ -198,11 +202,13 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
         return warn(damage.hint().to_string());
     }
     if !is_wanted {
-        return pass("nothing starts the node at boot, because of supervisor = \"none\"");
+        return pass(format!(
+            "nothing starts the {role} at boot, because of supervisor = \"none\""
+        ));
     }
     let Facts { service, init, .. } = facts;
     if service.offered != Boot::None {
-        return pass(format!("{} starts the node at boot and after a crash", service.offered));
+        return pass(format!("{} starts the {role} at boot and after a crash", service.offered));
     }
     let remedy = match init.as_str() {
         "systemd" if host.supervisor.allows_systemd() => format!(
@@ -213,10 +219,11 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
         ),
         _ => "install cron, or run `paxosctl start` after each reboot".to_owned(),
     };
-    warn(format!("nothing can start the node when this host starts: {remedy}"))
+    warn(format!("nothing can start the {role} when this host starts: {remedy}"))
 }
 
 pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
+    let role = host.role();
     let (mut held, mut fine) = (Vec::new(), Vec::new());
     if probe.lacks_listen_address {
         held.push(fail(format!(
@@ -237,7 +244,7 @@ pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
                 continue;
             }
             PortUse::Own => {
-                fine.push(format!("{port} is used by this node"));
+                fine.push(format!("{port} is used by this {role}"));
                 continue;
             }
             PortUse::Process { pid, name } => format!("{:.20} (pid {pid})", harmless_text(name)),

@@ -12,7 +12,7 @@ use crate::run::Run;
 pub(crate) async fn run(run: &Run<'_>, member: &Member, store_version: u32) -> Result<()> {
     let (began, name) = (Instant::now(), &member.host.name);
     loop {
-        run.pause(Step::AwaitSnapshots { store_version }.words().title)?;
+        run.pause(&Step::AwaitSnapshots { store_version }.words(run.plan.role).title)?;
         let report = cluster_state::read_one(member.clone()).await?;
         let state = match report.status() {
             Some(status) if status.store_version_on_disk >= store_version => break,

@@ -22,7 +22,7 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     let (mut goal, mut stopped_at) = (None, None);
     let mut unread_since = None;
     loop {
-        run.pause(Step::CatchUp.words().title)?;
+        run.pause(&Step::CatchUp.words(run.plan.role).title)?;
         let now = cluster_state::read(run.fleet).await;
         let chosen = now.chosen_slot().unwrap_or(0);
         let own = now.hosts.iter().find(|(member, _)| member.host.id == plan.id);

@@ -6,17 +6,17 @@ use paxos_host::protocol::{TextFile, WriteAlertSecrets};
 
 use super::exit::exited;
 use crate::alerts::{self, WantedSecrets};
-use crate::companions::{self, Report};
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Member;
 use crate::plan::HostPlan;
-use crate::render;
+use crate::role;
+use crate::role::report::{self, Report};
 use crate::run::Run;
 
 const BETWEEN_READINGS: Duration = Duration::from_millis(250);
 
 pub(crate) async fn claim(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
-    let mark = render::companion::mark(run.inventory, &member.host);
+    let mark = role::settings::mark(run.inventory, &member.host);
     member.write_file(TextFile::Companion, Some(mark)).await
 }
 
@@ -40,12 +40,12 @@ pub(super) async fn wait(
     deadline: Instant,
     steady_for: Duration,
 ) -> Result<()> {
-    let (name, kind) = (&member.host.name, member.host.kind());
-    let failed = || Error::new(Kind::Remote, format!("the {kind} does not work")).on(&**name);
+    let (name, role) = (&member.host.name, member.host.role());
+    let failed = || Error::new(Kind::Remote, format!("the {role} does not work")).on(&**name);
     let mut healthy_since = None;
     loop {
-        run.pause(&format!("wait until the {kind} works"))?;
-        let problem = match companions::read_through_ssh(member).await? {
+        run.pause(&format!("wait until the {role} works"))?;
+        let problem = match report::read_through_ssh(member).await? {
             Report::Stopped => return Err(exited(member).await),
             Report::Silent => Some("it does not answer".to_owned()),
             Report::Running(status)

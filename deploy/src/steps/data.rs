@@ -14,7 +14,7 @@ pub(crate) async fn format(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Res
     if plan.steps.contains(&Step::AddLearner) {
         member.write_file(TextFile::Members, None).await?;
     }
-    member.ask("create the node's identity and key", Format).await
+    member.ask("format the data folder", Format).await
 }
 
 /// Moves the data of the former nodes into folders `replaced-TIME`, where it stays until the operator

@@ -10,10 +10,11 @@ const LAST_LINES: usize = 12;
 
 pub(crate) async fn exited(member: &Member) -> Error {
     let request = ReadLogs { lines: LAST_LINES, ..ReadLogs::default() };
-    let said = member.session.collect("read the end of the node's log", request).await;
+    let said = member.session.collect("read the end of the log", request).await;
     let said = last_lines(&said.unwrap_or_default(), 2 * LAST_LINES);
-    Error::new(Kind::Remote, "the node has stopped unexpectedly")
+    let role = member.host.role();
+    Error::new(Kind::Remote, format!("the {role} has stopped unexpectedly"))
         .on(&*member.host.name)
-        .because(format!("the node has exited; the end of its log:\n{said}"))
+        .because(format!("the {role} has exited; the end of its log:\n{said}"))
         .hint(format!("`paxosctl logs -n {}` shows the full log", member.host.name))
 }

@@ -67,9 +67,10 @@ pub(crate) async fn write_access(member: &Member, plan: &HostPlan, reloads: bool
 
 pub(crate) async fn set_up_service(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let setup = render::setup(run.inventory, &member.host);
-    let text = match member.ask("set up the service of the node", SetUp(setup)).await? {
-        Boot::None => "nothing starts the node at boot: `paxosctl check` says why".to_owned(),
-        boot => format!("{boot} starts the node at boot"),
+    let role = run.plan.role;
+    let text = match member.ask(&format!("set up the service of the {role}"), SetUp(setup)).await? {
+        Boot::None => format!("nothing starts the {role} at boot: `paxosctl check` says why"),
+        boot => format!("{boot} starts the {role} at boot"),
     };
     run.progress.step(&plan.name, text);
     Ok(())

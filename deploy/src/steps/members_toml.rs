@@ -42,7 +42,8 @@ pub(crate) async fn write_initial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<
 /// members.
 pub(crate) async fn write_current(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let (leader, _) =
-        admin::await_leader(run.fleet, Step::WriteCurrentMembers.words().title).await?;
+        admin::await_leader(run.fleet, &Step::WriteCurrentMembers.words(run.plan.role).title)
+            .await?;
     let members = admin::members(&leader).await?;
     let write = async |_: &Run<'_>, member: &Member, _: &_| {
         let mut members = members.clone();

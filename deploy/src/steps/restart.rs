@@ -30,8 +30,10 @@ use crate::steps::wait_healthy::{self, TRIAL_WATCHED_FOR};
 use crate::steps::{change, connect_members, start_stop};
 
 pub(crate) async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
-    crate::scrub::before_stop(run, member).await?;
-    run.check_quorum(&BTreeSet::from([plan.id])).await?;
+    if member.host.is_node() {
+        crate::scrub::before_stop(run, member).await?;
+        run.check_quorum(&BTreeSet::from([plan.id])).await?;
+    }
     if let Some((_, to)) = plan.new_addresses() {
         change::set_addresses(run, plan, to).await?;
     }
@@ -228,12 +230,13 @@ async fn undo(member: &Member, trial: Trial) -> Result<Option<FailedTrial>> {
 fn returned(run: &Run<'_>, plan: &HostPlan, failed: &FailedTrial) -> Error {
     let (name, former) = (&plan.name, &failed.returned_to.release);
     run.progress.step(name, format!("went back to release {former} and its former settings"));
-    Error::new(Kind::Remote, "the node does not work with its new release and settings")
+    let role = run.plan.role;
+    Error::new(Kind::Remote, format!("the {role} does not work with its new release and settings"))
         .on(&**name)
         .because(excerpt(&failed.why, 13))
         .because(format!("{name} runs release {former} and its former settings again"))
-        .hint(
-            "correct this release or its settings, then run the command again. If the node only needs \
+        .hint(format!(
+            "correct this release or its settings, then run the command again. If the {role} only needs \
              more time to load its data, add `--settle 10m`",
-        )
+        ))
 }

@@ -16,8 +16,8 @@ use crate::run::Run;
 pub(crate) async fn start(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let restarts = plan.restarts();
     let request = Start { restarts, trial: plan.new_trial(), trial_seconds: run.trial_seconds() };
-    let doing = if restarts { "restart the node" } else { "start the node" };
-    let Started { pid, is_new } = member.ask(doing, request).await?;
+    let doing = format!("{} the {}", if restarts { "restart" } else { "start" }, run.plan.role);
+    let Started { pid, is_new } = member.ask(&doing, request).await?;
     run.progress.step(&plan.name, format!("{} {pid}", if is_new { "started" } else { "running" }));
     Ok(())
 }
@@ -29,9 +29,10 @@ pub(crate) async fn stop(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
 }
 
 pub(super) async fn stop_node(run: &Run<'_>, member: &Member) -> Result<()> {
+    let doing = format!("stop the {}", run.plan.role);
     let Stopped { was_running, was_killed, is_recorded } = match run.plan.goal {
-        Goal::Held => member.ask("stop the node", Hold).await?,
-        _ => member.ask("stop the node", Stop).await?,
+        Goal::Held => member.ask(&doing, Hold).await?,
+        _ => member.ask(&doing, Stop).await?,
     };
     let how = match (was_running, was_killed) {
         (_, true) => &format!("killed, because it did not stop within {} s", STOP_BOUND.as_secs()),

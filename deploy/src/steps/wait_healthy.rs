@@ -47,9 +47,7 @@ pub(crate) async fn wait(
     steady_for: Duration,
     which: impl Fn(&hosts::Host) -> bool,
 ) -> Result<Vec<NodeStatus>> {
-    if let [member] = &run.fleet.members[..]
-        && member.host.companion.is_some()
-    {
+    if let Some(member) = run.fleet.service() {
         return super::companion::wait(run, member, deadline, steady_for)
             .await
             .map(|()| Vec::new());
@@ -57,7 +55,7 @@ pub(crate) async fn wait(
     let (mut goal, mut healthy_since) = (None, None);
     let (mut said, mut said_at, mut connected) = (String::new(), Instant::now(), Instant::now());
     loop {
-        run.pause(Step::WaitHealthy.words().title)?;
+        run.pause(&Step::WaitHealthy.words(run.plan.role).title)?;
         let readings = read(run, &which).await?;
         let statuses = || readings.iter().filter_map(|(_, report)| report.status());
         let unmet = unmet_conditions(&readings, goal.unwrap_or(0)).join("; ");

@@ -3,9 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
-use deploy::companions::{self, Report};
 use deploy::fleet::in_parallel;
-use deploy::render::companion::monitor_settings;
+use deploy::role::report::{self, Report};
+use deploy::role::settings::monitor_settings;
 use deploy::route::{Port, Routes};
 use hosts::{Host, Inventory};
 use monitoring::http;
@@ -66,8 +66,7 @@ pub async fn run_tunnel(context: &Context, inventory: &Inventory, program: &str)
             .hint("`paxosctl monitor up` runs Prometheus and Grafana on this machine"));
     };
     let report =
-        companions::read_through_ssh(&companions::connect(inventory, host).await?.members[0])
-            .await?;
+        report::read_through_ssh(&report::connect(inventory, host).await?.members[0]).await?;
     if !matches!(report, Report::Running(status) if status.programs.iter().any(|it| it == program))
     {
         let error =

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use deploy::{alerts, companions, facts};
+use deploy::role::report;
+use deploy::{alerts, facts};
 use monitoring::companion::{Delivery, DeliveryOutcome};
 use serde_json::json;
 
@@ -18,10 +19,11 @@ pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
     };
     let name = &host.name;
     let failed = |doing: &str| Error::new(Kind::Remote, doing).on(&**name);
-    let fleet = companions::connect(&inventory, host).await?;
+    let fleet = report::connect(&inventory, host).await?;
     let member = &fleet.members[0];
     let facts = facts::read(member).await?;
-    let Some(status) = facts.companion.as_ref().filter(|status| status.alerts.is_some()) else {
+    let Some(status) = facts.service_status.as_ref().filter(|status| status.alerts.is_some())
+    else {
         return Err(failed("cannot send a test alert")
             .because("the monitor does not run, or its release is too old")
             .hint(format!("`paxosctl up -n {name}` updates and starts it")));

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use deploy::companions::{Report, read_directly, read_through_ssh};
 use deploy::fleet::in_parallel;
-use deploy::render;
+use deploy::role;
+use deploy::role::report::{Report, read_directly, read_through_ssh};
 use hosts::{Host, Inventory};
 use monitoring::companion::Status;
 use monitoring::format::{counted, harmless};
@@ -61,7 +61,7 @@ impl Companions {
             reading.node = reading.status().and_then(|status| status.nodes.first()).map(name);
             reading
         };
-        let hosts = &inventory.companions;
+        let hosts = &inventory.services;
         Companions(in_parallel(hosts.iter().collect(), hosts.len(), read).await)
     }
 
@@ -104,7 +104,7 @@ impl Companions {
         let of_host = |it: &Reading| {
             json!({
                 "name": it.host.name,
-                "kind": it.host.kind(),
+                "kind": it.host.role(),
                 "state": it.state(),
                 "status": it.status(),
                 "error": it.report.as_ref().err().map(ToString::to_string),
@@ -188,7 +188,7 @@ impl Reading {
     }
 
     fn hints(&self, members: &Inventory, cluster: &ClusterStatus) -> Vec<String> {
-        let (name, kind) = (&self.host.name, self.host.kind());
+        let (name, kind) = (&self.host.name, self.host.role());
         let status = match &self.report {
             Ok(Report::Running(status)) => status,
             Ok(Report::Silent) => {
@@ -227,7 +227,7 @@ impl Reading {
         if cluster.leader.is_none() {
             return hints;
         }
-        if render::companion::access(members, &self.host)
+        if role::settings::access(members, &self.host)
             .is_ok_and(|it| it.revision != status.revision)
         {
             let facts = if self.host.monitor().is_some() {

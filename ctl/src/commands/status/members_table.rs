@@ -75,7 +75,7 @@ fn row(id: u32, host: Option<&Host>, live: &Configuration) -> (Value, Vec<Cell>)
         None if live.removed.contains(&id) => "removed",
         None => "not a member",
     };
-    let wanted = host.map(|host| host.role.to_string());
+    let wanted = host.map(|host| host.member_role.to_string());
     let style = if wanted.as_deref() == Some(membership) { Style::Plain } else { Style::Warn };
     let of_member = |field: fn(&Member) -> &String| member.map(|member| field(member).clone());
     let json = json!({

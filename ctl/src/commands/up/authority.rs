@@ -6,38 +6,46 @@ use std::time::SystemTime;
 use deploy::certificate_findings::needs_first_authority;
 use deploy::certificates::Authority;
 use deploy::facts::AllFacts;
-use deploy::plan::{self, DesiredState, Plan};
+use deploy::plan::{DesiredState, Plan};
 use hosts::{Certificates, Inventory, Tls};
 use serde_json::json;
 
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
 
-/// Returns the plan for `up`. First creates the CA, if TLS is new in this cluster.
-pub fn plan(desired: &DesiredState<'_>, facts: &AllFacts, is_dry_run: bool) -> Result<Plan> {
+/// Returns the plan of `draft` for `up`. First creates the CA, if TLS is new in this cluster.
+pub fn plan(
+    desired: &DesiredState<'_>,
+    facts: &AllFacts,
+    is_dry_run: bool,
+    draft: impl Fn(DesiredState<'_>) -> Result<Plan>,
+) -> Result<Plan> {
     if !needs_first_authority(desired.inventory, facts) {
-        return plan::up(desired, facts);
+        return draft(*desired);
     }
     let (ca, ca_key) = files(desired.inventory)?;
     let (mut plan, verb) = if is_dry_run {
-        (plan_with_temporary_authority(desired, facts)?, "`up` creates")
+        (plan_with_temporary_authority(desired, draft)?, "`up` creates")
     } else {
         Authority::create(ca, ca_key, SystemTime::now())?;
-        (plan::up(desired, facts)?, "created")
+        (draft(*desired)?, "created")
     };
     plan.notes.push(format!("{verb} {}", describe(ca, ca_key)));
     Ok(plan)
 }
 
 /// A dry run must leave no files.
-fn plan_with_temporary_authority(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
+fn plan_with_temporary_authority(
+    desired: &DesiredState<'_>,
+    draft: impl Fn(DesiredState<'_>) -> Result<Plan>,
+) -> Result<Plan> {
     let folder = tempfile::tempdir().map_err(common::internal("create a temporary folder"))?;
     let (ca, ca_key) = (folder.path().join("ca.pem"), folder.path().join("ca.key"));
     Authority::create(&ca, &ca_key, SystemTime::now())?;
     let mut inventory = desired.inventory.clone();
     let certificates = Certificates::Issued { ca, ca_key };
     inventory.tls = inventory.tls.map(|tls| Tls { certificates, ..tls });
-    plan::up(&DesiredState { inventory: &inventory, ..*desired }, facts)
+    draft(DesiredState { inventory: &inventory, ..*desired })
 }
 
 /// Runs `up --new-ca`.

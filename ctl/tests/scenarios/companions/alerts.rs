@@ -139,7 +139,7 @@ fn monitor_with_a_full_disk_is_not_ready() {
     let Some(system) = lab("fullmon", 1) else { return };
     mount_small_disk(&system, "n1", MONITOR_DISK);
     system.write_inventory(&[1], &format!("{}data_dir = '{MONITOR_DISK}'", system.monitor("n1")));
-    system.ctl("up --yes").expect(0);
+    system.ctl("up --yes --allow=volatile-storage").expect(0);
     fill_disk(&system, "n1", MONITOR_DISK);
     system.await_status(&["monitor: not ready", "the disk of /var/lib/metrics is full"]);
 }

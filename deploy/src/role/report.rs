@@ -1,5 +1,4 @@
-//! Reaches gateways and monitors. Each is alone in its fleet, with its own lock and its own plan. So it delays
-//! no other host, and its answers decide nothing about another.
+//! Reaches a gateway or the monitor, and reads its status.
 
 use std::time::Duration;
 
@@ -48,19 +47,4 @@ pub async fn read_directly(inventory: &Inventory, host: &Host) -> Option<Report>
     let status = Status::parse(&page.await.ok()?.text)?;
     let is_own = status.cluster == inventory.cluster.name && status.name == host.name;
     is_own.then(|| Report::Running(Box::new(status)))
-}
-
-/// Steps, checks and `paxos-host` call each process "the node". Returns their text for a companion.
-pub fn reword(text: &str, host: &Host) -> String {
-    let mut text = text.to_owned();
-    for article in ["the", "this"] {
-        let parts = text
-            .split(&format!("{article} nodes"))
-            .map(|part| {
-                part.replace(&format!("{article} node"), &format!("{article} {}", host.kind()))
-            })
-            .collect::<Vec<_>>();
-        text = parts.join(&format!("{article} nodes"));
-    }
-    text
 }

@@ -4,27 +4,30 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use hosts::{Companion, Host, Inventory, Monitor};
+use hosts::{Host, Inventory, Monitor, Role, RoleSettings};
 use monitoring::companion::{Access, GatewaySettings, Kind, MonitorSettings, Settings};
+use monitoring::format::{duration, mebibytes};
 use monitoring::monitor::{self, ScrapeTarget};
+use monitoring::receivers::{Mail, Receivers};
 use serde::Serialize;
 
 use crate::digest;
 use crate::error::{Error, Result};
 
 /// Returns the text of the file that says whose folder this is.
-pub(crate) fn mark(inventory: &Inventory, host: &Host) -> String {
-    format!("{} {}\n", host.kind(), inventory.cluster.name)
+pub fn mark(inventory: &Inventory, host: &Host) -> String {
+    format!("{} {}\n", host.role(), inventory.cluster.name)
 }
 
 /// Returns the settings and `access.toml` in one text, like the `node.toml` of a node.
 pub(crate) fn settings_toml(inventory: &Inventory, host: &Host) -> Result<String> {
-    let companion = match host.companion.as_ref().expect("the host is a companion") {
-        &Companion::Gateway { hold, memory_bytes } => {
+    let companion = match &host.role_settings {
+        RoleSettings::Node => panic!("{} is a node, and needs a node.toml", host.name),
+        &RoleSettings::Gateway { hold, memory_bytes } => {
             let listen = SocketAddr::new(host.listen, host.client_port);
             Kind::Gateway(GatewaySettings { listen, hold, memory_bytes })
         }
-        Companion::Monitor(monitor) => Kind::Monitor(monitor_settings(inventory, host, monitor)),
+        RoleSettings::Monitor(monitor) => Kind::Monitor(monitor_settings(inventory, host, monitor)),
     };
     let settings = Settings {
         cluster: inventory.cluster.name.clone(),
@@ -80,6 +83,63 @@ pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
 pub fn scrape_target(host: &Host, address: String) -> ScrapeTarget {
     let zone = host.labels.get("zone").cloned().unwrap_or_default();
     ScrapeTarget { node: host.name.clone(), host: host.address.clone(), zone, address }
+}
+
+/// Returns the addresses of the nodes in the `access.toml` of a service.
+pub(crate) fn nodes_in(access_toml: &str) -> Vec<String> {
+    let Access { seeds, nodes, .. } = toml::from_str(access_toml).unwrap_or_default();
+    seeds.into_iter().chain(nodes.into_iter().map(|target| target.address)).collect()
+}
+
+/// Returns what an operator has chosen in a text of [`settings_toml`], for plans and the history. Leaves out
+/// the members and their CA, which follow the cluster. Returns `None` for the settings of a node.
+pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
+    let (settings, access) = config::split_node_toml(text);
+    let settings: Settings = toml::from_str(settings).ok()?;
+    let mut values = vec![
+        ("name", settings.name),
+        ("data_dir", settings.data_dir.display().to_string()),
+        ("listen.http", settings.http.to_string()),
+    ];
+    match settings.companion {
+        Kind::Gateway(own) => values.extend([
+            ("role", Role::Gateway.to_string()),
+            ("listen.client", own.listen.to_string()),
+            ("hold", duration(own.hold.as_millis() as u64)),
+            ("memory", mebibytes(own.memory_bytes)),
+        ]),
+        Kind::Monitor(own) => values.extend([
+            ("role", Role::Monitor.to_string()),
+            ("listen.prometheus", own.programs.prometheus.to_string()),
+            ("listen.grafana", own.programs.grafana.to_string()),
+            ("listen.alertmanager", own.alertmanager.to_string()),
+            ("scrape_interval", duration(own.programs.scrape_interval.as_millis() as u64)),
+            (
+                "alertmanager_config",
+                own.alertmanager_config.unwrap_or_default().display().to_string(),
+            ),
+        ]),
+    }
+    let access: Access = toml::from_str(access).unwrap_or_default();
+    let Receivers { webhook, slack, mail, heartbeat } = access.receivers;
+    for (name, url) in
+        [("alerts.webhook", webhook), ("alerts.slack", slack), ("alerts.heartbeat", heartbeat)]
+    {
+        values.extend(url.map(|url| (name, url.to_string())));
+    }
+    values.extend(
+        mail.map(|Mail { to, server, .. }| ("alerts.mail", format!("{to} through {server}"))),
+    );
+    values.push((
+        "alertmanagers",
+        Vec::from_iter(access.alertmanagers.iter().map(|it| it.url(""))).join(", "),
+    ));
+    values.push((
+        "gateways",
+        Vec::from_iter(access.gateways.into_iter().map(|it| it.node)).join(", "),
+    ));
+    values.retain(|(_, value)| !value.is_empty());
+    Some(values)
 }
 
 /// The file may have the key of the CA too.

@@ -1,0 +1,136 @@
+//! The result of an operation, and its report.
+
+use std::collections::BTreeMap;
+
+use deploy::plan::{Group, Plan, Request, RiskKind};
+use hosts::Host;
+use monitoring::format::some_names;
+use serde_json::{Value, json};
+
+use super::Planned;
+use crate::common::{self, Context, merge};
+use crate::error::{Error, Result};
+
+pub struct Applied<'a> {
+    /// The executed plan for the nodes. If nothing was changed, this is the plan that was shown.
+    pub plan: Plan,
+    /// The entry in the audit logs of the nodes. `None` if no node was changed.
+    pub audit_id: Option<String>,
+    selected_nodes: Vec<&'a Host>,
+    /// One error for each selected node that could not be reached or read.
+    skipped_nodes: Vec<Error>,
+    /// The plans of the services that differed, by name.
+    service_plans: BTreeMap<String, Plan>,
+    has_changed_services: bool,
+    /// One error for each service that is not done.
+    pub(super) failed_services: Vec<Error>,
+    /// The services whose start or restart is still to do, by the risk that the user has not allowed.
+    pub(super) postponed: BTreeMap<RiskKind, Vec<String>>,
+}
+
+impl<'a> Applied<'a> {
+    pub(super) fn new(request: &Request<'a>) -> Applied<'a> {
+        Applied {
+            plan: Plan::empty(request.desired.inventory),
+            audit_id: None,
+            selected_nodes: request.selected_nodes(),
+            skipped_nodes: Vec::new(),
+            service_plans: BTreeMap::new(),
+            has_changed_services: false,
+            failed_services: Vec::new(),
+            postponed: BTreeMap::new(),
+        }
+    }
+
+    /// Notes a plan that was shown, or with `audit_id` one that was executed.
+    pub(super) fn note(&mut self, planned: &Planned<'_>, audit_id: Option<String>) {
+        match planned.group {
+            Group::Nodes => {
+                self.plan = planned.plan.clone();
+                self.skipped_nodes =
+                    common::of_selected(&self.selected_nodes, planned.unasked.clone());
+                self.audit_id = audit_id;
+            }
+            Group::Service(_) if audit_id.is_some() => self.has_changed_services = true,
+            Group::Service(_) if planned.plan.is_empty() => {}
+            Group::Service(host) => {
+                _ = self.service_plans.insert(host.name.clone(), planned.plan.clone())
+            }
+        }
+    }
+
+    /// Applies the stage's rule for failures: only a failure of the nodes ends the operation.
+    pub(super) fn fail(&mut self, group: Group<'_>, error: Error) -> Result<()> {
+        let Group::Service(host) = group else { return Err(error) };
+        self.failed_services.push(error.on(&*host.name));
+        Ok(())
+    }
+
+    pub fn differs(&self) -> bool {
+        self.plan.differs() || !self.service_plans.is_empty()
+    }
+
+    /// For operations that succeed without some hosts. Turns the failures of services into warnings.
+    pub fn tolerate_failures(&mut self, context: &Context) {
+        self.skipped_nodes.clear();
+        if !self.failed_services.is_empty() {
+            context.ui.warn_all(std::mem::take(&mut self.failed_services));
+            context.ui.hint(
+                "when these hosts work, `paxosctl up --no-restart` sends them the new members",
+            );
+        }
+    }
+
+    /// Prints the result of the command. `own` has further fields for the JSON output. Returns true if
+    /// the caller should print what to do next.
+    pub fn report(&self, context: &Context, command: &str, own: Value) -> bool {
+        if self.audit_id.is_none() && !self.plan.is_empty() && !context.json() {
+            context.ui.say("dry run: nothing was changed");
+        }
+        let postponed = Vec::from_iter(self.postponed.values().flatten());
+        let done = match postponed.len() {
+            0 => command.to_owned(),
+            count => format!("{command}, except on {}", some_names(&postponed, count)),
+        };
+        let goes_on =
+            context.report(&done, self.audit_id.as_deref(), merge(self.json(context), own));
+        for (kind, names) in &self.postponed {
+            let (paxosctl, names) = (&context.ui.paxosctl, names.join(","));
+            context.ui.say(format!("still to do: {paxosctl} {command} -n {names} --allow {kind}"));
+        }
+        goes_on
+    }
+
+    fn json(&self, context: &Context) -> Value {
+        let mut json = json!({ "dry_run": context.global.dry_run });
+        if !self.selected_nodes.is_empty() {
+            json["summary"] = json!(self.plan.summary());
+            json["changes"] = json!(self.plan.named_changes());
+            json["steps"] = json!(self.plan.schedule());
+            json["plan"] = json!(self.plan);
+        }
+        if !self.service_plans.is_empty() {
+            let describe = |(name, plan): (&String, &Plan)| json!({ "name": name, "steps": plan.schedule(), "risks": plan.risks });
+            json["companions"] = self.service_plans.iter().map(describe).collect();
+        }
+        if self.has_changed_services {
+            json["changed"] = true.into();
+        }
+        if !self.postponed.is_empty() {
+            json["postponed"] = self.postponed.values().flatten().cloned().collect();
+        }
+        merge(json, common::skipped_json(&self.errors()))
+    }
+
+    fn errors(&self) -> Vec<Error> {
+        [&self.skipped_nodes[..], &self.failed_services].concat()
+    }
+
+    /// Returns an error unless all selected hosts are done.
+    pub fn into_result(self) -> Result<()> {
+        if self.selected_nodes.is_empty() && !self.has_changed_services {
+            return Error::merge(self.errors());
+        }
+        common::except_on(self.errors())
+    }
+}

@@ -1,0 +1,124 @@
+//! Shows plans, and asks the user about them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use deploy::plan::{Group, Operation, Plan, Risk};
+use hosts::Role;
+use monitoring::format::{counted, some_names};
+
+use super::Planned;
+use crate::common::Context;
+use crate::error::Result;
+use crate::ui::{Style, Ui};
+
+/// Shows equal plans of services once. `failed_count` is the number of services without a plan.
+pub(super) fn show(context: &Context, all: &[Planned<'_>], failed_count: usize) {
+    let print = |text: String| {
+        if !context.json() {
+            context.ui.data_wrapped(text);
+        }
+    };
+    let mut names_of: BTreeMap<Vec<String>, Vec<&str>> = BTreeMap::new();
+    for Planned { group, plan, .. } in all {
+        match group {
+            Group::Nodes => return print(text(context, plan)),
+            Group::Service(_) if plan.is_empty() => {}
+            Group::Service(host) => {
+                names_of.entry(plan.lines_without_name()).or_default().push(&host.name)
+            }
+        }
+    }
+    context.ui.warn_all(all.iter().flat_map(|it| &it.plan.notes));
+    for (lines, names) in &names_of {
+        print(format!("\nPlan for {}:\n{}", names.join(", "), styled(context, lines)));
+    }
+    if names_of.is_empty() && !all.is_empty() {
+        let failed = match failed_count {
+            0 => String::new(),
+            count => format!(" {} could not be planned.", counted(count, "other host")),
+        };
+        print(format!("No changes for {}.{failed}", names(all)));
+    }
+}
+
+fn names(all: &[Planned<'_>]) -> String {
+    some_names(all.iter().flat_map(|it| &it.plan.hosts).map(|host| &host.name), all.len())
+}
+
+fn text(context: &Context, plan: &Plan) -> String {
+    let plan = Plan { notes: context.ui.merged(&plan.notes), ..plan.clone() };
+    let text = styled(context, &plan.lines());
+    let gap = if text.is_empty() { "" } else { "\n" };
+    text + gap + &plan.summary()
+}
+
+/// Gives each line of a plan the colour of its sign.
+fn styled(context: &Context, lines: &[String]) -> String {
+    let mut text = String::new();
+    for line in lines {
+        let style = match line.trim_start().chars().next() {
+            Some('+') => Style::Good,
+            Some('-') => Style::Bad,
+            Some('~' | '!') => Style::Warn,
+            _ => Style::Plain,
+        };
+        text += &context.ui.on_stdout(line, style);
+        text.push('\n');
+    }
+    text
+}
+
+/// Asks the user about the risks of a plan that `--allow` does not name. `--yes` is not sufficient.
+pub fn confirm_risks(context: &Context, risks: &BTreeSet<Risk>) -> Result<()> {
+    let open = || risks.iter().filter(|risk| !context.global.allow.contains(&risk.kind));
+    let mut kinds = Vec::from_iter(open().map(|risk| risk.kind.to_string()));
+    kinds.dedup();
+    if kinds.is_empty() {
+        return Ok(());
+    }
+    for remedy in BTreeSet::from_iter(open().map(|risk| &risk.remedy)) {
+        context.ui.hint(remedy);
+    }
+    let effects = Vec::from_iter(open().map(|risk| risk.effect.as_str())).join(". It ");
+    let question = format!("This plan {effects}. Do you want that?");
+    context.ui.confirm_phrase(&question, "allow", &format!("--allow {}", kinds.join(",")))
+}
+
+/// Asks the user before nodes are restarted. With one or two voters, the cluster does not serve
+/// requests during a restart, so scripts need `--yes`.
+pub fn confirm_restarts(ui: &Ui, plan: &Plan) -> Result<()> {
+    let ask = if plan.voters <= 2 { Ui::confirm } else { Ui::confirm_on_terminal };
+    restart_question(plan).map_or(Ok(()), |question| ask(ui, &question))
+}
+
+/// Returns the question before the restarts of a plan, or `None` if it restarts no node.
+pub fn restart_question(plan: &Plan) -> Option<String> {
+    let verb = if plan.hosts.iter().any(|host| host.reboots()) { "Reboot" } else { "Restart" };
+    let restarts = plan.hosts.iter().filter(|host| host.restarts() || host.reboots());
+    let names: Vec<&str> = restarts.map(|host| host.name.as_str()).collect();
+    Some(match names.as_slice() {
+        [] => return None,
+        _ if plan.voters <= 2 => {
+            "The cluster does not serve requests while a node restarts. Continue?".to_owned()
+        }
+        [name] => format!("{verb} {name}?"),
+        names => format!("{verb} {}, one after the other?", names.join(", ")),
+    })
+}
+
+/// Asks before an operation whose purpose is to stop services.
+pub(super) fn confirm_services(
+    ui: &Ui,
+    operation: Operation<'_>,
+    all: &[Planned<'_>],
+) -> Result<()> {
+    let verb = match operation {
+        Operation::Restart | Operation::RollBack => "Restart",
+        Operation::Stop { .. } => "Stop",
+        Operation::Destroy => "Remove",
+        _ => return Ok(()),
+    };
+    let has_gateway = all.iter().any(|it| it.plan.role == Role::Gateway);
+    let effect = if has_gateway { "The clients of a gateway lose their connections. " } else { "" };
+    ui.confirm(&format!("{effect}{verb} {}?", names(all)))
+}

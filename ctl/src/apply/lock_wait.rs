@@ -1,0 +1,69 @@
+//! Waiting for the operator lock.
+
+use std::time::Duration;
+
+use deploy::execute::under_lock;
+use deploy::fleet::Fleet;
+use deploy::lock::{self, Holder};
+use deploy::progress::Progress;
+use hosts::Inventory;
+
+use crate::common::Context;
+use crate::error::{Kind, Result};
+
+const RETRY_LOCK_AFTER: Duration = Duration::from_secs(2);
+
+/// The option `--lock-wait`, for commands that can wait for the operator lock.
+#[derive(Debug, clap::Args)]
+pub struct LockWait {
+    /// Maximum time to wait if another operator holds the lock, such as `5m` [default: do not
+    /// wait]. The command makes its plan after the wait.
+    #[arg(long, value_name = "TIME", value_parser = crate::cli::duration)]
+    lock_wait: Option<Duration>,
+}
+
+impl LockWait {
+    pub(super) fn may_wait(&self, context: &Context) -> bool {
+        self.lock_wait.is_some_and(|limit| context.began.elapsed() < limit)
+            && !context.interrupt.is_requested()
+    }
+
+    /// Waits while another command holds the operator lock, at most for the time of `--lock-wait`.
+    /// Returns true if it had to wait.
+    pub(super) async fn until_free(&self, context: &Context, fleet: &Fleet) -> bool {
+        let mut has_waited = false;
+        while self.may_wait(context)
+            && let Some(Holder { who, what, .. }) = lock::live(fleet).await
+        {
+            if !std::mem::replace(&mut has_waited, true) {
+                context.ui.say(format!("waiting for the operator lock: {who} runs {what:?}"));
+            }
+            tokio::time::sleep(RETRY_LOCK_AFTER).await;
+        }
+        has_waited
+    }
+
+    /// Runs `work` under the operator lock. Returns the id of the audit log entry, and the result
+    /// of `work`.
+    pub async fn hold<T>(
+        &self,
+        context: &Context,
+        inventory: &Inventory,
+        fleet: &Fleet,
+        command: &str,
+        progress: &Progress,
+        work: impl AsyncFn(&Fleet) -> Result<T>,
+    ) -> Result<(String, T)> {
+        loop {
+            self.until_free(context, fleet).await;
+            lock::await_last_requests(fleet, progress).await;
+            let outcome = under_lock(inventory, fleet, command, progress, &work).await;
+            context.ui.finish_progress();
+            match outcome {
+                // Another command has taken the lock first. Wait for the lock again.
+                Err(error) if error.kind == Kind::Lock && self.may_wait(context) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! From what an operator asks to plans. An [`Operation`] runs in [`Stage`]s, and a stage has [`Group`]s of
+//! hosts. [`Request::draft`] finds the steps of a group, and [`Request::review`] its refusals and risks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hosts::Host;
+use paxos_host::protocol::Machine;
+
+use super::cluster_settings::{self, ClusterSettings};
+use super::{DesiredState, Goal, Plan, Quorum, lost_cluster, member, service};
+use crate::backup::BackupFile;
+use crate::error::{Error, Kind, Result};
+use crate::facts::AllFacts;
+use crate::guard;
+
+#[derive(Clone, Copy, Debug)]
+pub enum Operation<'a> {
+    /// `saved_pins` has the digests in the file of `--plan`.
+    Up {
+        saved_pins: Option<&'a BTreeMap<String, String>>,
+    },
+    /// `up --no-restart`.
+    Reload,
+    /// `up --finish`.
+    Finish,
+    Start,
+    Restart,
+    Reboot {
+        own_machine: &'a Machine,
+    },
+    RollBack,
+    Stop {
+        quorum: Quorum,
+    },
+    Destroy,
+    Member(MemberChange<'a>),
+    /// `restore` and `recover`.
+    Restore {
+        file: &'a BackupFile,
+        set_aside: bool,
+        is_drill: bool,
+    },
+    Skip {
+        unchecked: &'a [String],
+    },
+}
+
+/// The texts are the names of nodes.
+#[derive(Clone, Copy, Debug)]
+pub enum MemberChange<'a> {
+    Add(&'a str),
+    Promote(&'a str),
+    Rebuild(&'a str),
+    Remove(&'a str),
+    Replace { old: &'a str, new: &'a str },
+    Settings(ClusterSettings),
+}
+
+/// The stages in their order. So the cluster never waits for a gateway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// A failure ends the operation.
+    Nodes,
+    /// A failure concerns only its host. But a failed restart also cancels the further restarts.
+    Services,
+}
+
+/// The hosts that share one plan and one operator lock.
+#[derive(Clone, Copy, Debug)]
+pub enum Group<'a> {
+    Nodes,
+    /// One gateway, or the monitor.
+    Service(&'a Host),
+}
+
+/// An operation, with all that its plans depend on besides the facts of the hosts.
+#[derive(Clone)]
+pub struct Request<'a> {
+    pub operation: Operation<'a>,
+    pub desired: DesiredState<'a>,
+    /// Hosts of any role.
+    pub selected: Vec<&'a Host>,
+    /// True after `-n` or `-l`.
+    pub has_selection: bool,
+    /// The names behind `-n`.
+    pub named: &'a [String],
+    /// The [`crate::audit::operator`].
+    pub operator: String,
+    /// True if the operator's machine knows that this cluster was created.
+    pub is_recorded: bool,
+    pub is_dry_run: bool,
+}
+
+impl Operation<'_> {
+    /// Returns true if the services get the addresses of the members, and their other reloaded settings.
+    pub fn sends_members(self) -> bool {
+        matches!(self, Self::Up { .. } | Self::Reload | Self::Member(_) | Self::Restore { .. })
+    }
+}
+
+impl<'a> Request<'a> {
+    pub fn selected_nodes(&self) -> Vec<&'a Host> {
+        self.selected.iter().copied().filter(|host| host.is_node()).collect()
+    }
+
+    pub fn groups(&self, stage: Stage) -> Vec<Group<'a>> {
+        match stage {
+            Stage::Nodes if !self.selected_nodes().is_empty() => vec![Group::Nodes],
+            Stage::Services if self.reaches_services() => self
+                .selected
+                .iter()
+                .copied()
+                .filter(|host| !host.is_node())
+                .map(Group::Service)
+                .collect(),
+            Stage::Nodes | Stage::Services => Vec::new(),
+        }
+    }
+
+    fn reaches_services(&self) -> bool {
+        use Operation::*;
+        match self.operation {
+            Up { .. } | Reload | Start | Restart | Stop { .. } | Destroy => true,
+            // A gateway works with nodes of any release.
+            RollBack => self.has_selection,
+            // The inventory of a drill may still list the gateways of the real cluster.
+            Restore { is_drill: true, .. } => false,
+            // After a dry run, there are no new members to send.
+            Member(_) | Restore { .. } => !self.is_dry_run,
+            // The machines of gateways belong to other programs.
+            Reboot { .. } => false,
+            Finish | Skip { .. } => false,
+        }
+    }
+
+    /// Returns the steps for a group. `facts` has its hosts. It lacks the nodes that could not be read.
+    pub fn draft(&self, group: Group<'_>, facts: &AllFacts) -> Result<Plan> {
+        if let Group::Service(host) = group {
+            return service::plan(self, host, facts);
+        }
+        let (desired, inventory) = (&self.desired, self.desired.inventory);
+        let nodes = &self.selected_nodes();
+        match self.operation {
+            Operation::Up { .. } | Operation::Reload => {
+                let mut plan = super::up(desired, facts)?;
+                plan.limit_to(nodes, facts)?;
+                if let Operation::Reload = self.operation {
+                    plan.limit_to_reloads(facts)?;
+                }
+                Ok(plan)
+            }
+            Operation::Finish => super::finish(desired, facts),
+            Operation::Start => super::start(inventory, nodes, facts),
+            Operation::Restart => super::restart(inventory, nodes, facts),
+            Operation::Reboot { own_machine } => {
+                super::reboot(inventory, nodes, facts, own_machine)
+            }
+            Operation::RollBack => super::roll_back(inventory, nodes, facts),
+            Operation::Stop { quorum } => {
+                let plan = super::stop(inventory, nodes, facts, quorum, false)?;
+                Ok(Plan { goal: self.goal_of_stop(), ..plan })
+            }
+            Operation::Destroy => super::stop(inventory, nodes, facts, Quorum::MayBeLost, true),
+            Operation::Member(change) => match change {
+                MemberChange::Add(name) => member::add(desired, facts, name),
+                MemberChange::Promote(name) => member::promote(desired, facts, name),
+                MemberChange::Rebuild(name) => member::rebuild(desired, facts, name),
+                MemberChange::Remove(name) => member::remove(desired, facts, name),
+                MemberChange::Replace { old, new } => member::replace(desired, facts, old, new),
+                MemberChange::Settings(new) => cluster_settings::change(desired, facts, new),
+            },
+            Operation::Restore { file, set_aside, .. } => {
+                super::restore(desired, facts, file, set_aside)
+            }
+            Operation::Skip { unchecked } => super::skip(inventory, facts, unchecked),
+        }
+    }
+
+    /// Refuses a draft that must not run. Otherwise adds its risks, which are the questions for the operator.
+    pub fn review(&self, group: Group<'_>, mut plan: Plan, facts: &AllFacts) -> Result<Plan> {
+        let inventory = self.desired.inventory;
+        if let Group::Nodes = group {
+            self.guard_cluster(&plan, facts)?;
+            plan.foresee_quorum(inventory, facts);
+        }
+        plan.refuse_troubles(inventory, facts)?;
+        // A rollback undoes a change on purpose.
+        if !matches!(self.operation, Operation::RollBack) {
+            plan.find_undone(&self.operator, facts);
+        }
+        plan.find_risks(inventory, facts, self.named);
+        let further_risks = match group {
+            Group::Nodes => Vec::from_iter(lost_cluster::risk(&plan, facts, self.is_recorded)),
+            Group::Service(host) => service::risks(self, host, &facts[&host.id], &plan.hosts[0]),
+        };
+        plan.risks.extend(further_risks);
+        Ok(plan)
+    }
+
+    pub(super) fn goal_of_stop(&self) -> Goal {
+        if self.has_selection { Goal::Held } else { Goal::Stopped }
+    }
+
+    /// Refuses a plan for the nodes that would harm the log or the quorum.
+    fn guard_cluster(&self, plan: &Plan, facts: &AllFacts) -> Result<()> {
+        match self.operation {
+            Operation::Up { saved_pins } => {
+                plan.refuse_unfit_releases(facts)?;
+                if let Some(pins) = saved_pins {
+                    refuse_outdated(plan, pins)?;
+                }
+            }
+            Operation::Stop { quorum: Quorum::Keep } => self.refuse_loss_of_quorum(plan, facts)?,
+            _ => {}
+        }
+        plan.refuse_half_skipped(facts)
+    }
+
+    fn refuse_loss_of_quorum(&self, plan: &Plan, facts: &AllFacts) -> Result<()> {
+        let inventory = self.desired.inventory;
+        let stopped = BTreeSet::from_iter(plan.stopped_hosts(inventory).iter().map(|host| host.id));
+        guard::may_stop(&guard::voters_in_facts(inventory, facts), &stopped).map_err(|refusal| {
+            Error::new(Kind::Guard, "cannot stop the selected nodes").because(refusal).hint(
+                "wait until the other nodes have caught up (`paxosctl status` shows this), or stop \
+                 fewer nodes. `--accept-quorum-loss` stops the nodes anyway",
+            )
+        })
+    }
+}
+
+fn refuse_outdated(plan: &Plan, saved_pins: &BTreeMap<String, String>) -> Result<()> {
+    let changes = plan.changes_since(saved_pins).join(", ");
+    if changes.is_empty() {
+        return Ok(());
+    }
+    Err(Error::new(Kind::Guard, "cannot execute the saved plan")
+        .because(format!("these items have changed since the plan was made: {changes}"))
+        .hint("nothing was done; `paxosctl up --dry-run --out FILE` makes a new plan"))
+}

@@ -1,0 +1,215 @@
+//! Plans each operation for one gateway or monitor, with the steps of a node.
+
+use hosts::{Host, Inventory};
+
+use super::installed::{is_installed, is_under_way, restart_steps, rollback_steps, way_back};
+use super::{
+    Goal, HostPlan, Operation, Plan, Quorum, Request, Risk, RiskKind, Step, needs_stop, operators,
+    up,
+};
+use crate::error::{Error, Kind, Result};
+use crate::facts::{AllFacts, Data, Facts};
+use crate::{alerts, diagnosis, digest, layout, role};
+
+/// The `hosts` of the request's inventory must be only the members. `all` has the facts of `host`.
+pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result<Plan> {
+    let (inventory, facts) = (request.desired.inventory, &all[&host.id]);
+    let is_claimed = check_deploy_dir(inventory, host, facts)?;
+    let mut own = HostPlan::untouched(host, facts, false);
+    let goal = match request.operation {
+        Operation::Up { .. } => {
+            if let Some(trouble) = facts.troubles.first() {
+                return Err(diagnosis::of(host, trouble).refusal());
+            }
+            check_data_dir(host, facts)?;
+            own = up::host_plan(&request.desired, host, facts, "", false)?;
+            own.steps.extend((!is_claimed).then_some(Step::Claim));
+            own.steps.extend(secrets_step(inventory, host, facts)?);
+            operators::record_update(&mut own, all);
+            Goal::Inventory
+        }
+        Operation::Reload | Operation::Member(_) => {
+            send_access(&mut own, inventory, host, all)?;
+            Goal::Reloaded
+        }
+        Operation::Restore { .. } => {
+            send_access(&mut own, inventory, host, all)?;
+            // A restore also undoes the `stop --all` before it.
+            if facts.has_settings() && !facts.service.is_held {
+                own.steps.extend(start_step(host, facts)?);
+            }
+            Goal::Reloaded
+        }
+        Operation::Start => {
+            own.steps.extend(start_step(host, facts)?);
+            Goal::Started
+        }
+        Operation::Restart => {
+            own.steps = restart_steps(host, facts)?;
+            Goal::Restarted
+        }
+        Operation::RollBack => {
+            roll_back(&mut own, all)?;
+            Goal::Restarted
+        }
+        Operation::Stop { .. } => {
+            own.steps.extend(needs_stop(facts).then_some(Step::Stop));
+            request.goal_of_stop()
+        }
+        Operation::Destroy => {
+            if is_claimed {
+                check_data_dir(host, facts)?;
+                let incarnation = facts.identity().map(|identity| identity.incarnation.clone());
+                own.steps.extend(needs_stop(facts).then_some(Step::Stop));
+                own.steps.push(Step::Wipe { incarnation, old_data: Vec::new() });
+            }
+            Goal::Stopped
+        }
+        Operation::Finish | Operation::Reboot { .. } | Operation::Skip { .. } => Goal::Inventory,
+    };
+    let problem = facts.service_status.as_ref().and_then(|status| status.problem.as_ref());
+    let note = |problem| format!("{} does not work: {problem}", host.name);
+    Ok(Plan {
+        role: host.role(),
+        goal,
+        notes: Vec::from_iter(problem.filter(|_| own.steps.is_empty()).map(note)),
+        hosts: vec![own],
+        quorum: Quorum::MayBeLost,
+        ..Plan::empty(inventory)
+    })
+}
+
+/// Sends the settings that an installed service reloads: the members, their CA, and the receivers of alerts.
+fn send_access(
+    own: &mut HostPlan,
+    inventory: &Inventory,
+    host: &Host,
+    all: &AllFacts,
+) -> Result<()> {
+    let facts = &all[&host.id];
+    if !facts.has_settings() {
+        return Ok(());
+    }
+    let wanted = role::settings::settings_toml(inventory, host)?;
+    let (_, access) = config::split_node_toml(&wanted);
+    own.steps.extend(secrets_step(inventory, host, facts)?);
+    if facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes())) {
+        own.steps.push(Step::WriteAccess { reloads: facts.service_status.is_some() });
+    }
+    own.node_toml = facts.settings.clone() + access;
+    operators::record_update(own, all);
+    Ok(())
+}
+
+fn start_step(host: &Host, facts: &Facts) -> Result<Option<Step>> {
+    if facts.process.is_some() {
+        return Ok(None);
+    }
+    is_installed(host, facts)?;
+    Ok(Some(Step::Start))
+}
+
+fn roll_back(own: &mut HostPlan, all: &AllFacts) -> Result<()> {
+    let facts = &all[&own.id];
+    if is_under_way(facts) {
+        own.steps.push(Step::Confirm);
+        return Ok(());
+    }
+    let former = way_back(facts).ok_or_else(|| {
+        Error::new(Kind::Guard, "cannot return to the former release")
+            .because("this host has no former release or settings to return to")
+    })?;
+    own.deployment = Some(former.deployment.clone());
+    own.steps = rollback_steps(facts, former);
+    operators::record_rollback(own, all);
+    Ok(())
+}
+
+fn secrets_step(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<Option<Step>> {
+    let differs =
+        host.monitor().is_some() && alerts::secrets_differ(&inventory.monitoring.alerts, facts)?;
+    Ok(differs.then_some(Step::WriteAlertSecrets))
+}
+
+/// Returns true if the folder belongs to this companion, and false if it is unused.
+fn check_deploy_dir(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<bool> {
+    let own = digest::of_bytes(role::settings::mark(inventory, host).as_bytes());
+    match facts.files.get(layout::COMPANION) {
+        Some(mark) if *mark == own => Ok(true),
+        None if facts.files.is_empty() && facts.process.is_none() => Ok(false),
+        _ => Err(Error::new(Kind::Guard, format!("cannot use {}", host.deploy_dir.display()))
+            .because(format!("this folder belongs to no {} of this cluster", host.role()))
+            .hint("choose another deploy_dir in the inventory")),
+    }
+}
+
+/// `destroy` empties the folder, so it must have no files of another program.
+fn check_data_dir(host: &Host, facts: &Facts) -> Result<()> {
+    let cause = match &facts.data {
+        Data::Blank => return Ok(()),
+        Data::Identity(identity) if identity.id == host.id => return Ok(()),
+        Data::NotNow { why } | Data::Broken { said: why } => why,
+        Data::Identity(_) | Data::Unread { .. } => "this folder has the files of another program",
+    };
+    Err(Error::new(Kind::Guard, format!("cannot use {}", host.data_dir.display()))
+        .because(cause)
+        .hint("choose an empty folder as data_dir in the inventory"))
+}
+
+/// Returns the risks that [`Plan::find_risks`] cannot know, because no node has them in this form.
+pub(super) fn risks(
+    request: &Request<'_>,
+    host: &Host,
+    facts: &Facts,
+    own: &HostPlan,
+) -> Vec<Risk> {
+    let mut risks = Vec::new();
+    // With all other operations, the operator asks for this very stop.
+    let is_side_effect = match request.operation {
+        Operation::Up { .. } => true,
+        Operation::Restart => !request.has_selection,
+        _ => false,
+    };
+    let stops = own.restarts() || own.steps.contains(&Step::Stop);
+    if is_side_effect && stops && role::restart_disconnects(host.role(), facts) {
+        risks.push(RiskKind::Disconnect.risk(
+            "restarts gateways that have clients, and so ends their connections",
+            "stop the programs of a machine first, and select its gateway with `-n`",
+        ));
+    }
+    if !own.steps.is_empty() && works_for_other_nodes(request, facts) {
+        risks.push(RiskKind::OtherCluster.risk(
+            "acts on gateways or a monitor that work for other nodes than those of the inventory",
+            "a second cluster on the same machines needs its own name and its own ports",
+        ));
+    }
+    risks
+}
+
+/// A copied inventory may still list the services of its original.
+fn works_for_other_nodes(request: &Request<'_>, facts: &Facts) -> bool {
+    let nodes = match (&facts.service_status, request.operation) {
+        (Some(status), _) => &status.nodes,
+        // These operations give a stopped service other nodes on purpose.
+        (None, Operation::Member(_) | Operation::Restore { .. }) => return false,
+        (None, _) => &facts.configured_nodes,
+    };
+    let is_named =
+        |it: &Host| nodes.contains(&it.client_endpoint()) || nodes.contains(&it.http_endpoint());
+    !nodes.is_empty() && !request.desired.inventory.hosts.iter().any(is_named)
+}
+
+impl Plan {
+    /// Leaves out the start or restart of a service. It still gets the file of its release, and the members.
+    pub fn postpone_start(&mut self) {
+        self.risks.retain(|risk| risk.kind.postponement().is_none());
+        for host in &mut self.hosts {
+            let writes_access = host.steps.iter().any(|it| matches!(it, Step::WriteAccess { .. }));
+            host.steps.retain(|step| match step {
+                Step::Upload { .. } | Step::WriteAlertSecrets | Step::WriteAccess { .. } => true,
+                Step::Record => writes_access,
+                _ => false,
+            });
+        }
+    }
+}

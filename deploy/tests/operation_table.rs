@@ -1,0 +1,265 @@
+//! Each operation × each role × each risk. A situation provokes one kind of risk on one host, and the table
+//! says which operations then ask.
+
+use config::reader::Word;
+use deploy::backup::BackupFile;
+use deploy::differences::Values;
+use deploy::facts::{AllFacts, Data, Facts, Former};
+use deploy::history::Author;
+use deploy::plan::{
+    DesiredState, Group, MemberChange, Operation, Plan, Quorum, Request, RiskKind, Stage,
+};
+use deploy::protocol::{Boot, Machine, Volatile};
+use deploy::{digest, layout, render, role};
+use hosts::{Host, Role};
+use monitoring::companion::Status;
+use monitoring::crash::{Cause, Crash, CrashReport, Position};
+use monitoring::receivers::Setting;
+
+use crate::member_plan::serving;
+use crate::operators::use_release;
+use crate::world::{UUID, World, configure, deployment, identity, process};
+
+const UP: Operation<'_> = Operation::Up { saved_pins: None };
+
+/// A running system. `world` has the facts of the group of `host`.
+struct Case {
+    world: World,
+    host: Host,
+}
+
+impl Case {
+    fn new(role: Role) -> Case {
+        let mut world = serving();
+        let services =
+            "[[gateway]]\naddress = '10.0.0.21'\n[monitoring.host]\naddress = '10.0.0.30'";
+        let text = format!("{}{services}", world.inventory.text);
+        world.inventory.services =
+            hosts::parse(&text, "demo.toml", "/tmp".as_ref()).unwrap().services;
+        let host = world.inventory.all_hosts().find(|host| host.role() == role).unwrap().clone();
+        let mut case = Case { world, host };
+        if role != Role::Node {
+            case.install_service();
+        }
+        for (id, facts) in case.world.facts.iter_mut().filter(|(_, it)| it.process.is_some()) {
+            facts.machine.boot_id = id.to_string();
+            facts.service.boot = Boot::Cron;
+            facts.service.offered = Boot::Cron;
+            facts.releases.push("0".repeat(12));
+            let deployment = deployment("0", &facts.settings);
+            facts.former = Some(Former { deployment, text: facts.settings.clone() });
+        }
+        case
+    }
+
+    fn install_service(&mut self) {
+        let Case { world, host } = self;
+        let setup = render::setup(&world.inventory, host);
+        let mut current = deployment("a", "");
+        current.setup = setup.name();
+        let mark = digest::of_bytes(role::settings::mark(&world.inventory, host).as_bytes());
+        let mut facts = Facts {
+            files: [(layout::COMPANION.to_owned(), mark)].into(),
+            data: Data::Identity(identity(host.id)),
+            process: Some(process(100, current.clone())),
+            current: Some(current),
+            status: None,
+            service_status: Some(Status::default()),
+            ..world.facts[&1].clone()
+        };
+        facts.service.setup = Some(setup);
+        world.facts = AllFacts::from([(host.id, facts)]);
+        self.install_settings(|_, _| ());
+    }
+
+    fn facts(&mut self) -> &mut Facts {
+        self.world.of(self.host.id)
+    }
+
+    /// Gives the host the settings of another inventory. Returns its values before and after.
+    fn install_settings(&mut self, edit: impl Fn(&mut hosts::Inventory, &mut Host)) -> [Values; 2] {
+        let (mut inventory, mut host) = (self.world.inventory.clone(), self.host.clone());
+        edit(&mut inventory, &mut host);
+        let before = self.facts().values.clone();
+        let text = role::settings_toml(&inventory, &host, self.facts(), UUID).unwrap();
+        configure(self.facts(), &text);
+        [before, self.facts().values.clone()]
+    }
+
+    fn record_change_of_bob(&mut self, [before, after]: [Values; 2], is_rollback: bool) {
+        let author = Author { who: "bob".into(), when: "noon".into() };
+        self.facts().history.record(author, &before.differences_to(&after), is_rollback);
+    }
+
+    fn provoke(&mut self, kind: RiskKind) {
+        match kind {
+            RiskKind::Disconnect => {
+                use_release(&mut self.world, "b");
+                if let Some(status) = &mut self.facts().service_status {
+                    status.client_count = 1;
+                }
+            }
+            RiskKind::EmptyCluster | RiskKind::VolatileStorage => {
+                for facts in self.world.facts.values_mut() {
+                    *facts = Facts { arch: facts.arch.clone(), ..Facts::default() };
+                    facts.has_orphaned_boot_entry = kind == RiskKind::EmptyCluster;
+                    facts.volatile_data_dir =
+                        (kind == RiskKind::VolatileStorage).then_some(Volatile::InMemory);
+                }
+            }
+            RiskKind::Lockout => _ = self.install_settings(|_, host| host.client_port = 7000),
+            RiskKind::LessSecurity => {
+                self.host.listen = [0, 0, 0, 0].into();
+                self.install_settings(|_, host| host.listen = [127, 0, 0, 1].into());
+            }
+            RiskKind::NoBackups => self.facts().backup_job.settings = Some("digest".to_owned()),
+            RiskKind::OtherCluster if self.host.is_node() => {
+                self.install_settings(|inventory, _| inventory.cluster.name = "other".to_owned());
+            }
+            // Our addresses are the beginnings of the other cluster's.
+            RiskKind::OtherCluster => {
+                self.install_settings(|inventory, _| {
+                    for node in &mut inventory.hosts {
+                        node.client_port = 63_790;
+                        node.http_port = 17_381;
+                    }
+                });
+                stop(self.facts());
+            }
+            RiskKind::UndoOthers => {
+                let change = self.install_settings(|inventory, host| {
+                    inventory.security.scrape_from.push("10.0.9.0/24".to_owned());
+                    inventory.monitoring.alerts.receivers.slack =
+                        Some(Setting::Variable("URL".into()));
+                    if let hosts::RoleSettings::Gateway { hold, .. } = &mut host.role_settings {
+                        *hold *= 2;
+                    }
+                });
+                self.record_change_of_bob(change, false);
+            }
+            RiskKind::UndoRollback => {
+                use_release(&mut self.world, "b");
+                let change =
+                    ["b", "a"].map(|it| Values::default().with_release(Some(&it.repeat(12))));
+                self.record_change_of_bob(change, true);
+            }
+            RiskKind::UndoStop => {
+                stop(self.facts());
+                self.facts().service.is_held = true;
+            }
+        }
+    }
+
+    /// Returns `None` if the operation leaves this role alone.
+    fn plan(&self, operation: Operation<'_>) -> Option<deploy::Result<Plan>> {
+        let World { inventory, releases, facts } = &self.world;
+        let mut facts = facts.clone();
+        if self.host.is_node() {
+            prepare_nodes(&mut facts, operation);
+        }
+        let request = Request {
+            operation,
+            desired: DesiredState { inventory, releases, fresh_uuid: UUID },
+            selected: inventory
+                .hosts
+                .iter()
+                .chain([&self.host].into_iter().filter(|it| !it.is_node()))
+                .collect(),
+            // Only a selection, such as `-l`, lets a rollback reach the services.
+            has_selection: matches!(operation, Operation::RollBack),
+            named: &[],
+            operator: "ann".to_owned(),
+            is_recorded: false,
+            is_dry_run: false,
+        };
+        let stage = if self.host.is_node() { Stage::Nodes } else { Stage::Services };
+        let group: Group<'_> = request.groups(stage).pop()?;
+        Some(request.draft(group, &facts).and_then(|draft| request.review(group, draft, &facts)))
+    }
+}
+
+fn stop(facts: &mut Facts) {
+    facts.process = None;
+    facts.status = None;
+    facts.service_status = None;
+}
+
+/// Some operations are only for a cluster that does not serve.
+fn prepare_nodes(all: &mut AllFacts, operation: Operation<'_>) {
+    let position = Position { slot: 101, node: 2, start: 1, batch: 7, index: 3 };
+    let crash = Crash { position, command: "LREM".into(), time_ms: 1, cause: Cause::OutOfMemory };
+    for facts in all.values_mut().filter(|facts| facts.has_settings()) {
+        match operation {
+            Operation::Restore { .. } => stop(facts),
+            Operation::Skip { .. } => {
+                facts.crashes =
+                    Some(CrashReport { crash: Some(crash.clone()), ..CrashReport::default() });
+            }
+            _ => {}
+        }
+    }
+}
+
+/// `ASKS`: the plan has this risk. `-`: it has not. `no`: the plan is refused. `.`: the role is left alone.
+#[test]
+fn each_operation_asks_about_each_risk_of_each_role() {
+    let file = &BackupFile { path: "demo.paxos".into(), bytes: 1, digest: "b".repeat(64) };
+    let own_machine = &Machine { boot_id: "own".to_owned(), ..Machine::default() };
+    let operations = [
+        ("up", UP),
+        ("reload", Operation::Reload),
+        ("finish", Operation::Finish),
+        ("start", Operation::Start),
+        ("restart", Operation::Restart),
+        ("reboot", Operation::Reboot { own_machine }),
+        ("rollback", Operation::RollBack),
+        ("stop", Operation::Stop { quorum: Quorum::MayBeLost }),
+        ("destroy", Operation::Destroy),
+        ("member", Operation::Member(MemberChange::Add("n4"))),
+        ("restore", Operation::Restore { file, set_aside: true, is_drill: false }),
+        ("skip", Operation::Skip { unchecked: &[] }),
+    ];
+    let line = |first: String, cells: [&str; 12]| {
+        format!("{first:25}{}", cells.map(|cell| format!("{cell:9}")).concat().trim_end())
+    };
+    let mut table = vec![line("risk and role".to_owned(), operations.map(|(name, _)| name))];
+    for &(word, kind) in RiskKind::WORDS {
+        for &(_, role) in Role::WORDS {
+            let mut case = Case::new(role);
+            for (name, operation) in operations {
+                let calm = case.plan(operation).map(|plan| plan.expect(name));
+                assert!(
+                    calm.is_none_or(|plan| plan.risks.is_empty()),
+                    "{name} of a {role} always asks"
+                );
+            }
+            case.provoke(kind);
+            let cells = operations.map(|(_, operation)| match case.plan(operation) {
+                Some(Ok(plan)) if plan.risks.iter().any(|risk| risk.kind == kind) => "ASKS",
+                Some(Ok(_)) => "-",
+                Some(Err(_)) => "no",
+                None => ".",
+            });
+            table.push(line(format!("{word} {role}"), cells));
+        }
+    }
+    insta::assert_snapshot!(table.join("\n"), @"");
+}
+
+#[test]
+fn older_inventory_shows_the_receiver_that_it_would_remove() {
+    let mut case = Case::new(Role::Monitor);
+    assert!(case.plan(UP).unwrap().unwrap().is_empty());
+    case.provoke(RiskKind::UndoOthers);
+    let lines = case.plan(UP).unwrap().unwrap().lines_without_name();
+    assert_eq!(lines[0], "~ alerts.slack: $URL -> not set");
+}
+
+#[test]
+fn postponed_gateway_only_gets_the_file_of_its_release() {
+    let mut case = Case::new(Role::Gateway);
+    case.provoke(RiskKind::Disconnect);
+    let mut plan = case.plan(UP).unwrap().unwrap();
+    plan.postpone_start();
+    assert_eq!(plan.lines_without_name(), ["+ copy release bbbbbbbbbbbb (1.0 MiB)"]);
+}
