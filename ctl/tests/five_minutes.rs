@@ -196,7 +196,7 @@ fn fingerprints(lab: &Lab) -> Vec<String> {
 
 /// Runs the first client commands of the operations guide: the line with `redis-cli`, then the lines of Python.
 fn as_in_guide(site: &Site, password: &str) {
-    let page = fs::read_to_string(checkout().join("deploy/OPERATIONS.md")).unwrap();
+    let page = fs::read_to_string(checkout().join("deploy/operations/start-a-cluster.md")).unwrap();
     let page = page.replace("PASSWORD", password);
     let page = page.replace("10.0.0.11", &site.address("n1"));
     let page = page.replace("10.0.0.12", &site.address("n2"));

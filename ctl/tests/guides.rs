@@ -11,6 +11,13 @@ use crate::node_program::paxosctl_binary;
 /// The folders whose Markdown files are guides.
 const FOLDERS: [&str; 5] = ["", "deploy", "monitoring", "node", "node/paxos"];
 
+/// The guides that consist of pages: the index, and the folder of its pages.
+const INDEXES: [(&str, &str); 3] = [
+    ("deploy/OPERATIONS.md", "deploy/operations"),
+    ("node/CLIENTS.md", "node/clients"),
+    ("node/DESIGN.md", "node/design"),
+];
+
 /// Targets of `make` that no test runs, because they compile or take long. The tests
 /// only check that `make` knows them.
 const NOT_RUN: &[&str] = &[
@@ -44,15 +51,18 @@ impl Guide {
         Guide { path, text }
     }
 
-    fn all() -> Vec<Guide> {
-        let entries = FOLDERS.iter().flat_map(|folder| {
-            std::fs::read_dir(checkout().join(folder)).expect("read a folder of guides")
-        });
+    fn in_folder(folder: &str) -> Vec<Guide> {
+        let entries = std::fs::read_dir(checkout().join(folder)).expect("read a folder of guides");
         let paths = entries.map(|entry| entry.expect("read a folder of guides").path());
         let guides: Vec<Guide> =
             paths.filter(|path| path.extension() == Some("md".as_ref())).map(Guide::read).collect();
-        assert!(guides.len() >= 7, "only {} guides were found", guides.len());
+        assert!(!guides.is_empty(), "the folder `{folder}` has no guides");
         guides
+    }
+
+    fn all() -> Vec<Guide> {
+        let folders = FOLDERS.into_iter().chain(INDEXES.map(|(_, pages)| pages));
+        folders.flat_map(Guide::in_folder).collect()
     }
 
     fn blocks(&self) -> impl Iterator<Item = &str> {
@@ -68,6 +78,20 @@ impl Guide {
     fn scripts(&self) -> impl Iterator<Item = Vec<String>> {
         let blocks = self.blocks().filter_map(|block| block.strip_prefix("sh\n"));
         blocks.map(|block| block.lines().flat_map(parts).collect())
+    }
+
+    /// Returns the file and the anchor of each link within the repository. An anchor may be empty.
+    fn links(&self) -> Vec<(PathBuf, String)> {
+        let folder = self.path.parent().expect("a guide lies in a folder");
+        let prose = self.prose();
+        let targets = prose.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        let mut links = Vec::new();
+        for target in targets.filter(|target| !target.starts_with("https://")) {
+            let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
+            let file = if file.is_empty() { self.path.clone() } else { folder.join(file) };
+            links.push((file, anchor.to_owned()));
+        }
+        links
     }
 
     /// Returns the link targets of all sections, as GitHub forms them.
@@ -187,7 +211,7 @@ fn scripts_that_create_a_cluster_are_tested_in_their_order() {
     let guides = Guide::all();
     let scripts: Vec<Vec<String>> =
         guides.iter().flat_map(Guide::scripts).filter(creates).collect();
-    assert_eq!(scripts.len(), 2, "README.md and deploy/OPERATIONS.md have one each");
+    assert_eq!(scripts.len(), 2, "README.md and start-a-cluster.md have one each");
     for script in scripts {
         let mut from = 0;
         for arguments in script.iter().filter_map(|line| line.strip_prefix("paxosctl ")) {
@@ -237,15 +261,10 @@ fn actionlint_accepts_all_workflows() {
 fn links_lead_to_existing_files_and_sections() {
     let mut seen = 0;
     for guide in Guide::all() {
-        let folder = guide.path.parent().expect("a guide lies in a folder");
-        let prose = guide.prose();
-        let links = prose.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-        for link in links.filter(|link| !link.starts_with("https://")) {
-            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-            let target = if file.is_empty() { guide.path.clone() } else { folder.join(file) };
-            assert!(target.exists(), "{} links to {link}", guide.path.display());
-            let leads = anchor.is_empty() || Guide::read(target).anchors().contains(anchor);
-            assert!(leads, "{} links to the section {link}", guide.path.display());
+        for (file, anchor) in guide.links() {
+            assert!(file.exists(), "{} links to {}", guide.path.display(), file.display());
+            let leads = anchor.is_empty() || Guide::read(file).anchors().contains(&anchor);
+            assert!(leads, "{} links to the section #{anchor}", guide.path.display());
             seen += 1;
         }
     }
@@ -284,12 +303,23 @@ fn page_for_students_names_existing_code_and_scenarios() {
     assert!(seen > 80, "only {seen} names were found");
 }
 
-/// A guide that links to some of its own sections has a table of contents.
+#[test]
+fn indexes_list_all_their_pages() {
+    for (index, folder) in INDEXES {
+        let links = Guide::read(checkout().join(index)).links();
+        for page in Guide::in_folder(folder) {
+            let is_listed = links.iter().any(|(file, _)| *file == page.path);
+            assert!(is_listed, "{index} does not list {}", page.path.display());
+        }
+    }
+}
+
+/// A guide in one file that links to some of its own sections has a table of contents.
 #[test]
 fn tables_of_contents_are_complete() {
-    let guides = Guide::all().into_iter().filter(|guide| guide.text.contains("](#"));
+    let guides = FOLDERS.into_iter().flat_map(Guide::in_folder);
     let mut seen = 0;
-    for guide in guides {
+    for guide in guides.filter(|guide| guide.text.contains("](#")) {
         for title in guide.prose().lines().filter(|line| line.starts_with("## ")) {
             let section = Guide { path: PathBuf::new(), text: title.to_owned() };
             let anchor = section.anchors().pop_first().expect("a section has an anchor");
@@ -298,5 +328,5 @@ fn tables_of_contents_are_complete() {
         }
         seen += 1;
     }
-    assert!(seen >= 4, "only {seen} tables of contents were found");
+    assert!(seen > 0, "no table of contents was found");
 }

@@ -1,4 +1,4 @@
-//! Tests the method of `node/CLIENTS.md` for locks. A lock with a TTL alone does not guarantee
+//! Tests the method of `node/clients/locks.md` for locks. A lock with a TTL alone does not guarantee
 //! mutual exclusion: its holder may be paused until the lock has expired, and then continue as if
 //! it still held the lock. So each holder also gets a number when it takes the lock. The protected
 //! resource remembers the highest number, and refuses every lower number (PITFALLS 83).

@@ -1,5 +1,5 @@
 //! Counts how often a client library sends the same write if the connection always closes before
-//! the reply (PITFALLS 82). A relay between client and node counts the commands. `node/CLIENTS.md`
+//! the reply (PITFALLS 82). A relay between client and node counts the commands. `node/clients/errors.md`
 //! lists the numbers for several versions of each library. These tests check the installed version.
 
 use std::io::{Read, Write};
@@ -54,7 +54,7 @@ impl Relayed {
     }
 
     /// Call this after a client has given up its write. Checks that the number of its attempts is
-    /// the number in `node/CLIENTS.md`.
+    /// the number in `node/clients/errors.md`.
     async fn check(&self, name: &str, version: &str) {
         let sent = self.arrived.load(Ordering::SeqCst);
         assert!(sent > 0, "{name} gave up before it sent its write");
@@ -63,16 +63,16 @@ impl Relayed {
         let done = counter(&mut ours, KEY).await;
         assert_eq!(done, i64::from(sent), "{name}: the node must execute each write that arrives");
         show(&format!("{name} {version} sends a write without a reply {sent} times"));
-        let guide = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/CLIENTS.md");
+        let guide = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/clients/errors.md");
         let guide = std::fs::read_to_string(guide).unwrap();
         let head = format!("| {name} | ");
         let rows: Vec<&str> = guide.lines().filter_map(|line| line.strip_prefix(&head)).collect();
-        assert!(!rows.is_empty(), "node/CLIENTS.md does not tell of {name}");
-        // `node/CLIENTS.md` may not list the installed version of the library. Then only print a
+        assert!(!rows.is_empty(), "node/clients/errors.md does not tell of {name}");
+        // `node/clients/errors.md` may not list the installed version of the library. Then only print a
         // message.
         match rows.iter().find_map(|row| row.strip_prefix(&format!("{version} | "))) {
-            Some(told) => assert_eq!(told, format!("{sent} |"), "node/CLIENTS.md: {name}"),
-            None => show(&format!("node/CLIENTS.md tells of other versions of {name}")),
+            Some(told) => assert_eq!(told, format!("{sent} |"), "node/clients/errors.md: {name}"),
+            None => show(&format!("node/clients/errors.md tells of other versions of {name}")),
         }
     }
 

@@ -225,7 +225,7 @@ impl Drop for Operator<'_> {
 
 /// Returns the block of code in the operations guide that contains `mark`.
 fn block_of_guide(mark: &str) -> String {
-    let guide = fs::read_to_string(checkout().join("deploy/OPERATIONS.md")).unwrap();
+    let guide = fs::read_to_string(checkout().join("deploy/operations/backups.md")).unwrap();
     let block = guide.split("```").skip(1).step_by(2).find(|block| block.contains(mark));
     block.expect(mark).split_once('\n').unwrap().1.to_owned()
 }

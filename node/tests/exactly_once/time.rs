@@ -304,7 +304,7 @@ pub(crate) fn an_idle_cluster_expires_its_keys() {
     cluster.assert_equal();
 }
 
-/// `EXPIREAT` is as exact as `node/CLIENTS.md` says. A key expires when the clocks of a quorum have
+/// `EXPIREAT` is as exact as `node/clients/locks.md` says. A key expires when the clocks of a quorum have
 /// reached its time, not when the first clock has. A period without a leader does not delay the
 /// expiry.
 #[test]

@@ -2,7 +2,7 @@
 //! they apply the entry. So all nodes refuse the same commands, even if their settings differ.
 //!
 //! A request does not compute in advance what it needs. It runs with a [`Budget`], and it is undone
-//! if it exceeds a limit. `CLIENTS.md` has the table of all limits.
+//! if it exceeds a limit. `node/clients/limits.md` has the table of all limits.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use rules::rule;
