@@ -271,6 +271,27 @@ fn links_lead_to_existing_files_and_sections() {
     assert!(seen > 100, "only {seen} links were found");
 }
 
+/// The design names files without links, relative to `node/` or to the checkout.
+#[test]
+fn design_names_existing_files() {
+    let mut seen = 0;
+    for page in Guide::in_folder("node/design") {
+        let prose = page.prose();
+        let pieces: Vec<&str> = prose.split('`').collect();
+        for pair in pieces.chunks_exact(2) {
+            let (before, name) = (pair[0], pair[1]);
+            let is_link = before.ends_with('[');
+            if name.ends_with(".rs") && !is_link {
+                let places = [checkout().join("node").join(name), checkout().join(name)];
+                let exists = places.iter().any(|place| place.exists());
+                assert!(exists, "{} names {name}", page.path.display());
+                seen += 1;
+            }
+        }
+    }
+    assert!(seen > 100, "only {seen} files were found");
+}
+
 /// The page for students links each name of a function, type or scenario to its file.
 #[test]
 fn page_for_students_names_existing_code_and_scenarios() {
