@@ -42,7 +42,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         for hosts in [&nodes, &others].into_iter().filter(|hosts| !hosts.is_empty()) {
             let destinations = hosts.iter().map(|host| Destination::of(&inventory, host)).collect();
             match trust::hosts(destinations, parallel, args.replace, context).await {
-                Err(error) if error.kind == Kind::Ssh && hosts[0].companion.is_some() => {
+                Err(error) if error.kind == Kind::Ssh && !hosts[0].is_node() => {
                     context.ui.warn(error.to_string())
                 }
                 outcome => outcome?,

@@ -6,7 +6,7 @@ use deploy::backup::BackupFile;
 use deploy::facts::{AllFacts, survey_all};
 use deploy::fleet::Fleet;
 use deploy::lost_members::{self, FormerCluster, LostMember, refuse_living, refuse_living_source};
-use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request};
+use deploy::plan::{DesiredState, Group, Operation, Plan, Request};
 use deploy::run::Run;
 use deploy::ssh::quote_path;
 use monitoring::backup::CheckedBackup;
@@ -239,7 +239,7 @@ mod tests {
     use std::path::Path;
 
     use clap::{Args as _, FromArgMatches};
-    use deploy::plan::Quorum;
+    use deploy::plan::{self, Quorum};
     use deploy::progress::Progress;
 
     use super::*;
