@@ -7,17 +7,10 @@ use config::reader::Section;
 use config::validate::Parsed;
 use monitoring::receivers::{Mail, Receivers, Setting, is_url};
 
-use crate::Monitor;
+use crate::model::{Alerts, Monitor};
 
 const USE_A_VARIABLE: &str = "a secret must stay out of the inventory: write \"$NAME\" here, and \
                               NAME='value' into the file that `environment` names";
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Alerts {
-    pub receivers: Receivers,
-    /// A file on the operator's machine, with the secret variables of the receivers.
-    pub environment: Option<PathBuf>,
-}
 
 pub(crate) fn read(
     table: &Section<'_>,

@@ -21,15 +21,14 @@ mod ssh_address;
 mod tls;
 mod validate;
 
-pub use alerts::Alerts;
 pub use backup::Backup;
 use config::reader::{Findings, Section};
 use config::spanned::{self, Spanned};
 pub use config::{ClientSecurity, PeerSecurity, Problems, Role, Security, Severity};
 use config::{NOWHERE, Problem};
 pub use model::{
-    Binary, Cluster, Companion, ConfigChoice, Guard, Host, HostKeys, Inventory, Limits, Monitor,
-    Monitoring, Ssh, Supervisor, endpoint, is_loopback,
+    Alerts, Binary, Cluster, Companion, ConfigChoice, Guard, Host, HostKeys, Inventory, Limits,
+    Monitor, Monitoring, Ssh, Supervisor, endpoint, is_loopback,
 };
 pub use select::{Selection, SelectionError};
 pub use ssh_address::SshAddress;

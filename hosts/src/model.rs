@@ -175,7 +175,14 @@ pub struct Guard {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Monitoring {
     pub scrape_interval: Duration,
-    pub alerts: crate::Alerts,
+    pub alerts: Alerts,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Alerts {
+    pub receivers: monitoring::receivers::Receivers,
+    /// A file on the operator's machine, with the secret variables of the receivers.
+    pub environment: Option<PathBuf>,
 }
 
 impl Default for ConfigChoice {

@@ -12,10 +12,10 @@ use config::validate::{duration, size, word};
 use config::{Problem, Problems, Role};
 
 use crate::model::{
-    Binary, Cluster, Companion, ConfigChoice, Guard, Host, Inventory, Limits, Monitor, Monitoring,
-    Ssh, Supervisor, listen_for, local_path,
+    Alerts, Binary, Cluster, Companion, ConfigChoice, Guard, Host, Inventory, Limits, Monitor,
+    Monitoring, Ssh, Supervisor, listen_for, local_path,
 };
-use crate::{Alerts, alerts, backup, tls, validate};
+use crate::{alerts, backup, tls, validate};
 
 /// An inventory that was read but not checked yet, with the positions of its values.
 pub(crate) struct Draft<'a> {

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::alertmanager::Alertmanager;
 use crate::format::parse_harmless;
-use crate::grafana;
+use crate::monitor::grafana;
 use crate::monitor::{self, CommandLine, ScrapeTarget};
 use crate::receivers::Receivers;
 

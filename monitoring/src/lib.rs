@@ -9,7 +9,6 @@
 //! - [`overview`]: the cluster for the page in the browser. [`timeline`], [`graphs`]: the last hour.
 //! - [`monitor`]: runs Prometheus and Grafana on the operator's machine.
 //! - [`alertmanager`]: where Prometheus sends alerts. [`receivers`]: where Alertmanager sends them.
-//! - [`grafana`]: Grafana's files and command line, and a check that its dashboards work.
 //! - [`trace`]: the trace output of our programs. [`date`], [`format`](mod@format): format values.
 
 pub mod alertmanager;
@@ -20,7 +19,6 @@ pub mod crash;
 pub mod date;
 pub mod exposition;
 pub mod format;
-pub mod grafana;
 pub mod graphs;
 pub mod health;
 pub mod http;

@@ -6,6 +6,8 @@
 //! <dir>/grafana/grafana.ini, provisioning/…, dashboards/*.json, data/
 //! ```
 
+pub mod grafana;
+
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::alertmanager::{self, Alertmanager};
-use crate::grafana;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {

@@ -8,8 +8,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use monitoring::exposition::Exposition;
-use monitoring::grafana::{DETAILS, OVERVIEW};
 use monitoring::metrics::{self, Kind};
+use monitoring::monitor::grafana::{DETAILS, OVERVIEW};
 use monitoring::monitor::{Settings, render, write};
 use serde_json::Value;
 

@@ -12,10 +12,10 @@ use deploy::render::companion::scrape_target;
 use deploy::route::{Port, Routes};
 use hosts::Inventory;
 use monitoring::alertmanager::Alertmanager;
-use monitoring::monitor::{self, CommandLine, ScrapeTarget, Settings};
+use monitoring::http;
+use monitoring::monitor::{self, CommandLine, ScrapeTarget, Settings, grafana};
 use monitoring::sample::Failure;
 use monitoring::status::{self, Configuration, NodeStatus};
-use monitoring::{grafana, http};
 
 use crate::commands::status::StatusReader;
 use crate::common::{self, Context};

@@ -16,7 +16,7 @@ use crate::lab_site::{HEALTHY, Said, Site};
 use crate::make_target::free_base_port;
 use crate::node_program::paxosctl_binary;
 use crate::skipped;
-use monitoring::grafana::{DETAILS, OVERVIEW};
+use monitoring::monitor::grafana::{DETAILS, OVERVIEW};
 use proof::load::{Load, Spec};
 use redis_client::Target;
 use serde_json::Value;

@@ -20,9 +20,9 @@ use anyhow::{Context, Result};
 use futures_util::future::join_all;
 use monitoring::companion::{Access, MonitorSettings, Settings, Status};
 use monitoring::exposition::Exposition;
-use monitoring::grafana;
 use monitoring::http::{self, server::Answer};
 use monitoring::metrics::monitor::{GATEWAY_HOST_UP, TABLE};
+use monitoring::monitor::grafana;
 use monitoring::monitor::{self, ScrapeTarget};
 use tokio::net::TcpStream;
 

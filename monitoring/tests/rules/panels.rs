@@ -1,6 +1,6 @@
 //! The panels and queries of the Grafana dashboards. The tests of `ctl` use this file too.
 
-use monitoring::grafana::{DETAILS, OVERVIEW};
+use monitoring::monitor::grafana::{DETAILS, OVERVIEW};
 use serde_json::Value;
 
 /// Returns all panels of a dashboard: rows, and also the panels in closed rows.

@@ -82,8 +82,10 @@ impl Watched {
         self.system.await_status(&["monitor: ready", "reads all 5 targets"]);
     }
 
+    /// The network of a lab host would still refuse connections. That of a real machine is silent.
     fn switch_off(&self, hosts: &[&str]) {
         for host in hosts {
+            self.system.site().cut(host);
             self.system.site().lab.switch_off(host).unwrap();
         }
     }
@@ -91,6 +93,7 @@ impl Watched {
     fn switch_on(&self, hosts: &[&str]) {
         for host in hosts {
             self.system.site().lab.switch_on(host).unwrap();
+            self.system.site().heal(host);
         }
     }
 
@@ -160,7 +163,7 @@ fn outage_during_a_reboot_of_the_monitor_sends_one_critical_message() {
         lab.switch_on(&[MONITOR]);
     };
     let way = "two nodes fail while the monitor reboots";
-    lab.outage(way, "PaxosQuorumLost", cause, || lab.switch_on(&NODES));
+    lab.outage(way, "PaxosQuorumLost", cause, || lab.switch_on(&NODES[1..]));
 }
 
 #[test]

@@ -17,9 +17,9 @@ use crate::http;
 use crate::monitor::{self, CommandLine, File, Settings};
 
 /// Grafana's home dashboard. Tests send each query of both dashboards to a real Prometheus.
-pub const OVERVIEW: &str = include_str!("../grafana/dashboards/cluster.json");
+pub const OVERVIEW: &str = include_str!("../../grafana/dashboards/cluster.json");
 /// The dashboard with all metrics.
-pub const DETAILS: &str = include_str!("../grafana/dashboards/details.json");
+pub const DETAILS: &str = include_str!("../../grafana/dashboards/details.json");
 
 const OVERVIEW_UID: &str = "paxos-cluster";
 const DETAILS_UID: &str = "paxos-details";
@@ -27,14 +27,14 @@ const DATA_SOURCE_UID: &str = "paxos-prometheus";
 
 /// The path and the text of each file. [`files`] replaces some settings in these texts.
 const FILES: [(&str, &str); 5] = [
-    ("grafana/grafana.ini", include_str!("../grafana/grafana.ini")),
+    ("grafana/grafana.ini", include_str!("../../grafana/grafana.ini")),
     (
         "grafana/provisioning/datasources/paxos.yml",
-        include_str!("../grafana/provisioning/datasources/paxos.yml"),
+        include_str!("../../grafana/provisioning/datasources/paxos.yml"),
     ),
     (
         "grafana/provisioning/dashboards/paxos.yml",
-        include_str!("../grafana/provisioning/dashboards/paxos.yml"),
+        include_str!("../../grafana/provisioning/dashboards/paxos.yml"),
     ),
     ("grafana/dashboards/cluster.json", OVERVIEW),
     ("grafana/dashboards/details.json", DETAILS),
