@@ -131,7 +131,9 @@ impl Receivers {
                 "group_wait": "2m", "group_interval": "5m", "repeat_interval": "24h",
                 "routes": [
                     { "matchers": [is_test], "group_by": ["..."], "group_wait": "0s", "group_interval": "30s" },
-                    { "matchers": ["severity=critical"],
+                    // Prometheus repeats an alert that has ended. In the group of the next outage, it
+                    // would cause a second message.
+                    { "matchers": ["severity=critical"], "group_by": ["cluster", "alertname"],
                       "group_wait": "10s", "group_interval": "30s", "repeat_interval": "1h" },
                     { "matchers": ["severity=info"], "receiver": "nobody" },
                 ],
