@@ -27,7 +27,7 @@ ARCH   := x86_64 aarch64
 export CARGO_INCREMENTAL := 0
 
 .PHONY: help compile compile-dev compile-dist dist-setup dist clean run soak up gen down kill show ssh_up ssh_down ssh_show ssh_clean ssh-setup test bench greedy sim \
-        lab_up lab_down monitor_up monitor_down check style docs lints quick-setup test-setup mutants model measures fuzz nemesis \
+        lab_up lab_down monitor_up monitor_down check style docs lints script-lints quick-setup test-setup mutants model measures fuzz nemesis \
         compat failover move upgrade test-full test-dist test-fresh test-long
 
 help: ## list all targets
@@ -220,7 +220,11 @@ docs: ## check the documentation in the code, for example its links
 lints: ## check the lints of clippy
 	cargo clippy --locked --workspace --all-targets --features node/mutants,paxos/mutants,journal/mutants --quiet -- -D warnings
 
-check: style lints docs ## check format, lints and docs, without running tests
+script-lints: ## check Python with ruff, and shell with shellcheck
+	@.ci/setup lint
+	.ci/lint-scripts
+
+check: style script-lints lints docs ## check format, lints and docs, without running tests
 
 test: quick-setup $(if $(TESTS),compile-dev) ## run the quick suite: unit tests, simulators, killed nodes, a cluster over ssh; TESTS=text runs any tests with this name instead
 	@$(if $(TESTS),.ci/skips .ci/tests $(TESTS),.ci/quick-tests)

@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Starts paxos-host, and installs nothing. loader.rs is the other side of this dialogue.
 # $1: the mark of our lines, $2: sudo (auto, always, never), $3: the rights, $4: deploy_dir, $5: data_dir
 is_own() { [ -O "$1" ] || { [ ! -e "$1" ] && [ ! -L "$1" ] && while [ ! -e "$1" ]; do set -- "$(dirname "$1")"; done && [ -w "$1" ]; }; }
@@ -8,6 +9,7 @@ digest=; [ -f "$4/paxos-host" ] && command exec 3<"$4/paxos-host" && [ -O /proc/
 echo "$1 found $(uname -m) $digest"; read -r bytes || exit
 [ "$bytes" != installed ] || exec /proc/self/fd/3 serve "$3" "$4" "$5"
 # A folder may be full or `noexec`. The file loses its name before it gets its content.
+# shellcheck disable=SC2094 # The file is written through 4, and then run through 3.
 for folder in /tmp /var/tmp /dev/shm "$HOME"; do
   file=$(mktemp "$folder/paxos-host.XXXXXX") || continue
   exec 3<"$file" 4>"$file"; chmod 755 "$file"; rm -f "$file"; echo "$1 send"

@@ -33,6 +33,7 @@ for file in hosts hostname machine-id shadow passwd group sudoers; do
 done
 
 if [ -n "$group" ]; then
+    # shellcheck source=ctl/dev/lab/host/systemd.sh
     . /mnt/systemd.sh
 fi
 

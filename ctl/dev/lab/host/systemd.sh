@@ -1,9 +1,11 @@
+# shellcheck shell=sh
 # Second part of boot.sh for a host with systemd. Prepares what systemd expects of a container, then
 # becomes systemd.
 
 # The host gets its own control group in every hierarchy of the kernel, so its systemd can limit and
 # end services. The next `unshare` makes these groups the roots that the host sees.
 mkdir -p /run/groups
+# shellcheck disable=SC2154 # boot.sh sets `group`.
 while IFS=: read -r _ controllers _; do
     case $controllers in
         '') mount -t cgroup2 groups /run/groups ;;

@@ -79,7 +79,7 @@ class Cluster(Store):
             # With many idle clients, the number of this file is too high for `select.select`.
             poller = select.poll()
             poller.register(end, select.POLLIN)
-            wait_until(f"the node of {host.name} ends", lambda: poller.poll(1000))
+            wait_until(f"the node of {host.name} ends", lambda poller=poller: poller.poll(1000))
             os.close(end)
         del self._node_pids[host]
 
@@ -91,7 +91,7 @@ class Cluster(Store):
             for pid in host.pids():
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
-            wait_until(f"all processes of {host.name} end", lambda: not host.pids())
+            wait_until(f"all processes of {host.name} end", lambda host=host: not host.pids())
             with suppress(FileNotFoundError):
                 (self.folder / host.name / "data/trace").rename(self.folder / f"{host.name}-trace")
 

@@ -64,7 +64,7 @@ class Store(ABC):
             return {"HOST": self.fixed_host.address}
         return {"SENTINELS": " ".join(f"{host.address}:{self.sentinel_port}" for host in self.voters)}
 
-    def add_idle_clients(self):
+    def add_idle_clients(self):  # noqa: B027 (a subclass need not override this)
         """Only a gateway gets idle clients."""
 
     def counters(self):

@@ -55,7 +55,7 @@ class Writer:
 
     def check(self, server):
         for keys in batches(list(self._values)):
-            for key, value in zip(keys, server.client.mget(keys)):
+            for key, value in zip(keys, server.client.mget(keys), strict=True):
                 if value != self._values[key]:
                     raise Failure(f"{key} has the value {value}, and not {self._values[key]}")
 

@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Copies the files that `make ssh_up` needs. $1: the home folder, $2: the folder of the programs, $3: the uid
 copy="$1/my checkout"
 mkdir -p "$copy/target/release" "$copy/.ci"

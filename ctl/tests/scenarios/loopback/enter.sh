@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Runs lines in a mount namespace with locked passwords, and without /run/sshd.
 # $1: the uid, $2: false hides Prometheus, $3: the lines
 mount --bind ../passwd /etc/passwd
