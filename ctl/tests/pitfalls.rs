@@ -3,30 +3,24 @@
 //! happen. Every name in a row must exist.
 
 use std::path::{Path, PathBuf};
-
-const PITFALLS: usize = 117;
+use std::process::Command;
 
 #[test]
 fn no_pitfall_is_without_its_test() {
     let repository = Repository::new();
     let table = repository.read("ctl/tests/pitfalls.md");
-    let rows = rows(&table, "| no.");
-    for (index, row) in rows.iter().enumerate() {
-        let [number, fault, held] = cells(row)[..] else { panic!("three cells: {row}") };
-        assert_eq!(number, (index + 1).to_string(), "{row}");
-        assert!(!fault.is_empty(), "{row}");
+    for row in rows(&table, "| no.") {
+        let [_, _, held] = cells(row)[..] else { panic!("three cells: {row}") };
         if !held.starts_with("cannot happen: ") {
             repository.holds(held, row);
             assert!(can_be_broken(held), "{row}");
         }
     }
-    assert_eq!(rows.len(), PITFALLS, "one row for each pitfall");
 }
 
 #[test]
 fn no_promise_is_without_its_test() {
-    let count = each_row("promises.md", "| promise");
-    assert!(count > 60, "{count} promises");
+    each_row("promises.md", "| promise");
 }
 
 #[test]
@@ -35,19 +29,34 @@ fn no_promise_about_security_is_without_its_test() {
     let text = repository.read("deploy/SECURITY.md");
     let (_, promises) = text.split_once("| promise | tests |").expect("a table of promises");
     let promises = promises.split("\n## ").next().expect("a first part");
-    let rows = rows(promises, "| promise");
-    rows.iter().for_each(|row| repository.holds(cells(row)[1], row));
-    assert!(rows.len() > 10, "{} promises", rows.len());
+    for row in rows(promises, "| promise") {
+        repository.holds(cells(row)[1], row);
+    }
+}
+
+#[test]
+fn each_wait_in_the_design_names_a_test() {
+    let repository = Repository::new();
+    let design = repository.read("node/design/threads.md");
+    let head = "| the request waits for |";
+    let table = design.split("\n\n").find(|it| it.contains(head)).expect("a table of waits");
+    for row in rows(table, head) {
+        let definition = format!("fn {}()", row.rsplit('`').nth(1).unwrap_or(row));
+        let mut grep = Command::new("grep");
+        grep.args(["-rqF", &definition, "node/src", "node/tests"]).current_dir(&repository.root);
+        assert!(grep.status().expect("run grep").success(), "no such test: {row}");
+    }
 }
 
 /// Every protocol rule must have a mutant, which is code that breaks the rule on purpose, or a
 /// reason why there is none. For a rule of leases, a test is enough.
 #[test]
 fn no_rule_of_the_protocol_is_without_its_mutant() {
-    let count = each_row("rules.md", "| rule");
-    assert!(count > 90, "{count} rules");
+    each_row("rules.md", "| rule");
     let text = Repository::new().read("ctl/tests/rules.md");
-    for section in text.split("\n## ").filter(|section| !section.starts_with("Leases and reads")) {
+    for section in
+        text.split("\n## ").skip(1).filter(|section| !section.starts_with("Leases and reads"))
+    {
         for row in rows(section, "| rule") {
             assert!(can_be_broken(row), "{row}");
         }
@@ -60,25 +69,22 @@ fn can_be_broken(row: &str) -> bool {
     ["rule `", "mutant `", "no mutant: "].iter().any(|word| row.contains(word))
 }
 
-/// Checks that every test, script, rule and mutant in a table exists. Returns the number of rows.
-fn each_row(table: &str, head: &str) -> usize {
+/// Checks that every test, script, rule and mutant in a table exists.
+fn each_row(table: &str, head: &str) {
     let repository = Repository::new();
     let text = repository.read(&format!("ctl/tests/{table}"));
-    for section in text.split("\n## ").skip(1) {
-        assert!(!rows(section, head).is_empty(), "no rows in {section}");
-    }
-    let rows = rows(&text, head);
-    for row in &rows {
-        let [what, held] = cells(row)[..] else { panic!("two cells: {row}") };
-        assert!(!what.is_empty(), "{row}");
+    for row in rows(&text, head) {
+        let [_, held] = cells(row)[..] else { panic!("two cells: {row}") };
         repository.holds(held, row);
     }
-    rows.len()
 }
 
 /// Returns the rows of all tables in `text`, without the header rows, which begin with `head`.
 fn rows<'a>(text: &'a str, head: &str) -> Vec<&'a str> {
-    text.lines().filter(|line| line.starts_with("| ") && !line.starts_with(head)).collect()
+    let rows: Vec<&str> =
+        text.lines().filter(|line| line.starts_with("| ") && !line.starts_with(head)).collect();
+    assert!(!rows.is_empty(), "there is no table in {text}");
+    rows
 }
 
 fn cells(row: &str) -> Vec<&str> {

@@ -159,16 +159,6 @@ fn every_alert_is_explained_and_tested_both_ways() {
     }
 }
 
-/// If a node answers 403 to Prometheus, these alerts fire although the node runs.
-#[test]
-fn runbook_names_scrape_from_for_alerts_about_dead_nodes() {
-    for alert in ["PaxosQuorumLost", "PaxosNodeDown"] {
-        let mut sections = RUNBOOK.split("\n## ");
-        let section = sections.find(|section| section.lines().next() == Some(alert)).unwrap();
-        assert!(section.contains("`scrape_from`"), "{section}");
-    }
-}
-
 #[test]
 fn promtool_accepts_the_rules_and_their_tests_pass() {
     let tests: Vec<String> = fs::read_dir(folder("prometheus/rules/tests"))
