@@ -129,7 +129,7 @@ fn tests() -> String {
 
 /// Returns the message of `paxosctl` if it does not accept these arguments. `--help` stops it after
 /// it has parsed the arguments before, so it never runs the command.
-fn refusal(arguments: &str) -> Option<String> {
+pub(crate) fn refusal(arguments: &str) -> Option<String> {
     // `exec` and `call` would pass on a `--help` after `--`.
     let own = arguments.split(" -- ").next().expect("the arguments have a beginning");
     let script = format!("exec \"$0\" {own} --help");

@@ -45,6 +45,8 @@ mod scrub;
 mod skips;
 mod small_machines;
 mod snapshots;
+mod sources;
+mod suggested_commands;
 mod team;
 mod terminal;
 mod tls;

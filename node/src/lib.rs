@@ -27,6 +27,7 @@ pub mod backup_job;
 // The parts that the threads use.
 pub mod client_tls;
 pub mod disk;
+#[cfg_attr(not(test), warn(clippy::disallowed_types))]
 pub mod log;
 pub mod os;
 pub mod peers;
@@ -34,6 +35,7 @@ pub mod skipping;
 pub mod snapshot;
 pub mod status;
 pub mod tls;
+#[cfg_attr(not(test), warn(clippy::disallowed_types))]
 pub mod wire;
 
 #[cfg(feature = "mutants")]

@@ -23,6 +23,7 @@
 //!
 //! Only the module `vm` has unsafe code.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_types))]
 #![deny(unsafe_code)]
 
 mod flags;

@@ -75,6 +75,7 @@
 //! assert_eq!(value, Value::Batch { id, payload: "set x 1".into() });
 //! ```
 
+#![cfg_attr(not(test), warn(clippy::disallowed_types))]
 #![forbid(unsafe_code)]
 
 mod acceptor;

@@ -11,6 +11,8 @@
 //! - [`activity`]: what a node has executed, for `INFO`, `SLOWLOG` and `MONITOR`.
 //! - [`commands`]: one file for each group of Redis commands. `commands/hash.rs` shows a whole type.
 
+#![cfg_attr(not(test), warn(clippy::disallowed_types))]
+
 pub mod activity;
 pub mod apply;
 mod budget;

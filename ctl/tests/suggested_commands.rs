@@ -1,0 +1,72 @@
+//! Checks that `paxosctl` accepts the commands that messages and alerts suggest.
+
+use std::collections::BTreeSet;
+
+use crate::guides::refusal;
+use crate::make_target::checkout;
+use crate::sources::Package;
+
+/// The values that are tried for each placeholder. The empty one is for optional arguments.
+const SAMPLES: [&str; 5] = ["n1", "", "1", "1s", "127.0.0.1:1"];
+
+/// True if clap accepts `arguments` with some samples in place of its `{placeholders}`.
+fn is_accepted(arguments: &str) -> bool {
+    if let Some((before, rest)) = arguments.split_once('{')
+        && let Some((_, after)) = rest.split_once('}')
+    {
+        return SAMPLES.iter().any(|sample| is_accepted(&format!("{before}{sample}{after}")));
+    }
+    let Some(mut words) = shlex::split(arguments) else { return false };
+    // `call`, and `exec` without `--`, would pass on the `--help` of `refusal`, and really run.
+    let passes_on = |word: &String| word == "call" || word == "exec" && !arguments.contains(" -- ");
+    if let Some(verb) = words.iter().position(passes_on) {
+        words.truncate(verb + 1);
+    }
+    let own = words.iter().map(String::as_str).take_while(|word| ![">", "|", "&&"].contains(word));
+    refusal(&shlex::try_join(own).expect("a command has no zero byte")).is_none()
+}
+
+fn assert_accepted(mut commands: BTreeSet<String>) {
+    assert!(commands.contains("status"), "the test finds only {commands:?}");
+    commands.retain(|arguments| !is_accepted(arguments));
+    assert!(commands.is_empty(), "paxosctl refuses these suggested commands: {commands:#?}");
+}
+
+#[test]
+fn samples_do_not_hide_a_wrong_command() {
+    assert!(is_accepted("logs -n {name} --lines {} > logs.txt"));
+    for wrong in ["log -n {name}", "logs -n {name} --sinse 5m", "logs --lines x", "exec -- 'ls"] {
+        assert!(!is_accepted(wrong), "{wrong}");
+    }
+}
+
+#[test]
+fn paxosctl_accepts_the_commands_in_messages() {
+    let mut commands = BTreeSet::new();
+    for string in Package::all().iter().flat_map(Package::sources).flat_map(|it| it.strings) {
+        for rest in string.split(concat!('`', "paxosctl ")).skip(1) {
+            // If the verb is a placeholder, the valid options are not known.
+            if let Some((arguments, _)) = rest.split_once('`')
+                && !arguments.starts_with('{')
+            {
+                commands.insert(arguments.to_owned());
+            }
+        }
+    }
+    assert_accepted(commands);
+}
+
+/// The tests of the rules have the commands with filled templates. The tests of `monitoring` check
+/// that each alert fires there, and that Prometheus produces these commands.
+#[test]
+fn paxosctl_accepts_the_commands_in_alerts() {
+    let mut commands = BTreeSet::new();
+    for entry in std::fs::read_dir(checkout().join("monitoring/prometheus/rules/tests")).unwrap() {
+        let text = std::fs::read_to_string(entry.unwrap().path()).unwrap();
+        for value in text.lines().filter_map(|line| line.trim().strip_prefix("command: ")) {
+            let arguments = value.trim_matches(['\'', '"']).strip_prefix("paxosctl ");
+            commands.insert(arguments.expect(value).to_owned());
+        }
+    }
+    assert_accepted(commands);
+}
