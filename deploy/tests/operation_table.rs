@@ -219,6 +219,16 @@ fn each_operation_asks_about_each_risk_of_each_role() {
         ("restore", Operation::Restore { file, set_aside: true, is_drill: false }),
         ("skip", Operation::Skip { unchecked: &[] }),
     ];
+    for &(_, role) in Role::WORDS {
+        let case = Case::new(role);
+        for (name, operation) in operations {
+            let calm = case.plan(operation).map(|plan| plan.expect(name));
+            assert!(
+                calm.is_none_or(|plan| plan.risks.is_empty()),
+                "{name} of a {role} always asks"
+            );
+        }
+    }
     let line = |first: String, cells: [&str; 12]| {
         format!("{first:25}{}", cells.map(|cell| format!("{cell:9}")).concat().trim_end())
     };
@@ -226,13 +236,6 @@ fn each_operation_asks_about_each_risk_of_each_role() {
     for &(word, kind) in RiskKind::WORDS {
         for &(_, role) in Role::WORDS {
             let mut case = Case::new(role);
-            for (name, operation) in operations {
-                let calm = case.plan(operation).map(|plan| plan.expect(name));
-                assert!(
-                    calm.is_none_or(|plan| plan.risks.is_empty()),
-                    "{name} of a {role} always asks"
-                );
-            }
             case.provoke(kind);
             let cells = operations.map(|(_, operation)| match case.plan(operation) {
                 Some(Ok(plan)) if plan.risks.iter().any(|risk| risk.kind == kind) => "ASKS",
@@ -243,7 +246,39 @@ fn each_operation_asks_about_each_risk_of_each_role() {
             table.push(line(format!("{word} {role}"), cells));
         }
     }
-    insta::assert_snapshot!(table.join("\n"), @"");
+    insta::assert_snapshot!(table.join("\n"), @r"
+    risk and role            up       reload   finish   start    restart  reboot   rollback stop     destroy  member   restore  skip
+    disconnect node          -        -        -        -        -        -        -        -        -        -        -        -
+    disconnect gateway       ASKS     -        .        -        ASKS     .        -        -        -        -        -        .
+    disconnect monitor       -        -        .        -        -        .        -        -        -        -        -        .
+    empty-cluster node       ASKS     no       no       no       no       no       no       -        -        no       -        no
+    empty-cluster gateway    -        -        .        no       no       .        no       -        -        -        -        .
+    empty-cluster monitor    -        -        .        no       no       .        no       -        -        -        -        .
+    lockout node             ASKS     no       -        -        -        -        no       -        -        -        ASKS     -
+    lockout gateway          ASKS     -        .        -        -        .        -        -        -        -        -        .
+    lockout monitor          -        -        .        -        -        .        -        -        -        -        -        .
+    less-security node       ASKS     -        -        -        -        -        no       -        -        -        ASKS     -
+    less-security gateway    ASKS     -        .        -        -        .        -        -        -        -        -        .
+    less-security monitor    ASKS     -        .        -        -        .        -        -        -        -        -        .
+    no-backups node          ASKS     ASKS     -        -        -        -        -        -        -        -        ASKS     -
+    no-backups gateway       -        -        .        -        -        .        -        -        -        -        -        .
+    no-backups monitor       -        -        .        -        -        .        -        -        -        -        -        .
+    other-cluster node       -        -        -        -        ASKS     ASKS     no       ASKS     no       -        -        ASKS
+    other-cluster gateway    ASKS     ASKS     .        ASKS     ASKS     .        ASKS     ASKS     ASKS     -        -        .
+    other-cluster monitor    ASKS     ASKS     .        ASKS     ASKS     .        ASKS     ASKS     ASKS     -        -        .
+    undo-others node         ASKS     ASKS     -        -        -        -        -        -        -        -        -        -
+    undo-others gateway      ASKS     -        .        -        -        .        -        -        -        -        -        .
+    undo-others monitor      ASKS     ASKS     .        -        -        .        -        -        -        ASKS     ASKS     .
+    undo-rollback node       ASKS     -        -        -        -        -        -        -        -        ASKS     ASKS     -
+    undo-rollback gateway    ASKS     -        .        -        -        .        -        -        -        -        -        .
+    undo-rollback monitor    ASKS     -        .        -        -        .        -        -        -        -        -        .
+    undo-stop node           ASKS     -        no       -        ASKS     ASKS     ASKS     -        -        -        -        -
+    undo-stop gateway        ASKS     -        .        -        ASKS     .        ASKS     -        -        -        -        .
+    undo-stop monitor        ASKS     -        .        -        ASKS     .        ASKS     -        -        -        -        .
+    volatile-storage node    ASKS     no       no       no       no       no       no       -        -        no       ASKS     no
+    volatile-storage gateway ASKS     -        .        no       no       .        no       -        -        -        -        .
+    volatile-storage monitor ASKS     -        .        no       no       .        no       -        -        -        -        .
+    ");
 }
 
 #[test]
