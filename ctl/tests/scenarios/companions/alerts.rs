@@ -79,7 +79,7 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
     let (slack, letter) =
         (slack["attachments"].to_string(), inbox.at("mail")[0].replace("=\n", ""));
     crate::show(&format!("{slack}\n{letter}"));
-    assert!(letter.contains("AUTH PLAIN AGRiAHMzY3JldA=="), "the login db:s3cret is missing");
+    assert!(letter.contains("AUTH PLAIN AGRiAHMzY3JldA"), "the login db:s3cret is missing");
     let title = format!("[CRITICAL] {}: this is a test alert", system.site().lab.name());
     for message in [slack, letter] {
         for part in [&title, "Programs notice nothing", "First run: paxosctl status"] {
