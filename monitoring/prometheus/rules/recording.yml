@@ -112,14 +112,14 @@ groups:
           and on (cluster, node) up{job="paxos"} == 1
 
       # Nodes whose limit for data refuses writes. A large write is refused while small ones still fit, so a
-      # nearly full node counts too if clients of any node are refused.
+      # nearly full node counts too if clients of any node were refused, however rarely they write.
       - record: cluster_node:paxos_store_bytes:full
         expr: |
           paxos_store_bytes and (paxos_store_limit_bytes > 0) - paxos_store_bytes < 4096
           or
           paxos_store_bytes > 0.9 * (paxos_store_limit_bytes > 0)
             and on (cluster)
-          cluster_limit:paxos_limit_refusals:rate25s{limit="data"} > 0
+          increase(paxos_limit_refusals_total{limit="data"}[5m]) > 0
 
       - record: cluster:paxos_commit_duration_seconds:p50_5m
         expr: histogram_quantile(0.5, sum by (cluster, le) (rate(paxos_commit_duration_seconds_bucket[5m])))

@@ -145,6 +145,10 @@ const OUTAGES: &[(&str, &str, Fault)] = &[
     ("the store is full", "PaxosStoreFull", |s| {
         s.set(NODES, "paxos_store_bytes", 990_000).count(NODES, DATA, 500).count(NODES, OOM, 500)
     }),
+    ("the store is full, and gets one write a minute", "PaxosStoreFull", |s| {
+        s.when(s.now % 60 == 0, |s| s.count(&["n1"], DATA, 1).count(&["n1"], OOM, 1));
+        s.set(NODES, "paxos_store_bytes", 950_000).count(NODES, OK, 0)
+    }),
     ("the disks are full", "PaxosReadOnly", |s| {
         s.set(&["n1"], "paxos_read_only", 1).count(NODES, DISK, 500).count(NODES, OOM, 500)
     }),
@@ -203,9 +207,9 @@ const HARMLESS: &[(&str, Fault)] = &[
         s.set(&["n1"], "paxos_configuration_number", 2 + now / 60);
         s.set(&["n2"], "paxos_configuration_number", 1 + (now + 55) / 60).switch_off(&["n3"])
     }),
-    ("one write does not fit", |s| {
+    ("one write is too large for a store with space", |s| {
         s.when(s.now == 1, |s| s.count(&["n1"], DATA, 1).count(&["n1"], OOM, 1));
-        s.set(NODES, "paxos_store_bytes", 950_000).count(NODES, OK, 0)
+        s.set(NODES, "paxos_store_bytes", 500_000).count(NODES, OK, 0)
     }),
 ];
 
