@@ -144,9 +144,14 @@ impl Functions {
         self.delete_all_but(&found.libraries, target).await?;
         self.claimed = found.libraries.keys().cloned().collect();
         self.copied.clear();
+        // A target that refuses a library may have it already. It must then not count as left out.
+        let present = Found::at(target).await?.into_supported(&mut Unsupported::default());
         for (name, code) in found.into_supported(unsupported) {
             match target.tell_all(&[b"FUNCTION", b"LOAD", b"REPLACE", &code]).await {
                 Ok(()) => _ = self.copied.insert(name, code),
+                Err(Error::Refused(..)) if present.get(&name) == Some(&code) => {
+                    self.copied.insert(name, code);
+                }
                 Err(Error::Refused(_, said)) => {
                     unsupported
                         .add(&format!("the target answers: {said}"), format!("the library {name}"));

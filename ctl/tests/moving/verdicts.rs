@@ -38,6 +38,9 @@ fn libraries_that_only_the_target_has_are_deleted_with_consent_or_named() {
     redis.call(&load("late", "g"));
     following.switch().says("keeps its own libraries of functions: late;");
     assert_eq!(redis.call("FCALL f 0\nFCALL g 0"), "renamed late");
+    redis.call("ACL SETUSER default -function|load");
+    cluster.ctl(&["export", url, "--replace", "--skip-unsupported"]).expect(0);
+    assert_eq!(redis.call("FCALL f 0"), "renamed", "an equal library stays");
 
     let import = ["import", url, "--delete", "--skip-unsupported", "--yes"];
     redis.call("FUNCTION FLUSH\nACL SETUSER default -function");
