@@ -134,7 +134,7 @@ pub struct Delivery {
 #[serde(rename_all = "snake_case", tag = "outcome")]
 pub enum DeliveryOutcome {
     Delivered,
-    /// An Alertmanager of the operator has accepted the alert. Its further way is unknown.
+    /// A mail server or an Alertmanager of the operator has got the alert. Its further way is unknown.
     HandedOver,
     Failed {
         reason: String,

@@ -96,6 +96,8 @@ const SCRAPE_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 const RETENTION: &str = "15d";
 /// The settings that a monitor makes from the receivers of the inventory.
 pub const ALERTMANAGER_CONFIG: &str = "alertmanager/alertmanager.yml";
+/// Alertmanager notes here which messages it has sent.
+pub const NOTIFICATION_LOG: &str = "alertmanager/data/nflog";
 const ALERTMANAGERS: &str = "prometheus/alertmanagers.json";
 
 /// The path and the text of each file. [`render`] replaces some settings in these texts.

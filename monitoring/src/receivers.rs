@@ -187,15 +187,23 @@ impl Receivers {
 
 /// Keeps only the scheme and the host of each URL in a text. The rest of a webhook's URL is its password.
 pub fn hide_secrets_of_urls(mut text: &str) -> String {
-    let mut shown = String::new();
+    let (mut shown, mut paths) = (String::new(), Vec::new());
     while let Some((before, after)) = text.split_once("://") {
         let (url, rest) = after.split_at(after.find([' ', '"', '\\']).unwrap_or(after.len()));
         let authority = url.split(['/', '?', '#']).next().unwrap_or_default();
         let host = authority.rsplit('@').next().unwrap_or_default();
         shown += &format!("{before}://{host}");
+        paths.push(
+            url[authority.len()..].split('?').next().unwrap_or_default().trim_end_matches(':'),
+        );
         text = rest;
     }
-    shown + text
+    shown += text;
+    // The error page of a receiver may repeat the path.
+    for path in paths.into_iter().filter(|path| path.len() > 1) {
+        shown = shown.replace(path, "/...");
+    }
+    shown
 }
 
 #[cfg(test)]
@@ -206,6 +214,7 @@ mod tests {
     fn urls_lose_their_login_path_and_query() {
         let line = r#"err="Post \"https://ann:pw@a:1/T0/x?y=z\": no" http://b?key=1"#;
         assert_eq!(hide_secrets_of_urls(line), r#"err="Post \"https://a:1\": no" http://b"#);
+        assert_eq!(hide_secrets_of_urls("http://a/key: no POST /key"), "http://a no POST /...");
     }
 
     #[test]

@@ -97,9 +97,10 @@ impl Companion {
 
     /// Waits until the running process has followed `access.toml`.
     pub fn await_reload(&self) -> Result<()> {
-        let revision = service::read_access(&self.access_file)?.revision;
+        let access = service::read_access(&self.access_file)?;
+        monitor_service::alerting::resolve(&access, &self.access_file)?;
         let wait = async {
-            while self.read_status().await?.revision != revision {
+            while self.read_status().await?.revision != access.revision {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
             Ok(())

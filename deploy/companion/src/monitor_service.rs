@@ -1,7 +1,7 @@
 //! The monitor: it writes the files of Prometheus, Grafana and Alertmanager, and runs those programs that
 //! the host has. Each second, it checks that an outage would reach a person.
 
-mod alerting;
+pub(crate) mod alerting;
 mod deliveries;
 mod own_alerts;
 mod periodic;
@@ -69,7 +69,9 @@ impl MonitorService {
             alerting: Alerting::new(settings, own, access_file, alertmanager.is_installed()),
             prometheus,
             grafana,
-            alertmanager,
+            // Alertmanager misses the end of an alert during its restart. With its log, it would take the
+            // next outage for the same one, and send nothing.
+            alertmanager: alertmanager.starting_without(monitor::NOTIFICATION_LOG),
             saw_nodes_at: Instant::now(),
             dashboard_check: Periodic::new(CHECK_GRAFANA_EVERY),
             host_probes: Periodic::new(own.programs.scrape_interval),

@@ -39,7 +39,7 @@ pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
         match outcome {
             DeliveryOutcome::Delivered => context.ui.say(format!("delivered to {receiver}")),
             DeliveryOutcome::HandedOver => context.ui.say(format!(
-                "the Alertmanager at {receiver} has accepted it; see whether its message arrives"
+                "handed over to {receiver}, which confirms no delivery: see whether it arrives"
             )),
             DeliveryOutcome::Failed { reason } => errors.push(
                 failed(&format!("not delivered to {receiver}"))

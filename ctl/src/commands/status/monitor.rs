@@ -54,7 +54,13 @@ pub(super) fn hints(name: &str, status: &Status) -> Vec<String> {
     if let Some(problem) = &status.dashboard_problem {
         hints.push(format!("{problem:.300}. `paxosctl logs -n {name}` has the details"));
     }
-    let Some(alerts) = &status.alerts else { return hints };
+    let Some(alerts) = &status.alerts else {
+        hints.push(format!(
+            "{name} runs release 0.2, which sends no alerts to the receivers of [monitoring.alerts]: \
+             `paxosctl up -n {name}` updates it"
+        ));
+        return hints;
+    };
     for alert in alerts.critical.iter().take(3) {
         hints.push(format!(
             "the critical alert {:.60} fires, and ends about a minute after its cause. `paxosctl monitor \
@@ -72,4 +78,15 @@ pub(super) fn hints(name: &str, status: &Status) -> Vec<String> {
         hints.push(format!("{name} sends no heartbeat: {problem:.200}"));
     }
     hints
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn monitor_after_a_rollback_to_0_2_is_named() {
+        let status = Status::parse(r#"{"programs":["prometheus","alertmanager"]}"#).unwrap();
+        assert!(hints("monitor", &status)[0].contains("sends no alerts"));
+    }
 }

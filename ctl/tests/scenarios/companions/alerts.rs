@@ -73,7 +73,7 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
         .ctl("monitor test-alert")
         .expect(0)
         .says("delivered to webhook")
-        .says("delivered to email");
+        .says("handed over to email");
     system.await_status(&["alerts go to email, slack, webhook"]);
     let slack: Value = serde_json::from_str(&inbox.at("/s3cret-slack")[0]).unwrap();
     let (slack, letter) =
@@ -98,6 +98,22 @@ fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
         "amtool --alertmanager.url=http://127.0.0.1:7387 silence add -c quiet severity=critical",
     );
     system.ctl("monitor test-alert").expect(4).says("a silence");
+}
+
+#[test]
+fn same_alert_after_a_restart_of_the_monitor_sends_a_new_message() {
+    let Some(system) = lab("again", 1) else { return };
+    let inbox = Inbox::on(system.site(), "n1");
+    let alerts = format!("[monitoring.alerts]\nwebhook = 'http://{}/hook'", inbox.web);
+    system.write_inventory(&[1], &(system.monitor("n1") + &alerts));
+    for (command, count) in [("up --yes", 1), ("restart -n monitor --yes", 2)] {
+        system.ctl(command).expect(0);
+        system.sh(
+            "n1",
+            "amtool --alertmanager.url=http://127.0.0.1:7387 alert add Outage severity=critical",
+        );
+        until("the message comes", || inbox.at("/hook").len() >= count);
+    }
 }
 
 /// Starts a monitor whose own file sends mail to a server that does not exist, like Debian's sample.

@@ -19,10 +19,20 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(30);
 const REPORT_SICK_EVERY: Duration = Duration::from_secs(10);
 const SICK_ALERT_LASTS: Duration = Duration::from_secs(45);
 
+/// Reads the secrets beside `access_file`. If they are missing or damaged, the error names a variable.
+pub(crate) fn resolve(access: &Access, access_file: &Path) -> Result<Resolved> {
+    let text = fs::read_to_string(access_file.with_file_name(SECRETS_FILE)).unwrap_or_default();
+    let secrets: Secrets = serde_json::from_str(&text).unwrap_or_default();
+    access
+        .receivers
+        .resolve(&secrets)
+        .context("the monitor lacks a secret of the file `environment`")
+}
+
 pub(super) struct Alerting {
     cluster: String,
     dir: PathBuf,
-    secrets_file: PathBuf,
+    access_file: PathBuf,
     settings: MonitorSettings,
     /// The Alertmanager of this monitor, if its host has the program.
     own: Option<Alertmanager>,
@@ -45,7 +55,7 @@ impl Alerting {
         Alerting {
             cluster: all.cluster.clone(),
             dir: all.data_dir.clone(),
-            secrets_file: access_file.with_file_name(SECRETS_FILE),
+            access_file: access_file.to_owned(),
             settings: own.clone(),
             own: has_alertmanager.then(|| own.alertmanager.into()),
             written: None,
@@ -63,10 +73,7 @@ impl Alerting {
 
     /// Writes the settings of Alertmanager. After an error, it keeps its former receivers.
     pub(super) fn write_config(&mut self, access: &Access) -> Result<()> {
-        // If the file is missing or damaged, `resolve` names a variable that it lacks.
-        let text = fs::read_to_string(&self.secrets_file).unwrap_or_default();
-        let secrets: Secrets = serde_json::from_str(&text).unwrap_or_default();
-        let resolved = access.receivers.resolve(&secrets).context("cannot set up the alerts")?;
+        let resolved = resolve(access, &self.access_file)?;
         let text = resolved.alertmanager_config.clone();
         let is_new = self.written.as_ref().is_none_or(|it| it.alertmanager_config != text);
         monitor::write(&self.dir, &[File { path: ALERTMANAGER_CONFIG.to_owned(), text }])

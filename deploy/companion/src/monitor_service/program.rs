@@ -18,6 +18,8 @@ pub(super) struct Program {
     command: CommandLine,
     /// `None` if the host lacked the program when the monitor started.
     path: Option<PathBuf>,
+    /// A file that is removed before each start.
+    stale_file: Option<&'static str>,
     child: Option<Child>,
     starts_at: Instant,
     is_ready: bool,
@@ -33,12 +35,18 @@ impl Program {
         Program {
             command,
             path,
+            stale_file: None,
             child: None,
             starts_at: Instant::now(),
             is_ready: false,
             failure: None,
             last_error: watch::Sender::default(),
         }
+    }
+
+    /// `path` is relative to the folder of the monitor.
+    pub(super) fn starting_without(self, path: &'static str) -> Program {
+        Program { stale_file: Some(path), ..self }
     }
 
     pub(super) fn name(&self) -> &'static str {
@@ -89,6 +97,9 @@ impl Program {
     fn spawn(&self, dir: &Path) -> io::Result<Child> {
         // Another program at this port would make ours look ready.
         TcpListener::bind(self.command.listen)?;
+        if let Some(path) = self.stale_file {
+            let _ = std::fs::remove_file(dir.join(path));
+        }
         let (output, writer) = io::pipe()?;
         let mut command = Command::new(self.path.as_ref().ok_or(io::ErrorKind::NotFound)?);
         command.args(&self.command.args).envs(self.command.environment.clone()).current_dir(dir);

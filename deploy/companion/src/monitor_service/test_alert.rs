@@ -45,10 +45,16 @@ pub(crate) async fn send(
     let attempts = follow(&own, &alert, &expected, within).await?;
     let error = companion.read_status().await?.alerts.and_then(|alerts| alerts.last_error);
     for (receiver, attempts) in attempts {
+        // Older Alertmanagers ignore a mail server that rejects the text of a mail.
+        let success = if receiver == "email" {
+            DeliveryOutcome::HandedOver
+        } else {
+            DeliveryOutcome::Delivered
+        };
         let outcome = match attempts {
-            Attempts { succeeded: 1.., failed: 0 } => DeliveryOutcome::Delivered,
+            Attempts { succeeded: 1.., failed: 0 } => success,
             // An operator's file can have two receivers of one kind, of which only one works.
-            Attempts { succeeded: 1.., .. } if !expected.is_empty() => DeliveryOutcome::Delivered,
+            Attempts { succeeded: 1.., .. } if !expected.is_empty() => success,
             Attempts { failed: 0, .. } => {
                 DeliveryOutcome::Failed { reason: format!("no answer within {within:?}") }
             }
