@@ -14,7 +14,7 @@ use deploy::lock::{self, Holder};
 use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request, Risk, Stage};
 use deploy::progress::{Event, Progress};
 use deploy::run::Run;
-use deploy::{audit, cluster_state, preflight, role};
+use deploy::{audit, cluster_state, execute, role};
 use hosts::{Host, Inventory};
 use serde_json::json;
 
@@ -231,8 +231,7 @@ impl<'a, C: Change> Driver<'a, C> {
             Error::merge(unasked.clone())?;
         }
         if let Some(member) = fleet.service() {
-            preflight::refuse_hopeless_start(member, &facts[&member.host.id], &plan.hosts[0])
-                .await?;
+            execute::refuse_hopeless_start(member, &facts[&member.host.id], &plan.hosts[0]).await?;
         }
         Ok(Planned { group, plan, facts, unasked, is_postponed: false })
     }

@@ -3,9 +3,11 @@
 use std::pin::Pin;
 use std::time::Instant;
 
+use crate::alerts;
 use crate::audit;
 use crate::error::{Error, Kind, Result};
-use crate::fleet::Fleet;
+use crate::facts::Facts;
+use crate::fleet::{Fleet, Member};
 use crate::lock::{self, Holder};
 use crate::plan::{Activation, HostPlan, Scheduled, Step};
 use crate::preflight;
@@ -15,6 +17,19 @@ use crate::steps::{
     await_removal, await_snapshots, backups, catch_up, change, companion, data, install,
     members_toml, reboot, restart, skip, start_stop,
 };
+
+/// Fails if the plan starts a service that cannot work. These checks need more than the facts of its host.
+pub async fn refuse_hopeless_start(member: &Member, facts: &Facts, plan: &HostPlan) -> Result<()> {
+    let starts = plan.steps.contains(&Step::Start);
+    if starts && facts.process.is_none() {
+        preflight::refuse_taken_ports(member).await?;
+    }
+    // A rollback returns to other settings than those of the inventory.
+    if (starts || plan.restarts()) && !plan.goes_back() {
+        alerts::check_own_config(member, facts).await?;
+    }
+    Ok(())
+}
 
 /// Runs `work` while this command holds the operator lock. Writes an entry to the audit log of every
 /// connected host before and after `work`. Returns the id of both entries, and the result of `work`.

@@ -15,7 +15,7 @@ use crate::error::Result;
 use crate::facts::{self, AllFacts, Facts};
 use crate::fleet::{Fleet, Member};
 
-pub use companion::{check_companion, refuse_hopeless_start};
+pub use companion::{check_companion, refuse_taken_ports};
 pub use reach::are_blocked;
 pub(crate) use reach::{blocked_peer_ports, connect_from_here};
 

@@ -13,9 +13,9 @@ pub mod settings;
 use std::time::Duration;
 
 use hosts::{Host, Inventory, Role};
+use monitoring::companion::Status;
 
 use crate::error::Result;
-use crate::facts::Facts;
 use crate::{certificates, render};
 
 /// A gateway loads no data, and its programs wait while it is on trial.
@@ -25,12 +25,12 @@ const GATEWAY_HEALTHY_WITHIN: Duration = Duration::from_secs(20);
 pub fn settings_toml(
     inventory: &Inventory,
     host: &Host,
-    facts: &Facts,
+    installed_tls: Option<&config::ClientTls>,
     uuid: &str,
 ) -> Result<String> {
     match host.role() {
         Role::Node => Ok(render::node_toml(inventory, host, uuid)?
-            + &certificates::table(inventory, host, facts.tls.as_ref())?),
+            + &certificates::table(inventory, host, installed_tls)?),
         Role::Gateway | Role::Monitor => settings::settings_toml(inventory, host),
     }
 }
@@ -44,10 +44,10 @@ pub fn healthy_within(role: Role, asked: Duration) -> Duration {
 }
 
 /// Returns true if a restart would end connections that no other process takes over.
-pub(crate) fn restart_disconnects(role: Role, facts: &Facts) -> bool {
+pub(crate) fn restart_disconnects(role: Role, status: Option<&Status>) -> bool {
     match role {
         // A gateway that does not answer may have clients.
-        Role::Gateway => facts.service_status.as_ref().is_none_or(|it| it.client_count > 0),
+        Role::Gateway => status.is_none_or(|it| it.client_count > 0),
         Role::Node | Role::Monitor => false,
     }
 }

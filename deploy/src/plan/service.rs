@@ -171,7 +171,10 @@ pub(super) fn risks(
         _ => false,
     };
     let stops = own.restarts() || own.steps.contains(&Step::Stop);
-    if is_side_effect && stops && role::restart_disconnects(host.role(), facts) {
+    if is_side_effect
+        && stops
+        && role::restart_disconnects(host.role(), facts.service_status.as_ref())
+    {
         risks.push(RiskKind::Disconnect.risk(
             "restarts gateways that have clients, and so ends their connections",
             "stop the programs of a machine first, and select its gateway with `-n`",

@@ -96,7 +96,7 @@ pub(super) fn host_plan(
             ))
             .hint(crate::release::FOR_BOTH_PROCESSORS)
     })?;
-    let node_toml = role::settings_toml(desired.inventory, host, facts, uuid)?;
+    let node_toml = role::settings_toml(desired.inventory, host, facts.tls.as_ref(), uuid)?;
     let (settings, access) = config::split_node_toml(&node_toml);
     let name = release.name();
     let settings = digest::name(&digest::of_bytes(settings.as_bytes())).to_owned();

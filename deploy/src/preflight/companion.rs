@@ -7,7 +7,6 @@ use super::{Finding, Outcome, examine, judge, reach};
 use crate::error::{Error, Kind, Result};
 use crate::facts::Facts;
 use crate::fleet::Member;
-use crate::plan::{HostPlan, Step};
 use crate::role::report::connect;
 use crate::{alerts, role};
 
@@ -40,22 +39,9 @@ pub async fn check_companion(
     Ok(findings)
 }
 
-/// Fails if the plan starts a service that cannot work. These checks need more than the facts of its host.
-pub async fn refuse_hopeless_start(member: &Member, facts: &Facts, plan: &HostPlan) -> Result<()> {
-    let starts = plan.steps.contains(&Step::Start);
-    if starts && facts.process.is_none() {
-        refuse_taken_ports(member).await?;
-    }
-    // A rollback returns to other settings than those of the inventory.
-    if (starts || plan.restarts()) && !plan.goes_back() {
-        alerts::check_own_config(member, facts).await?;
-    }
-    Ok(())
-}
-
-/// The watcher would try again for ever, and take the port when its owner restarts.
+/// Call this before a start. The watcher would try again for ever, and take the port when its owner restarts.
 /// The clients of that program would then write to this cluster.
-async fn refuse_taken_ports(member: &Member) -> Result<()> {
+pub async fn refuse_taken_ports(member: &Member) -> Result<()> {
     let host = &member.host;
     let ports = host.ports().into_iter().map(|(_, port)| port).collect();
     let probe =
