@@ -25,8 +25,8 @@ const CRATES: [(&str, &str, &[&str]); 25] = [
         ],
     ),
     ("ctl/client", "redis-client", &[]),
-    ("ctl/gateway", "gateway", &["gateway-core", "certificate", "monitoring"]),
-    ("ctl/gateway/core", "gateway-core", &["resp", "rules"]),
+    ("node/gateway", "gateway", &["gateway-core", "certificate", "monitoring"]),
+    ("node/gateway/core", "gateway-core", &["resp", "rules"]),
     ("ctl/migration", "migration", &["redis-client", "resp"]),
     ("ctl/proof", "proof", &["redis-client"]),
     (

@@ -114,7 +114,7 @@ impl Repository {
             "node/journal/src/rule.rs",
             "node/src/rule.rs",
             "node/store/src/rule.rs",
-            "ctl/gateway/core/src/rule.rs",
+            "node/gateway/core/src/rule.rs",
         ];
         let mutants = ["node/paxos/tests/harness/foul.rs", "node/tests/simulator/broken.rs"];
         Repository {
