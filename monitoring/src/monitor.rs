@@ -1,5 +1,5 @@
 //! The files and the command lines of Prometheus and Alertmanager. `paxosctl monitor` starts
-//! these programs and [`grafana`] on the operator's machine, and the crate `companion` on a host.
+//! these programs and [`grafana`] on the operator's machine, and the crate `service` on a host.
 //!
 //! ```text
 //! <dir>/prometheus/prometheus.yml, alertmanagers.json, gateways.yml, rules/*.yml, targets/<cluster>.json, data/

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand};
-use companion::Companion;
 use config::NodeConfig;
 use monitoring::crash::{DataRefusal, Position};
 use node::consensus::replay_check::ReplayDiffers;
@@ -19,6 +18,7 @@ use node::disk::{Damaged, MEMBERS_COPY, last_refusal, retired, skipped};
 use node::snapshot::backup;
 use node::{skipping, startup, survivor};
 use paxos::Slot;
+use service::Companion;
 use tracing_appender::non_blocking::WorkerGuard;
 
 #[global_allocator]
