@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use monitoring::status::NodeStatus;
+use api::status::NodeStatus;
 
 /// Checks that each ballot had at most one leader, and that the ballot contains the id of this
 /// leader. `said` holds the complete output of each node. Returns the number of ballots that had a
@@ -48,7 +48,7 @@ pub fn compare_states(statuses: &[Option<NodeStatus>]) -> Result<usize, String> 
 
 #[cfg(test)]
 mod tests {
-    use monitoring::status::StateHash;
+    use api::status::StateHash;
 
     use super::*;
 

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+pub use api::backup::series;
+use api::backup::{BackupFacts, CheckedBackup};
+use api::format::mebibytes;
 use deploy::local_file::{self, NamedTempFile};
 use deploy::release::Release;
-pub use monitoring::backup::series;
-use monitoring::backup::{BackupFacts, CheckedBackup};
 use monitoring::date::rfc3339;
-use monitoring::format::mebibytes;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use tokio::fs::File;
 

@@ -7,13 +7,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Instant;
 
+use api::format::counted;
 use deploy::fleet::Fleet;
 use deploy::local_file;
 use deploy::lock;
 use deploy::progress::{Event, Progress};
 use deploy::ssh::{Destination, quote_path};
 use hosts::{Host, Inventory, Selection, SshAddress};
-use monitoring::format::counted;
 use serde_json::{Value, json};
 
 use crate::cli::{Format, Global, Source};

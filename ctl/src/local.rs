@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use api::status::{self, NodeStatus};
 use config::{
     Behaviour, ClientSecurity, Listen, MemberConfig, Members, NodeConfig, PeerSecurity, Role,
     Security, Trace,
 };
 use deploy::facts::Identity;
-use monitoring::status::{self, NodeStatus};
 use redis_client::Target;
 use tokio::time::Instant;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use api::format::harmless_text;
 use deploy::certificates::{Trust, explain_io};
 use deploy::route::{Port, Routes};
 use deploy::ssh::{quote, quote_path};
 use hosts::{Host, Inventory};
-use monitoring::format::harmless_text;
 use redis_client::{Lost, Target, Tls};
 
 use crate::error::{Error, Kind, Result};

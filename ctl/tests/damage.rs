@@ -12,8 +12,8 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use api::status::NodeStatus;
 use ctl::local::{LocalCluster, Spec};
-use monitoring::status::NodeStatus;
 use redis_client::CommandResult;
 use redis_client::resp::Reply;
 use tempfile::TempDir;

@@ -9,11 +9,12 @@ use crate::make_target::checkout;
 use crate::sources::{Package, Source};
 
 /// The folder and the name of each crate, and the crates that it may use outside of its tests.
-const CRATES: [(&str, &str, &[&str]); 25] = [
+const CRATES: [(&str, &str, &[&str]); 26] = [
     (
         "ctl",
         "ctl",
         &[
+            "api",
             "deploy",
             "gateway",
             "migration",
@@ -33,6 +34,7 @@ const CRATES: [(&str, &str, &[&str]); 25] = [
         "ctl/dev",
         "paxos-dev",
         &[
+            "api",
             "ctl",
             "bench",
             "lab",
@@ -47,13 +49,23 @@ const CRATES: [(&str, &str, &[&str]); 25] = [
     ("ctl/dev/bench", "bench", &["proof", "redis-client"]),
     ("ctl/dev/lab", "lab", &["hosts", "config"]),
     ("ctl/dev/wait", "wait", &[]),
-    ("deploy", "deploy", &["hosts", "config", "certificate", "monitoring", "paxos-host"]),
-    ("node/service", "service", &["gateway", "config", "certificate", "monitoring"]),
+    ("deploy", "deploy", &["api", "hosts", "config", "certificate", "monitoring", "paxos-host"]),
+    ("node/service", "service", &["api", "gateway", "config", "certificate", "monitoring"]),
     ("deploy/host", "paxos-host", &["config"]),
     (
         "node",
         "node",
-        &["paxos", "journal", "store", "rules", "config", "certificate", "monitoring", "service"],
+        &[
+            "api",
+            "paxos",
+            "journal",
+            "store",
+            "rules",
+            "config",
+            "certificate",
+            "monitoring",
+            "service",
+        ],
     ),
     ("node/store", "store", &["lua", "resp", "rules", "config"]),
     ("node/resp", "resp", &[]),
@@ -62,10 +74,11 @@ const CRATES: [(&str, &str, &[&str]); 25] = [
     ("node/journal", "journal", &["rules"]),
     ("node/journal/tests/faulty_disk", "faulty_disk", &["journal"]),
     ("node/rules", "rules", &[]),
-    ("hosts", "hosts", &["config", "monitoring"]),
+    ("hosts", "hosts", &["api", "config"]),
     ("config", "config", &[]),
+    ("config/api", "api", &[]),
     ("config/certificate", "certificate", &[]),
-    ("monitoring", "monitoring", &[]),
+    ("monitoring", "monitoring", &["api"]),
 ];
 
 #[test]

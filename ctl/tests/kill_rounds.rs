@@ -6,8 +6,8 @@ use crate::local_cluster::{
     wait_for_writes,
 };
 use crate::show;
+use api::status::StateHash;
 use ctl::agreement::compare_states;
-use monitoring::status::StateHash;
 use proof::check::{Limits, Verdict};
 use proof::load::{Load, Mix, Spec as LoadSpec};
 use rand::rngs::SmallRng;

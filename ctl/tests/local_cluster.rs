@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use crate::node_program::node_binary;
 use crate::show;
+use api::status::NodeStatus;
 use config::{Behaviour, ClientSecurity, MemberConfig};
 use ctl::local::{LocalCluster, LocalNode, Spec, last_lines};
-use monitoring::status::NodeStatus;
 use proof::check::{Limits, Verdict};
 use proof::load::{Finished, Load};
 use redis_client::resp::Reply;
@@ -122,7 +122,7 @@ pub(crate) async fn start(servers: u32, change: impl FnOnce(&mut Spec)) -> TestC
 pub(crate) const PASSWORD: &str =
     "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 pub(crate) const APP: User =
-    User { name: "app", password: PASSWORD, rules: monitoring::users::ALL_RIGHTS };
+    User { name: "app", password: PASSWORD, rules: api::users::ALL_RIGHTS };
 
 pub(crate) struct User {
     pub(crate) name: &'static str,
@@ -204,7 +204,7 @@ pub(crate) async fn call(client: &mut Client, words: &[&[u8]]) -> Reply {
 /// Returns the id of the leader, or `None` if no node reports that it leads.
 pub(crate) async fn current_leader(cluster: &LocalCluster) -> Option<u32> {
     let statuses = cluster.statuses().await;
-    monitoring::status::leader(statuses.iter().flatten()).map(|leader| leader.id)
+    api::status::leader(statuses.iter().flatten()).map(|leader| leader.id)
 }
 
 /// Returns the status of a running node. Repeats the request, because a busy machine may delay the

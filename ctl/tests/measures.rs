@@ -16,8 +16,8 @@ use crate::local_cluster::{
     writes_per_second,
 };
 use crate::show;
+use api::status::Ballot;
 use bytes::BytesMut;
-use monitoring::status::Ballot;
 use proof::check::{Limits, Verdict};
 use proof::load::{Load, Mix, Spec as LoadSpec};
 use proof::stats::Stats;

@@ -14,9 +14,9 @@ use crate::local_cluster::{
     status_of, wait_for_writes,
 };
 use crate::show;
+use api::status::{MemberRole, Role};
 use config::{MemberConfig, Members, PeerSecurity};
 use ctl::local::{LocalCluster, last_lines};
-use monitoring::status::{MemberRole, Role};
 use proof::load::{Load, Spec as LoadSpec};
 use redis_client::{Client, Target};
 use serde_json::Value;

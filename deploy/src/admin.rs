@@ -3,9 +3,9 @@
 
 use std::time::{Duration, Instant};
 
+use api::format::harmless_text;
+use api::status::{Configuration, NodeStatus};
 use config::Members;
-use monitoring::format::harmless_text;
-use monitoring::status::{Configuration, NodeStatus};
 use paxos_host::protocol::{AskNode, Output};
 use serde_json::Value;
 

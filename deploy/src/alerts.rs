@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use api::companion::Delivery;
+use api::format::{harmless_text, parse_harmless};
+use api::receivers::hide_secrets_of_urls;
 use hosts::Alerts;
-use monitoring::companion::Delivery;
-use monitoring::format::{harmless_text, parse_harmless};
-use monitoring::receivers::hide_secrets_of_urls;
 use paxos_host::protocol::{AskNode, Exec, FindProgram, Secret};
 
 use crate::error::{Error, Kind, Result};

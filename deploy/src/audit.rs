@@ -4,8 +4,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use api::format::parse_harmless;
 use monitoring::date::rfc3339;
-use monitoring::format::parse_harmless;
 use paxos_host::protocol::{AppendAudit, ReadAudit};
 use serde::{Deserialize, Serialize};
 

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use monitoring::backup::BackupFacts;
-use monitoring::status::NodeStatus;
+use api::backup::BackupFacts;
+use api::status::NodeStatus;
 use paxos_host::protocol::Downloaded;
 use serde::Serialize;
 use tokio::io::AsyncWrite;

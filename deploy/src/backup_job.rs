@@ -1,7 +1,7 @@
 //! Turns `[backup]` of the inventory into the two files that a host needs to send backups.
 
+use api::backup_job::Settings;
 use hosts::Backup;
-use monitoring::backup_job::Settings;
 use paxos_host::protocol::{BackupEnvironment, Secret};
 
 use crate::error::Result;

@@ -13,12 +13,12 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use api::format::harmless;
+use api::status::CERTIFICATE_WARNING_DAYS;
 use certificate::{Chain, Invalid, Key};
 use config::ClientTls;
 use hosts::{Certificates, Host, Inventory, Tls};
 use monitoring::date::rfc3339;
-use monitoring::format::harmless;
-use monitoring::status::CERTIFICATE_WARNING_DAYS;
 use rustls::pki_types::ServerName;
 use serde::Deserialize;
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use monitoring::format::harmless_text;
+use api::format::harmless_text;
+use api::status::{self, Configuration, NodeStatus};
 use monitoring::sample::Failure;
-use monitoring::status::{self, Configuration, NodeStatus};
 use paxos_host::protocol::{Page, ReadStatus};
 
 use crate::error::{Error, Kind, LoginFailure, Result};
@@ -285,7 +285,7 @@ fn may_hide_a_leader(reports: &BTreeMap<u32, NodeReport>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use monitoring::status::{Member, MemberRole};
+    use api::status::{Member, MemberRole};
 
     use super::*;
 

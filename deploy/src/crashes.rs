@@ -1,8 +1,8 @@
 //! Compares what the nodes report about a request that crashes them. All functions are pure.
 
+use api::backup::Survey;
+use api::crash::{Crash, CrashReport, Position};
 use hosts::{Host, Inventory};
-use monitoring::backup::Survey;
-use monitoring::crash::{Crash, CrashReport, Position};
 
 use crate::error::{Error, Kind, Result};
 use crate::facts::{AllFacts, Facts};

@@ -4,8 +4,8 @@
 use std::fmt;
 use std::path::Path;
 
+use api::format::harmless;
 use hosts::Host;
-use monitoring::format::harmless;
 use paxos_host::protocol::{Cause, Folder, NODE_ACCOUNT, Trouble};
 
 use crate::error::{Error, Kind};

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use monitoring::format::harmless_text;
+use api::format::harmless_text;
 use paxos_host::protocol::Deployment;
 use serde::{Deserialize, Serialize};
 

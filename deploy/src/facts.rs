@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use api::companion;
+use api::crash::{CrashReport, DataRefusal};
+use api::format::{harmless, harmless_text, parse_harmless};
+use api::status::{self, NodeStatus};
 use config::StoreVersions;
-use monitoring::companion;
-use monitoring::crash::{CrashReport, DataRefusal};
-use monitoring::format::{harmless, harmless_text, parse_harmless};
 use monitoring::health::Finding;
-use monitoring::status::{self, NodeStatus};
 use paxos_host::protocol::{
     BackupDigests, Deployment, Disk, Machine, ReadSurvey, Service, Survey, Trouble, Volatile,
 };

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use api::format::{harmless_text, parse_harmless};
 use futures_util::future::join_all;
-use monitoring::format::{harmless_text, parse_harmless};
 use paxos_host::protocol::{AskNode, Output, Request, TextFile, WriteFile};
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use monitoring::status;
+use api::status;
 
 use crate::cluster_state::{self, NodeReport, NodeState, judge};
 use crate::facts::{self, AllFacts};

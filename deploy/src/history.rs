@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use monitoring::format::harmless_text;
+use api::format::harmless_text;
 use serde::{Deserialize, Serialize};
 
 use crate::differences::{Difference, Key, Text, Values};

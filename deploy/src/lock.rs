@@ -10,7 +10,7 @@
 
 use std::time::{Duration, Instant};
 
-use monitoring::format::harmless_text;
+use api::format::harmless_text;
 use paxos_host::protocol::{
     BreakLock, ReleaseLock, RenewLock, SILENCE_MAX, STOP_BOUND, ShowLock, TakeLock, TestLock,
 };

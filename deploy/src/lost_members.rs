@@ -7,9 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::backup::CheckedBackup;
+use api::status::NodeStatus;
 use hosts::{Host, Inventory};
-use monitoring::backup::CheckedBackup;
-use monitoring::status::NodeStatus;
 use paxos_host::protocol::{Connect, Connection, Target};
 
 use crate::error::{Error, Kind, Result};
@@ -291,7 +291,7 @@ mod tests {
     use std::io::{Read, Write};
     use std::net::TcpListener;
 
-    use monitoring::status::{Configuration, Member, MemberRole};
+    use api::status::{Configuration, Member, MemberRole};
 
     use super::*;
 

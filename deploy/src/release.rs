@@ -6,8 +6,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use api::format::harmless;
 use config::StoreVersions;
-use monitoring::format::harmless;
 use paxos_host::layout;
 
 use crate::error::{Error, Result};

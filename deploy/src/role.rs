@@ -12,8 +12,8 @@ pub mod settings;
 
 use std::time::Duration;
 
+use api::companion::Status;
 use hosts::{Host, Inventory, Role};
-use monitoring::companion::Status;
 
 use crate::error::Result;
 use crate::{certificates, render};

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use monitoring::format::counted;
-use monitoring::status::ScrubStatus;
+use api::format::counted;
+use api::status::ScrubStatus;
 
 use crate::error::{Error, Kind, Result};
 use crate::fleet::{Fleet, Member};

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use monitoring::backup::{Merged, Survey, SurveyedMember};
+use api::backup::{Merged, Survey, SurveyedMember};
 use paxos_host::protocol::{ClearRecovery, Place};
 use tokio::io::AsyncWrite;
 

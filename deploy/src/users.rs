@@ -12,9 +12,9 @@ mod on_host;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use api::format::{counted, harmless_text};
+use api::users::{UserList, UsersAtNode};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use monitoring::format::{counted, harmless_text};
-use monitoring::users::{UserList, UsersAtNode};
 use paxos_host::protocol::Output;
 
 use crate::admin::Refusal;

@@ -1,11 +1,11 @@
 //! Tests that one cluster is not taken for another.
 
 use crate::world::{UUID, World};
+use api::status::NodeStatus;
 use deploy::cluster_state::cluster_uuid;
 use deploy::facts::Data;
 use deploy::plan::{self, Quorum};
 use deploy::render;
-use monitoring::status::NodeStatus;
 
 #[test]
 fn one_host_cannot_choose_the_identity_of_the_cluster() {

@@ -184,7 +184,7 @@ fn a_start_uses_what_is_installed() {
     assert_eq!(start(&world).unwrap().summary(), "No changes. All these nodes run already.");
     world.of(2).process = None;
     // n1 returns its status, but n3 does not.
-    world.of(1).status = Some(monitoring::status::NodeStatus::default());
+    world.of(1).status = Some(api::status::NodeStatus::default());
     insta::assert_snapshot!(text(&start(&world).unwrap()), @r"
     + n2  start the node
     ~     wait for a leader, and until all nodes have caught up

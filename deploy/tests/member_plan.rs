@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::world::{UUID, World, configure, identity, leave_on_trial, text};
+use api::status::{Ballot, Configuration, Member, MemberRole, NodeStatus, Refused, Role};
 use deploy::facts::{Data, Facts};
 use deploy::guard;
 use deploy::plan::cluster_settings::{self, ClusterSettings};
 use deploy::plan::{DesiredState, Plan, member};
 use deploy::{Kind, Result};
-use monitoring::status::{Ballot, Configuration, Member, MemberRole, NodeStatus, Refused, Role};
 
 const LEADER: u32 = 2;
 
@@ -505,7 +505,7 @@ fn running_older_copy_counts_for_no_quorum_and_is_rebuilt() {
 #[test]
 fn older_copy_is_not_confused_with_its_replacement_and_needs_a_member_as_witness() {
     let copies = |world: &World| {
-        Vec::from_iter(monitoring::status::older_copies(deploy::facts::statuses(&world.facts)))
+        Vec::from_iter(api::status::older_copies(deploy::facts::statuses(&world.facts)))
     };
     let mut world = serving();
     members(&mut world, &[1, 2, 3, 4].map(|id| (id, MemberRole::Voter)));

@@ -1,6 +1,9 @@
 //! Each operation × each role × each risk. A situation provokes one kind of risk on one host, and the table
 //! says which operations then ask.
 
+use api::companion::Status;
+use api::crash::{Cause, Crash, CrashReport, Position};
+use api::receivers::Setting;
 use config::reader::Word;
 use deploy::backup::BackupFile;
 use deploy::differences::Values;
@@ -12,9 +15,6 @@ use deploy::plan::{
 use deploy::protocol::{Boot, Machine, Volatile};
 use deploy::{digest, layout, render, role};
 use hosts::{Host, Role};
-use monitoring::companion::Status;
-use monitoring::crash::{Cause, Crash, CrashReport, Position};
-use monitoring::receivers::Setting;
 
 use crate::member_plan::serving;
 use crate::operators::use_release;

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use crate::world::{UUID, World, configure, select_release, text};
+use api::status::{Configuration, Member, MemberRole, NodeStatus, Role};
 use deploy::Result;
 use deploy::facts::{Facts, Former};
 use deploy::history::{Author, History};
 use deploy::plan::{DesiredState, Plan, Step, member};
 use hosts::{ClientSecurity, Inventory};
-use monitoring::status::{Configuration, Member, MemberRole, NodeStatus, Role};
 
 /// The line of a plan for [`open`].
 const OPENED: &str = r#"~ security.clients: "auth" -> "open""#;

@@ -360,7 +360,7 @@ fn a_binary_for_another_machine_is_found_before_it_is_copied() {
 
 #[test]
 fn pitfall_49_the_live_membership_is_compared_with_the_inventory() {
-    use monitoring::status::{Configuration, Member, MemberRole, NodeStatus};
+    use api::status::{Configuration, Member, MemberRole, NodeStatus};
     let member = |id: u32, role| Member {
         id,
         name: format!("n{id}"),
@@ -435,7 +435,7 @@ fn display_has_the_order_of_the_execution_and_the_leader_restarts_last() {
     let mut world = World::running();
     for id in 1..=3 {
         select_release(world.of(id), "b");
-        let status = monitoring::status::NodeStatus { id, leader: Some(1), ..Default::default() };
+        let status = api::status::NodeStatus { id, leader: Some(1), ..Default::default() };
         world.of(id).status = Some(status);
     }
     // The reasons for a restart must not decide the order.

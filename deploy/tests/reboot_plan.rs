@@ -1,9 +1,9 @@
 //! Tests plans of `restart --reboot`. No real host is used.
 
+use api::status::{Configuration, Member, MemberRole, NodeStatus};
 use deploy::facts::{Data, Facts};
 use deploy::plan::{self, Plan, Step};
 use deploy::protocol::{Boot, Cause, Machine};
-use monitoring::status::{Configuration, Member, MemberRole, NodeStatus};
 
 use crate::world::{World, data_trouble, leave_on_trial, steps_of, text};
 

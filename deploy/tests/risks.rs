@@ -2,6 +2,7 @@
 
 use crate::operators::{admit_n4, allow, record, up, use_release};
 use crate::world::{UUID, World, configure, select_release, steps_of, text};
+use api::crash::{CrashReport, DataRefusal};
 use config::{ClientSecurity, PeerSecurity};
 use deploy::backup::BackupFile;
 use deploy::facts::Data;
@@ -10,7 +11,6 @@ use deploy::plan::{self, DesiredState, Plan, RiskKind, Step, lost_cluster};
 use deploy::protocol::{Boot, Machine, Volatile};
 use deploy::render;
 use hosts::ConfigChoice;
-use monitoring::crash::{CrashReport, DataRefusal};
 
 fn reviewed(world: &World, mut plan: Plan) -> Plan {
     plan.find_undone("ann", &world.facts);

@@ -1,8 +1,8 @@
 //! Plans of `paxosctl skip`.
 
+use api::crash::{Cause, Crash, CrashReport, Position};
 use deploy::crashes;
 use deploy::plan::{self, Plan, Step};
-use monitoring::crash::{Cause, Crash, CrashReport, Position};
 
 use crate::world::{World, steps_of, text};
 

@@ -1,9 +1,9 @@
 //! Tests the plan of `up --finish`, and which releases the plans refuse.
 
+use api::status::NodeStatus;
 use config::StoreVersions;
 use deploy::plan::{self, Plan, Step, member};
 use deploy::{Kind, Result};
-use monitoring::status::NodeStatus;
 
 use crate::member_plan::{serving, stop, with};
 use crate::world::{World, leave_on_trial, steps_of, text};

@@ -4,10 +4,10 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
+use api::users::{User, UserList, UsersAtNode, fingerprint};
 use deploy::protocol::Output;
 use deploy::users::{Change, Edit, Node, Nodes};
 use deploy::{Error, Kind, Result};
-use monitoring::users::{User, UserList, UsersAtNode, fingerprint};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Fault {

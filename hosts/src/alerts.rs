@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use api::receivers::{Mail, Receivers, Setting, is_url};
 use config::Problem;
 use config::reader::Section;
 use config::validate::Parsed;
-use monitoring::receivers::{Mail, Receivers, Setting, is_url};
 
 use crate::model::{Alerts, Monitor};
 

@@ -191,7 +191,7 @@ pub struct Monitoring {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alerts {
-    pub receivers: monitoring::receivers::Receivers,
+    pub receivers: api::receivers::Receivers,
     /// A file on the operator's machine, with the secret variables of the receivers.
     pub environment: Option<PathBuf>,
 }

@@ -4,9 +4,8 @@
 
 use std::collections::VecDeque;
 
+use api::status::NodeStatus;
 use serde::{Deserialize, Serialize};
-
-use crate::status::NodeStatus;
 
 /// The time between two points of a graph.
 pub const STEP_MS: u64 = 5_000;

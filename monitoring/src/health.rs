@@ -20,10 +20,10 @@ mod view;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use api::status::{Ballot, NodeStatus, SCHEMA_VERSION};
 use serde::{Deserialize, Serialize};
 
 use crate::sample::{Failure, Sample, Via};
-use crate::status::{Ballot, NodeStatus, SCHEMA_VERSION};
 pub use findings::Finding;
 use findings::Severity;
 use view::View;
@@ -80,13 +80,13 @@ pub struct ClusterStatus {
     pub refuses_writes: bool,
     /// How often another node has become the leader, since the cluster was created.
     pub leader_changes: u64,
-    #[serde(with = "crate::status::string")]
+    #[serde(with = "api::status::string")]
     pub chosen_slot: u64,
     /// Memory that the data uses.
-    #[serde(default, with = "crate::status::string")]
+    #[serde(default, with = "api::status::string")]
     pub store_bytes: u64,
     /// The lowest limit for the data that a member has; 0 if there is none.
-    #[serde(default, with = "crate::status::string")]
+    #[serde(default, with = "api::status::string")]
     pub store_limit_bytes: u64,
     /// True if some nodes could not be read. The slots and the headroom may then be too low.
     pub partial: bool,

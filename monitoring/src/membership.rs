@@ -1,6 +1,6 @@
 //! Hints about differences between the inventory and the members of the cluster.
 
-use crate::status::{Configuration, Member, MemberRole};
+use api::status::{Configuration, Member, MemberRole};
 
 /// Compares a host of the inventory with the configuration of the cluster, and returns a hint if
 /// they differ. `wanted` is the host's role in the inventory, if known.

@@ -13,28 +13,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
-use serde::{Deserialize, Serialize};
+use api::alertmanager::{self, Alertmanager};
+use api::companion::{MonitorSettings, ProgramSettings, ScrapeTarget};
 use serde_json::{Value, json};
-
-use crate::alertmanager::{self, Alertmanager};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settings {
-    pub prometheus: SocketAddr,
-    pub grafana: SocketAddr,
-    pub scrape_interval: Duration,
-}
-
-/// One node or gateway whose metrics Prometheus reads, with the labels that Prometheus adds to them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ScrapeTarget {
-    pub node: String,
-    pub host: String,
-    /// Empty if the inventory names no zone.
-    pub zone: String,
-    /// Address of the node's HTTP pages, as host:port.
-    pub address: String,
-}
 
 /// A file to write. The path is relative to the common folder of Prometheus and Grafana.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,7 +98,7 @@ const RUNBOOK_LINK: &str = "{{ with query `up{job='paxos'} == 1` }}\
 /// files contain it.
 pub fn render(
     dir: &Path,
-    settings: &Settings,
+    settings: &ProgramSettings,
     cluster: &str,
     targets: &[ScrapeTarget],
 ) -> Vec<File> {
@@ -227,7 +208,17 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
     Ok(())
 }
 
-pub fn prometheus_command(dir: &Path, settings: &Settings) -> CommandLine {
+/// Returns the programs of a monitor. Prometheus comes first. A monitor works without the others.
+pub fn commands(dir: &Path, settings: &MonitorSettings) -> [CommandLine; 3] {
+    let config = settings.alertmanager_config.as_deref();
+    [
+        prometheus_command(dir, &settings.programs),
+        grafana::command(dir, &settings.programs),
+        alertmanager_command(dir, settings.alertmanager, config),
+    ]
+}
+
+pub fn prometheus_command(dir: &Path, settings: &ProgramSettings) -> CommandLine {
     let dir = dir.join("prometheus");
     let url = format!("http://{}", settings.prometheus);
     // A sample counts as current for this long. With the default of 5 minutes, a node that has died
@@ -280,7 +271,7 @@ mod tests {
 
     use super::*;
 
-    const SETTINGS: Settings = Settings {
+    const SETTINGS: ProgramSettings = ProgramSettings {
         prometheus: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 19_090),
         grafana: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 13_000),
         scrape_interval: Duration::from_secs(1),

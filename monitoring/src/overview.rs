@@ -3,13 +3,13 @@
 
 mod terms;
 
+use api::format::{grouped, millis, used_percent};
+use api::status::{Event, EventKind, NodeStatus, newest_configuration};
 use serde::Serialize;
 
-use crate::format::{grouped, millis, used_percent};
 use crate::graphs::{self, Point};
 use crate::health::{self, ClusterStatus, Expectations, Health, Row, State};
 use crate::sample::Sample;
-use crate::status::{Event, EventKind, NodeStatus, newest_configuration};
 use crate::timeline::{self, PastEvent};
 
 pub use terms::Term;

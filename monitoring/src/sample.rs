@@ -1,8 +1,7 @@
 //! The result of reading the page `/status` of one node.
 
+use api::status::NodeStatus;
 use serde::{Deserialize, Serialize};
-
-use crate::status::NodeStatus;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
@@ -37,7 +36,7 @@ pub struct Reading {
 /// The reason why the status of a node could not be read. If ssh was tried after HTTP, the text
 /// contains both errors. It may quote a hostile host.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}", crate::format::harmless_text(.0))]
+#[error("{}", api::format::harmless_text(.0))]
 pub enum Failure {
     /// No answer in time. The node may still be running.
     Silent(String),

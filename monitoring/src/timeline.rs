@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::status::{Event, EventKind, NodeStatus, leader};
+use api::status::{Event, EventKind, NodeStatus, leader};
 
 const WINDOW_MS: u64 = 3_600_000;
 /// Maximum number of events that a node keeps. They are part of its page `/status`.
@@ -129,7 +129,7 @@ pub fn merge(statuses: &[&NodeStatus], own: u32) -> Vec<PastEvent> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::{Ballot, Configuration, Member, MemberRole, Peer, Role};
+    use api::status::{Ballot, Configuration, Member, MemberRole, Peer, Role};
 
     const START_MS: u64 = 1_800_000_000_000;
 

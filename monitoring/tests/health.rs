@@ -1,11 +1,11 @@
 //! Snapshots of the output of `paxosctl status` for clusters in many conditions. Each test has its
 //! own snapshot file with the first line, the table, the hints and the exit code.
 
-use monitoring::health::{ClusterStatus, Expectations, Health, State, judge};
-use monitoring::sample::{Failure, Reading, Sample, Target, Via};
-use monitoring::status::{
+use api::status::{
     Ballot, Configuration, LoopLoad, Member, MemberRole, NodeStatus, Peer, Refused, Role, StateHash,
 };
+use monitoring::health::{ClusterStatus, Expectations, Health, State, judge};
+use monitoring::sample::{Failure, Reading, Sample, Target, Via};
 
 const LEADER: u32 = 2;
 

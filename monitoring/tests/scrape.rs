@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
+use api::status::NodeStatus;
 use monitoring::sample::{Failure, Target, Via};
 use monitoring::scrape::{Deadlines, Fallback, scrape_all};
-use monitoring::status::NodeStatus;
 
 /// Long time limits for tests in which every node answers, so that a slow machine does not fail
 /// them.

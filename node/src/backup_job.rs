@@ -14,12 +14,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail};
+use api::backup_job::{Failure, FailureKind, Report, Settings, Success};
+use api::status::{Member, NodeStatus};
 use config::NodeConfig;
-use monitoring::backup_job::{Failure, FailureKind, Report, Settings, Success};
 use monitoring::date::rfc3339;
 use monitoring::sample::Target;
 use monitoring::scrape::{self, Deadlines};
-use monitoring::status::{Member, NodeStatus};
 use paxos::Slot;
 use rustix::process::Signal;
 use serde::de::DeserializeOwned;
@@ -153,7 +153,7 @@ impl Job<'_> {
     fn send(&self) -> Result<String, Failure> {
         let failure = |kind: FailureKind| move |error| kind.because(format!("{error:#}"));
         let NodeConfig { cluster, cluster_uuid, name, .. } = self.config;
-        let cluster = monitoring::backup::series(cluster, cluster_uuid);
+        let cluster = api::backup::series(cluster, cluster_uuid);
         let time = rfc3339(SystemTime::now()).replace(['-', ':'], "");
         let file = format!("{cluster}-{time}-{name}.paxos");
         let fill = |word: &String| word.replace("{file}", &file).replace("{cluster}", &cluster);

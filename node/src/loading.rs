@@ -13,9 +13,9 @@ mod repair;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
+use api::crash::Position;
 use config::Behaviour;
 use journal::{Disk, Error as JournalError, Journal, Options};
-use monitoring::crash::Position;
 use paxos::{Configuration, Now, OnDisk, Output, Replica, Settings, Slot};
 use rules::rule;
 

@@ -7,9 +7,9 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use api::crash::{DataRefusal, Position};
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
-use monitoring::crash::{DataRefusal, Position};
 use node::consensus::replay_check::ReplayDiffers;
 use node::consensus_thread::admin::{self, Refusal};
 use node::disk::identity::{self, Identity, Unformatted};

@@ -11,9 +11,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, Receiver};
 
 use anyhow::Result;
+use api::status::ScrubStatus;
 use config::NodeConfig;
 use journal::{Disk, Reader};
-use monitoring::status::ScrubStatus;
 use paxos::{Now, Replica};
 
 use self::files::{Damage, Files, Kind};

@@ -1,9 +1,9 @@
 //! The commands `paxos-node crashes` and `paxos-node skip`, for a request that crashes all nodes.
 
 use anyhow::{Context, Result, bail};
+use api::crash::{CrashReport, DataRefusal, Position};
 use config::NodeConfig;
 use journal::RealDisk;
-use monitoring::crash::{CrashReport, DataRefusal, Position};
 
 use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, last_refusal, retired, skipped};
 use crate::os::crash;

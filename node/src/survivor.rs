@@ -19,10 +19,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
+use api::backup::{Merged, Survey};
+use api::crash::Position;
 use config::{Behaviour, NodeConfig};
 use journal::{Disk, Entry, RealDisk};
-use monitoring::backup::{Merged, Survey};
-use monitoring::crash::Position;
 use paxos::{Ballot, BatchId, NodeId, OnDisk, Record, Slot, Value};
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use monitoring::crash::{Cause, CrashReport};
+use api::crash::{Cause, CrashReport};
 use node::snapshot::load_newest;
 use node::survivor;
 use store::resp::CommandBuf;

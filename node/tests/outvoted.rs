@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use crate::processes::{Process, Site};
+use api::crash::Position;
 use config::NodeConfig;
 use journal::{Group, Journal, Options, RealDisk};
-use monitoring::crash::Position;
 use node::disk::skipped;
 use node::log::batch::BatchBuilder;
 use node::log::entry::{Entry, Head};

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use crate::addresses::own_address;
 use crate::processes::{self, SOON, format, hold_loading, open_node};
+use api::status::{Configuration, Member, MemberRole, NodeStatus, Peer};
 use bytes::Bytes;
 use config::{Listen, NodeConfig};
 use journal::{Group, Journal, Options, RealDisk};
-use monitoring::status::{Configuration, Member, MemberRole, NodeStatus, Peer};
 use node::status::http::latest_status::LatestStatus;
 use node::status::http::{self, HEADER_TIMEOUT, ScrapeFrom};
 use node::status::metrics::Metrics;

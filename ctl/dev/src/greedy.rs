@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use ::bench::greedy::{Greedy, KINDS, Measurement};
 use ::bench::groups::confine;
-use monitoring::format::grouped;
+use api::format::grouped;
 use monitoring::metrics::{LOOP_MOST_WORK, TICK_LATEST};
 use serde_json::{Value, json};
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use api::format::some_names;
 use deploy::plan::{Group, Plan, Request, RiskKind};
 use hosts::Host;
-use monitoring::format::some_names;
 use serde_json::{Value, json};
 
 use super::Planned;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::format::{counted, some_names};
 use deploy::plan::{Group, Operation, Plan, Risk};
 use hosts::Role;
-use monitoring::format::{counted, some_names};
 
 use super::Planned;
 use crate::common::Context;

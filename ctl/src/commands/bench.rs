@@ -1,7 +1,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use monitoring::format::{grouped, harmless_text, mebibytes};
+use api::format::{grouped, harmless_text, mebibytes};
 use proof::speed::{self, Length, Measured, Server, Workload};
 use redis_client::resp::Reply;
 use redis_client::{Client, Command, CommandResult, Target, find_redirect};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use monitoring::format::harmless_text;
+use api::format::harmless_text;
 use redis_client::resp::Reply;
 use redis_client::{Connection, Lost, REDIRECTS_MAX, Target, find_redirect, is_cut_off, word_of};
 

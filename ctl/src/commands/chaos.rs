@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use api::format::{counted, grouped};
 use ctl::agreement::{ballots_led, compare_states};
 use monitoring::date::rfc3339;
-use monitoring::format::{counted, grouped};
 use proof::check::{Limits, Verdict};
 use proof::delivery::Actors;
 use proof::load::{Load, Spec};

@@ -1,11 +1,11 @@
 mod trust;
 
+use api::format::counted;
 use deploy::facts::AllFacts;
 use deploy::plan::{DesiredState, Risk, RiskKind, lost_cluster};
 use deploy::preflight::{self, Finding, Outcome};
 use deploy::ssh::Destination;
 use hosts::Host;
-use monitoring::format::counted;
 use serde_json::json;
 
 use super::up;

@@ -10,8 +10,8 @@ mod url;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use api::format::{counted, harmless_text};
 use migration::{Endpoint, Existing, Finding, Level, Plan, Side, Summary};
-use monitoring::format::{counted, harmless_text};
 use serde_json::json;
 
 use self::operator::Terminal;

@@ -6,16 +6,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use api::alertmanager::Alertmanager;
+use api::companion::{ProgramSettings, ScrapeTarget};
+use api::status::{self, Configuration, NodeStatus};
 use deploy::cluster_state;
 use deploy::fleet::Fleet;
 use deploy::role::settings::scrape_target;
 use deploy::route::{Port, Routes};
 use hosts::Inventory;
-use monitoring::alertmanager::Alertmanager;
 use monitoring::http;
-use monitoring::monitor::{self, CommandLine, ScrapeTarget, Settings, grafana};
+use monitoring::monitor::{self, CommandLine, grafana};
 use monitoring::sample::Failure;
-use monitoring::status::{self, Configuration, NodeStatus};
 
 use crate::commands::status::StatusReader;
 use crate::common::{self, Context};
@@ -192,8 +193,8 @@ async fn render(
     args: &Args,
     dir: &Path,
     context: &Context,
-) -> Result<(Settings, Inventory)> {
-    let settings = Settings {
+) -> Result<(ProgramSettings, Inventory)> {
+    let settings = ProgramSettings {
         prometheus: ([127, 0, 0, 1], args.prometheus_port).into(),
         grafana: ([127, 0, 0, 1], args.grafana_port).into(),
         scrape_interval: inventory.monitoring.scrape_interval,

@@ -2,6 +2,7 @@ mod report;
 
 use std::path::{Path, PathBuf};
 
+use api::backup::Survey;
 use deploy::backup::{BackupFile, Copied};
 use deploy::facts::{AllFacts, survey, survey_all};
 use deploy::fleet::{Fleet, Member};
@@ -12,7 +13,6 @@ use deploy::progress::Progress;
 use deploy::run::Run;
 use deploy::survivors;
 use hosts::Inventory;
-use monitoring::backup::Survey;
 
 use self::report::Report;
 use super::restore::{self, Restore, Source, Start};

@@ -2,6 +2,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use api::backup::CheckedBackup;
+use api::format::harmless_text;
 use deploy::backup::BackupFile;
 use deploy::facts::{AllFacts, survey_all};
 use deploy::fleet::Fleet;
@@ -9,8 +11,6 @@ use deploy::lost_members::{self, FormerCluster, LostMember, refuse_living, refus
 use deploy::plan::{DesiredState, Group, Operation, Plan, Request};
 use deploy::run::Run;
 use deploy::ssh::quote_path;
-use monitoring::backup::CheckedBackup;
-use monitoring::format::harmless_text;
 use serde_json::json;
 
 use crate::apply::{self, Change, LockWait, apply};

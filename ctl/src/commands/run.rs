@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api::format::grouped;
+use api::status::{self, Ballot, NodeStatus};
 use clap::builder::ArgPredicate::IsPresent;
-use monitoring::format::grouped;
-use monitoring::status::{self, Ballot, NodeStatus};
 use proof::check::{Limits, Verdict};
 use proof::stats::{Counts, Stats};
 use proof::verify::Proof;

@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api::status::Ballot;
 use clap::ValueEnum;
 use deploy::facts::AllFacts;
 use deploy::fleet::Member;
@@ -23,7 +24,6 @@ use monitoring::health::{
 };
 use monitoring::sample::{Failure, Sample, Target};
 use monitoring::scrape::{self, Deadlines, Fallback};
-use monitoring::status::Ballot;
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;

@@ -3,6 +3,8 @@ mod local;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api::format::harmless_text;
+use api::users::{ALL_RIGHTS, NONE_YET, User};
 use clap::Subcommand;
 use config::validate::word;
 use deploy::fleet::Fleet;
@@ -11,8 +13,6 @@ use deploy::ssh::quote;
 use deploy::users::{Change, Connections, Edit, HostNode, Node, Nodes, Users};
 use deploy::{audit, cluster_state, digest};
 use hosts::Inventory;
-use monitoring::format::harmless_text;
-use monitoring::users::{ALL_RIGHTS, NONE_YET, User};
 use serde_json::json;
 
 use crate::apply::confirm_risks;

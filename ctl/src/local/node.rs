@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use api::status::NodeStatus;
 use config::Listen;
 use deploy::{Error, Kind, Result};
 use monitoring::exposition::metric_value;
 use monitoring::http;
-use monitoring::status::NodeStatus;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::child_process::{self, ChildProcess};

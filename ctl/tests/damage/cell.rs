@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 
+use api::status::Configuration;
 use ctl::local::last_lines;
-use monitoring::status::Configuration;
 use wait::until;
 
 use super::btrfs::Btrfs;

@@ -4,9 +4,9 @@
 use std::fs;
 use std::time::Duration;
 
+use api::status::Role;
 use config::PeerSecurity;
 use ctl::local::last_lines;
-use monitoring::status::Role;
 use proof::load::Load;
 
 use super::{CLOSE_SLOTS, add, change, fill, start_another, start_load, stops_for_good, verify};

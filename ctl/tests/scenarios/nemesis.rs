@@ -279,7 +279,7 @@ fn replicated(fleet: &Fleet) -> Option<()> {
     let chosen = statuses.values().map(|status| status.chosen_slot).max()?;
     // Clients are still writing, and the statuses of the nodes were not read at the same moment. So
     // allow a lag of some slots.
-    let close = |status: &monitoring::status::NodeStatus| {
+    let close = |status: &api::status::NodeStatus| {
         status.leader == Some(leader.id) && status.applied_slot + 200 >= chosen
     };
     (members == fleet.running && members.iter().all(|id| statuses.get(id).is_some_and(close)))

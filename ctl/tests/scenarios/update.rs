@@ -22,7 +22,7 @@ fn update_can_be_rolled_back_until_it_is_finished() {
     };
     let in_effect = |host: &str| {
         let page = site.lab.output(host, "/opt/paxos/paxos-host node get /status").unwrap();
-        let status: monitoring::status::NodeStatus = serde_json::from_str(&page).unwrap();
+        let status: api::status::NodeStatus = serde_json::from_str(&page).unwrap();
         status.configuration.store_version
     };
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use api::status::{Configuration, Member};
 use hosts::Host;
-use monitoring::status::{Configuration, Member};
 use serde::Serialize;
 
 use crate::facts::{AllFacts, Facts};

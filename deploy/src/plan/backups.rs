@@ -1,7 +1,7 @@
 //! Plans the settings with which the hosts send backups. No node restarts for them.
 
+use api::format::duration;
 use hosts::{Backup, Inventory};
-use monitoring::format::duration;
 use paxos_host::protocol::{BackupDigests, BackupEnvironment};
 
 use super::{HostPlan, Step};

@@ -1,8 +1,8 @@
 //! Notes about differences between the membership and the inventory. Each note says what to do.
 
+use api::status::{Configuration, MemberRole};
 use hosts::{Host, Inventory};
 use monitoring::membership;
-use monitoring::status::{Configuration, MemberRole};
 
 use super::{Membership, membership_of, newest_configuration};
 use crate::diagnosis;

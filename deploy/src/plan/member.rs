@@ -13,8 +13,8 @@ pub use rebuild::{id_for_rebuild, rebuild};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use api::status::{Configuration, NodeStatus};
 use hosts::Host;
-use monitoring::status::{Configuration, NodeStatus};
 use serde::Serialize;
 
 use super::preconditions::{

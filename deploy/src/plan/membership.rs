@@ -1,7 +1,7 @@
 //! Finds out whether a host is a member. The answer comes from the log, or from the files on the
 //! hosts if no node runs.
 
-use monitoring::status::{self, Configuration};
+use api::status::{self, Configuration};
 
 use crate::facts::{self, AllFacts, Data, Facts};
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use monitoring::status::Configuration;
+use api::status::Configuration;
 use serde::Serialize;
 
 /// The settings to change. `None` means that a setting stays as it is.

@@ -1,7 +1,7 @@
 //! Conditions that must hold before a plan can be made. Each error says how to fix the problem.
 
+use api::status::NodeStatus;
 use hosts::{Host, Inventory};
-use monitoring::status::NodeStatus;
 use paxos_host::layout::UNFINISHED_BACKUP;
 use paxos_host::protocol::Boot;
 

@@ -1,9 +1,9 @@
 //! The steps of all plans. The order of the variants is the order of their execution, for every
 //! command. Each step can be repeated, so the operator can run an interrupted command again.
 
+use api::crash::Position;
+use api::format::mebibytes;
 use hosts::Role;
-use monitoring::crash::Position;
-use monitoring::format::mebibytes;
 use paxos_host::protocol::Boot;
 use serde::Serialize;
 

@@ -1,7 +1,7 @@
 //! Plans `up --finish`, and refuses releases that cannot apply the log of the cluster (DESIGN §3).
 
+use api::status::{Member, NodeStatus};
 use config::StoreVersions;
-use monitoring::status::{Member, NodeStatus};
 
 use super::{DesiredState, Goal, HostPlan, Plan, Step, newest_configuration};
 use crate::error::{Error, Kind, Result};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use api::status::NodeStatus;
 use hosts::{Host, Inventory};
-use monitoring::status::NodeStatus;
 use paxos_host::protocol::Deployment;
 
 use super::{

@@ -64,9 +64,10 @@ async fn packages(
     let mut say = |check, result, message| {
         findings.push(Finding { node: host.name.clone(), check, result, message })
     };
-    for command in
-        role::settings::monitor_settings(inventory, host, monitor).commands(&host.data_dir)
-    {
+    for command in monitoring::monitor::commands(
+        &host.data_dir,
+        &role::settings::monitor_settings(inventory, host, monitor),
+    ) {
         let mut is_found = false;
         for program in command.programs {
             is_found |= member.ask("search a program", FindProgram((*program).to_owned())).await?;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use api::format::{harmless_text, mebibytes};
 use hosts::Host;
-use monitoring::format::{harmless_text, mebibytes};
 use paxos_host::protocol::{Boot, Disk, Folder, NODE_ACCOUNT, PortUse, Probe, Volatile};
 
 use super::{Examined, Finding, Outcome, SAMPLES, SYNCS};

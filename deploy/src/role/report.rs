@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use api::companion::Status;
 use hosts::{Host, Inventory};
-use monitoring::companion::Status;
 use monitoring::http;
 use paxos_host::protocol::{Page, ReadStatus};
 

@@ -4,11 +4,12 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use api::companion::{
+    Access, GatewaySettings, Kind, MonitorSettings, ProgramSettings, ScrapeTarget, Settings,
+};
+use api::format::{duration, mebibytes};
+use api::receivers::{Mail, Receivers};
 use hosts::{Host, Inventory, Monitor, Role, RoleSettings};
-use monitoring::companion::{Access, GatewaySettings, Kind, MonitorSettings, Settings};
-use monitoring::format::{duration, mebibytes};
-use monitoring::monitor::{self, ScrapeTarget};
-use monitoring::receivers::{Mail, Receivers};
 use serde::Serialize;
 
 use crate::digest;
@@ -42,7 +43,7 @@ pub(crate) fn settings_toml(inventory: &Inventory, host: &Host) -> Result<String
 
 pub fn monitor_settings(inventory: &Inventory, host: &Host, monitor: &Monitor) -> MonitorSettings {
     MonitorSettings {
-        programs: monitor::Settings {
+        programs: ProgramSettings {
             prometheus: SocketAddr::new(host.listen, monitor.prometheus_port),
             grafana: SocketAddr::new(host.listen, monitor.grafana_port),
             scrape_interval: inventory.monitoring.scrape_interval,

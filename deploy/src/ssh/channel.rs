@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use monitoring::format::harmless_text;
+use api::format::harmless_text;
 use openssh::Stdio;
 use paxos_host::protocol::{AnyRequest, BYTES_PER_SECOND_MIN, Failure, Frame, PIECE_BYTES};
 use serde::de::DeserializeOwned;

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use monitoring::format::harmless;
+use api::format::harmless;
 use paxos_host::protocol::{BYTES_PER_SECOND_MIN, GREETING, VERSION};
 use paxos_host::site::Rights;
 use tokio::io::{AsyncBufRead, AsyncWrite, AsyncWriteExt};

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::format::harmless_text;
 use hosts::HostKeys;
-use monitoring::format::harmless_text;
 use paxos_host::protocol::{
     AnyRequest, Download, Downloaded, Failure, Folder, Held, Holder, Place, Put, Request,
     SILENCE_MAX,

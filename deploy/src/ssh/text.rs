@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use monitoring::format::harmless_text;
+use api::format::harmless_text;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
 /// Quotes `text` as one word of a POSIX shell. The login shell of a host never reads such a word.

@@ -13,7 +13,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use monitoring::status::{Configuration, NodeStatus};
+use api::status::{Configuration, NodeStatus};
 use paxos_host::protocol::Retire;
 
 use crate::cluster_state;
@@ -97,7 +97,7 @@ fn unaware<'a>(
 
 #[cfg(test)]
 mod tests {
-    use monitoring::status::{Member, MemberRole};
+    use api::status::{Member, MemberRole};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use monitoring::backup_job::{FailureKind, Report};
+use api::backup_job::{FailureKind, Report};
 use paxos_host::protocol::{BackupEnvironment, Boot, WriteBackupJob};
 
 use crate::error::{Kind, Result};

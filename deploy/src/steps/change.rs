@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use monitoring::status::{Configuration, NodeStatus};
+use api::status::{Configuration, NodeStatus};
 
 use crate::admin;
 use crate::cluster_state;

@@ -13,7 +13,7 @@ use crate::cluster_state::{self, NodeReport};
 use crate::error::{Error, Kind, Result};
 use crate::fleet::Member;
 use crate::run::Run;
-use monitoring::status::{Ballot, NodeStatus, Role};
+use api::status::{Ballot, NodeStatus, Role};
 
 /// Helps running nodes that have an old membership and find no leader, or reach no other member,
 /// because their votes may be needed. Gives them the address of the leader. If there is no leader, gives them the address of a

@@ -16,8 +16,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use monitoring::format::mebibytes;
-use monitoring::status::NodeStatus;
+use api::format::mebibytes;
+use api::status::NodeStatus;
 use paxos_host::protocol::{Confirm, FailedTrial, Trial, Undo};
 
 use crate::cluster_state;

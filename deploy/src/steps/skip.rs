@@ -1,7 +1,7 @@
 //! Lets stopped nodes leave out a request.
 
-use monitoring::crash::Position;
-use monitoring::format::harmless;
+use api::crash::Position;
+use api::format::harmless;
 use paxos_host::protocol::SkipRequest;
 
 use crate::error::{Error, Result};

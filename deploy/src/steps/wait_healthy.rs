@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use monitoring::status::NodeStatus;
+use api::status::NodeStatus;
 
 use super::exit::exited;
 use crate::cluster_state::{self, NodeReport, NodeState, judge};

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use monitoring::users::{User, UserList, fingerprint};
+use api::users::{User, UserList, fingerprint};
 
 use crate::error::{Error, Kind, Result};
 

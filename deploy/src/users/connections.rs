@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use api::format::counted;
+use api::users::User;
 use futures_util::future::join_all;
-use monitoring::format::counted;
-use monitoring::users::User;
 
 use super::{BETWEEN_ATTEMPTS, Change, Edit, Node, Nodes, Users, users_at};
 use crate::error::{Error, Kind, Result};

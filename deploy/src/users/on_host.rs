@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::format::harmless;
+use api::status::NodeStatus;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hosts::{Host, Inventory};
-use monitoring::format::harmless;
-use monitoring::status::NodeStatus;
 use paxos_host::protocol::{AskNode, Output};
 use tokio::sync::{OnceCell, Semaphore};
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use api::backup_job::Failure;
+use api::format::duration;
+use api::status::NodeStatus;
 use serde::{Deserialize, Serialize};
 
 use super::findings::{Finding, Severity};
-use crate::backup_job::Failure;
-use crate::format::duration;
-use crate::status::NodeStatus;
 
 /// A backup is too old after two intervals and this time (PaxosBackupTooOld).
 const GRACE_MS: u64 = 300_000;
@@ -79,7 +79,7 @@ impl Backups {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup_job::{FailureKind, Report, Success};
+    use api::backup_job::{FailureKind, Report, Success};
 
     const HOUR_MS: u64 = 3_600_000;
 

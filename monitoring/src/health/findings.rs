@@ -1,10 +1,11 @@
 //! Turns the figures that the nodes report into findings: what is wrong, how bad it is, and what
 //! the operator can do. A comment names the alert that has the same limit.
 
+use api::format::{counted, duration, mebibytes, millis, used_percent};
+use api::status::{CERTIFICATE_WARNING_DAYS, NodeStatus, RESTARTS_WITHIN_MS};
+
 use super::hint::Hint;
-use crate::format::{counted, duration, mebibytes, millis, used_percent};
 use crate::sample::Sample;
-use crate::status::{CERTIFICATE_WARNING_DAYS, NodeStatus, RESTARTS_WITHIN_MS};
 
 /// The most urgent first. Each severity except `Advice` makes the cluster degraded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use api::status::{Ballot, MemberRole, NodeStatus, Refused, Role, writers_slowed};
+use api::users;
+
 use super::findings::{self, Finding, Severity};
 use super::hint::Hint;
 use super::view::View;
 use super::{Health, Row, State};
 use crate::membership;
 use crate::sample::{Failure, Sample};
-use crate::status::{Ballot, MemberRole, NodeStatus, Refused, Role, writers_slowed};
-use crate::users;
 
 const KEEP_EVIDENCE: &str = "Stop all clients that write, do not delete any data, and save the \
                              evidence: `paxosctl logs --lines 100000 > logs.txt` and \

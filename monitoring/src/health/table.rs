@@ -1,7 +1,8 @@
 //! Formats a [`ClusterStatus`] as text. `ctl` adds colours and column widths.
 
+use api::format::{counted, duration, grouped, mebibytes, millis};
+
 use super::{Backups, ClusterStatus, Health, Leader, Row, State};
-use crate::format::{counted, duration, grouped, mebibytes, millis};
 
 /// The titles of the columns of [`Row::cells`], without the last column.
 pub const COLUMNS: [&str; 10] =

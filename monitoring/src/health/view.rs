@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::format::used_percent;
+use api::status::{self, Configuration, LAG_SLOTS_MAX, NodeStatus, Peer, Role};
+
 use super::backups::Backups;
 use super::findings::{self, Finding};
 use super::{Expectations, Leader, Row, State, most_common};
-use crate::format::used_percent;
 use crate::sample::{Failure, Sample, Target};
-use crate::status::{self, Configuration, LAG_SLOTS_MAX, NodeStatus, Peer, Role};
 
 pub(super) struct View<'a> {
     pub(super) expect: &'a Expectations,

@@ -10,11 +10,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use api::companion::ProgramSettings;
+use api::format::harmless_text;
 use serde_json::Value;
 
-use crate::format::harmless_text;
 use crate::http;
-use crate::monitor::{self, CommandLine, File, Settings};
+use crate::monitor::{self, CommandLine, File};
 
 /// Grafana's home dashboard. Tests send each query of both dashboards to a real Prometheus.
 pub const OVERVIEW: &str = include_str!("../../grafana/dashboards/cluster.json");
@@ -85,11 +86,11 @@ fn home_around(program: &Path) -> Option<PathBuf> {
 }
 
 /// Returns the files for the Grafana of this machine.
-pub(crate) fn files(dir: &Path, settings: &Settings) -> Vec<File> {
+pub(crate) fn files(dir: &Path, settings: &ProgramSettings) -> Vec<File> {
     files_for(&Folders::of_this_machine(), dir, settings)
 }
 
-fn files_for(folders: &Folders, dir: &Path, settings: &Settings) -> Vec<File> {
+fn files_for(folders: &Folders, dir: &Path, settings: &ProgramSettings) -> Vec<File> {
     let (ip, port) = (settings.grafana.ip(), settings.grafana.port());
     let replacements = [
         ("http://127.0.0.1:9090", format!("http://{}", monitor::local(settings.prometheus))),
@@ -110,7 +111,7 @@ fn files_for(folders: &Folders, dir: &Path, settings: &Settings) -> Vec<File> {
 }
 
 /// Returns the command line for the Grafana of this machine.
-pub fn command(dir: &Path, settings: &Settings) -> CommandLine {
+pub fn command(dir: &Path, settings: &ProgramSettings) -> CommandLine {
     // Each plugin listens at a Unix socket, by default in /tmp. But systemd deletes old files there,
     // and makes /tmp read-only for a unit without `PrivateTmp`.
     let socket_dir = dir.join(DATA_DIR).display().to_string();

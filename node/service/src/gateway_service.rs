@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
+use api::companion::{Access, GatewaySettings, Status};
 use gateway::{Options, Running, Update};
-use monitoring::companion::{Access, GatewaySettings, Status};
 use monitoring::http::server::Answer;
 
 use crate::service::Service;

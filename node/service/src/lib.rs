@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use monitoring::companion::{Kind, Settings, Status};
+use api::companion::{Kind, Settings, Status};
 use monitoring::{http, monitor};
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
 

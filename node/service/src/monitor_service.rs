@@ -17,13 +17,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use api::companion::{Access, MonitorSettings, ScrapeTarget, Settings, Status};
 use futures_util::future::join_all;
-use monitoring::companion::{Access, MonitorSettings, Settings, Status};
 use monitoring::exposition::Exposition;
 use monitoring::http::{self, server::Answer};
 use monitoring::metrics::monitor::{GATEWAY_HOST_UP, TABLE};
+use monitoring::monitor;
 use monitoring::monitor::grafana;
-use monitoring::monitor::{self, ScrapeTarget};
 use tokio::net::TcpStream;
 
 use self::alerting::Alerting;
@@ -62,7 +62,7 @@ impl MonitorService {
         access: &Access,
     ) -> Result<MonitorService> {
         let [prometheus, grafana, alertmanager] =
-            own.commands(&settings.data_dir).map(Program::new);
+            monitor::commands(&settings.data_dir, own).map(Program::new);
         let service = MonitorService {
             settings: settings.clone(),
             own: own.clone(),

@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use api::companion::{Access, Settings, Status};
 use gateway::Pages;
-use monitoring::companion::{Access, Settings, Status};
 use monitoring::http::server::Answer;
 use monitoring::trace::LogLimiter;
 use tokio::signal::unix::{SignalKind, signal};

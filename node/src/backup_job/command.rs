@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
-use monitoring::backup_job::{Failure, FailureKind};
-use monitoring::format::duration;
+use api::backup_job::{Failure, FailureKind};
+use api::format::duration;
 use rustix::fs::{OFlags, fcntl_setfl};
 
 use crate::status::backup_files::Environment;

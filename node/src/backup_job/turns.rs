@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use monitoring::backup_job::Report;
+use api::backup_job::Report;
 
 /// Returns the pause between two calls of [`is_due`]. Even with nine voters, each turn has several calls.
 pub(super) fn look_every(every_ms: u64) -> Duration {
@@ -42,7 +42,7 @@ pub(super) fn is_due(
 
 #[cfg(test)]
 mod tests {
-    use monitoring::backup_job::{FailureKind, Success};
+    use api::backup_job::{FailureKind, Success};
 
     use super::*;
     use Host::{Down, Fails, Hangs, Lies, Works};

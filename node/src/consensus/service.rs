@@ -1,7 +1,7 @@
 //! Decides whether this node can serve its clients. Requests, `/readyz`, `SENTINEL`, `CLUSTER` and
 //! gateways all follow this one verdict, the [`Service`].
 
-use monitoring::status::LAG_SLOTS_MAX;
+use api::status::LAG_SLOTS_MAX;
 use paxos::{Now, Slot};
 use rules::required;
 

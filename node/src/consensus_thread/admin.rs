@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use api::users::{User, UserList, UsersAtNode, fingerprint};
 use config::NodeConfig;
 use hex::FromHex;
-use monitoring::users::{User, UserList, UsersAtNode, fingerprint};
 use paxos::{Now, Slot};
 use rustix::fs::{Mode, OFlags};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use monitoring::status::LoopLoad;
+use api::status::LoopLoad;
 
 /// Shorter waits do not count. They also occur on an idle machine: a thread needs time to wake up.
 const WAIT_US_MIN: u64 = 1_000;

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use api::status::{self, NodeStatus, StateHash};
 use monitoring::metrics as table;
-use monitoring::status::{self, NodeStatus, StateHash};
 use paxos::{NodeId, Now, Role};
 use rustix::fs::StatVfs;
 use store::Limit;

@@ -1,7 +1,7 @@
 //! Passes the chosen slots to the store, and answers the requests in them. [`store::apply`] decides all that
 //! must be equal on all nodes. This file only does what each [`Applied`] asks of this node.
 
-use monitoring::crash::Position;
+use api::crash::Position;
 use paxos::{NodeId, Now, Slot};
 use rand::RngCore;
 use rules::rule;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::status::{MemberRole, NodeStatus};
 use monitoring::exposition::ProcessUsage;
-use monitoring::status::{MemberRole, NodeStatus};
 use paxos::Now;
 
 use super::DataThread;

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use monitoring::crash::DataRefusal;
+use api::crash::DataRefusal;
 
 const NAME: &str = "last_refusal.log";
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use anyhow::{Context, Result};
+use api::crash::Position;
 use journal::Reader;
-use monitoring::crash::Position;
 use paxos::{JournalRead, NodeId, Now, Record, Slot, Value};
 use tokio::sync::Notify;
 

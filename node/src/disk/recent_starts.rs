@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::Path;
 
-use monitoring::status::RESTARTS_WITHIN_MS;
+use api::status::RESTARTS_WITHIN_MS;
 
 const NAME: &str = "recent_starts";
 const RESTARTS_MAX: usize = 100;

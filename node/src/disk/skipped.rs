@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use monitoring::crash::Position;
+use api::crash::Position;
 
 use super::identity::ClusterUuid;
 use super::small_file::SmallFile;

@@ -8,7 +8,7 @@
 //! it would send the harmful command again. So a skipped request removes all sessions. The gateways then
 //! close the clients whose writes were in flight.
 
-use monitoring::crash::Position;
+use api::crash::Position;
 use paxos::{Record, Value};
 use store::apply::SessionAction;
 

@@ -19,7 +19,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Relaxed, Release};
 
 use anyhow::{Context, Result};
-use monitoring::crash::{CrashReport, Position};
+use api::crash::{CrashReport, Position};
 use rustix::mm::{MapFlags, ProtFlags, mmap};
 
 use self::record::{Machine, NAME_BYTES, Record, ending};

@@ -11,9 +11,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
+use api::backup::{BackupFacts, CheckedBackup, SurveyedMember};
 use bytes::Bytes;
 use journal::{Disk, Journal, Options, Owner, RealDisk};
-use monitoring::backup::{BackupFacts, CheckedBackup, SurveyedMember};
 use paxos::{Configuration, NodeId, Record, Role, Slot};
 use ring::digest::{Context as Digest, SHA256};
 use rustix::fs::{FlockOperation, flock};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
-use monitoring::backup_job::{Report, Settings};
+use api::backup_job::{Report, Settings};
 
 /// `paxos-host` writes these two files beside the settings of the node.
 const SETTINGS: &str = "backup.json";

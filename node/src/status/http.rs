@@ -17,10 +17,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
+use api::status::Member;
 use config::validate::Cidr;
 use monitoring::graphs::Recorder;
 use monitoring::http::server::{self, Answer, HEADER_BYTES_MAX, Request, SEND_WITHIN};
-use monitoring::status::Member;
 use monitoring::timeline::History;
 use tokio::net::TcpListener;
 
@@ -304,7 +304,7 @@ async fn look_up(hosts: &BTreeSet<String>) -> BTreeSet<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use monitoring::status::{Configuration, MemberRole, NodeStatus};
+    use api::status::{Configuration, MemberRole, NodeStatus};
 
     use super::*;
     use crate::status::metrics::Metrics;

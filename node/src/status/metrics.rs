@@ -4,10 +4,10 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use monitoring::backup_job::FailureKind;
+use api::backup_job::FailureKind;
+use api::status::NodeStatus;
 use monitoring::exposition::Exposition;
 use monitoring::metrics as table;
-use monitoring::status::NodeStatus;
 use paxos::{Deposed, Note};
 use prometheus::local::{LocalHistogram, LocalIntCounter};
 use prometheus::{Gauge, Histogram, IntCounter};
@@ -232,7 +232,7 @@ pub(crate) fn seconds(us: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use monitoring::status::{Peer, Role, StateHash};
+    use api::status::{Peer, Role, StateHash};
 
     use super::*;
 

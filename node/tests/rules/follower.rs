@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
+use api::crash::Position;
 use faulty_disk::FaultyDisk;
 use journal::{Disk, Journal, Options};
-use monitoring::crash::Position;
 use node::consensus::Effects;
 use node::disk::log_reader::{LogReader, ReadJobs};
 use node::disk::log_writer::{Append, Appender};

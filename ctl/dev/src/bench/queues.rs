@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ::bench::queues::{Measured, Scenario};
-use monitoring::format::grouped;
+use api::format::grouped;
 use serde_json::json;
 
 use super::rows::{Row, Table, or_dash};

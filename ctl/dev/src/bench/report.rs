@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use ::bench::floor::Floor;
+use api::format::grouped;
 use maud::{Markup, html};
 use monitoring::date::rfc3339;
-use monitoring::format::grouped;
 use proof::speed::Workload;
 
 use super::Args;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use monitoring::format::grouped;
+use api::format::grouped;
 use proof::speed::Workload;
 use serde_json::json;
 

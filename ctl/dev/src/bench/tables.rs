@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use monitoring::format::grouped;
+use api::format::grouped;
 use proof::speed::{Workload, Write};
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 
 mod picture;
 
+use api::format::grouped;
 use maud::{Markup, html};
-use monitoring::format::grouped;
 
 /// What was done to nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

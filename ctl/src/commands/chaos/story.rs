@@ -1,6 +1,6 @@
 //! Explains a violation to readers who do not know the commands of Redis.
 
-use monitoring::format::grouped;
+use api::format::grouped;
 use proof::check::{self, Verdict};
 use proof::history::{Action, Answer, Operation, Outcome};
 use proof::load::Finished;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use monitoring::status::{NodeStatus, leader};
+use api::status::{NodeStatus, leader};
 use proof::stats::{Counts, Stats};
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, timeout};

@@ -4,10 +4,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use api::format::mebibytes;
 use deploy::bundle::{self, Item};
 use deploy::route::{Port, Routes};
 use hosts::Host;
-use monitoring::format::mebibytes;
 use serde_json::json;
 
 use crate::backup_file;

@@ -8,11 +8,11 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use api::format::{harmless, harmless_text};
 use deploy::LoginFailure;
 use deploy::protocol::{ReadFile, TextFile};
 use deploy::ssh::{Destination, Rights, Session, Ssh};
 use hosts::SshAddress;
-use monitoring::format::{harmless, harmless_text};
 use toml::{Table, Value};
 
 use crate::common::{Context, file_error, ssh_address};

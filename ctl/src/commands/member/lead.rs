@@ -1,8 +1,8 @@
+use api::status::NodeStatus;
 use deploy::admin::{Transfer, transfer_leadership};
 use deploy::cluster_state;
 use deploy::fleet::Fleet;
 use hosts::Inventory;
-use monitoring::status::NodeStatus;
 use serde_json::json;
 
 use crate::apply::LockWait;

@@ -1,8 +1,8 @@
 //! The words and the hints for each way in which a move can fail.
 
+use api::format::{counted, harmless_text};
 use deploy::certificates::Obstacle;
 use migration::{Error as Failure, Plan, Side};
-use monitoring::format::{counted, harmless_text};
 use redis_client::Lost;
 
 use crate::error::{Error, Kind};

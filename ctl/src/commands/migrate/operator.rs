@@ -4,8 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
+use api::format::{counted, harmless, harmless_text};
 use migration::{Event, Operator};
-use monitoring::format::{counted, harmless, harmless_text};
 
 use crate::common::Context;
 use crate::error::Error;

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use monitoring::monitor::{self, File, ScrapeTarget};
+use api::companion::ScrapeTarget;
+use monitoring::monitor::{self, File};
 use serde::Deserialize;
 
 use crate::error::{Error, Kind, Result};

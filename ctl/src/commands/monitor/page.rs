@@ -73,7 +73,8 @@ pub async fn run_tunnel(context: &Context, inventory: &Inventory, program: &str)
             Error::new(Kind::Remote, doing).on(&*host.name).because("it does not run on this host");
         return Err(error.hint("`paxosctl status` shows the reason"));
     }
-    let commands = monitor_settings(inventory, host, monitor).commands(&host.data_dir);
+    let commands =
+        monitoring::monitor::commands(&host.data_dir, &monitor_settings(inventory, host, monitor));
     let command = commands.iter().find(|it| it.name == program).expect("clap has checked the name");
     let local = free_local_address();
     let url = command.url.replace(&command.listen.to_string(), &local.to_string());

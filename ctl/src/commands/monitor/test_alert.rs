@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use api::companion::{Delivery, DeliveryOutcome};
 use deploy::role::report;
 use deploy::{alerts, facts};
-use monitoring::companion::{Delivery, DeliveryOutcome};
 use serde_json::json;
 
 use crate::common::{self, Context};

@@ -3,10 +3,10 @@
 
 use std::net::SocketAddr;
 
+use api::format::{grouped, millis};
+use api::status::{self, NodeStatus, Role};
 use config::Listen;
 use deploy::ssh::quote;
-use monitoring::format::{grouped, millis};
-use monitoring::status::{self, NodeStatus, Role};
 use proof::stats::{Counts, Stats};
 
 use crate::commands::chaos::SERVERS_MIN;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api::companion::Status;
+use api::format::{counted, harmless};
 use deploy::fleet::in_parallel;
 use deploy::role;
 use deploy::role::report::{Report, read_directly, read_through_ssh};
 use hosts::{Host, Inventory};
-use monitoring::companion::Status;
-use monitoring::format::{counted, harmless};
 use monitoring::health::{ClusterStatus, Health, State};
 use monitoring::sample::Failure;
 use serde_json::{Value, json};

@@ -1,9 +1,9 @@
 //! The table of hosts in `paxosctl status -o wide`: the process, release and data on each host.
 
+use api::format::duration;
 use deploy::facts::{Data, Facts, Identity};
 use deploy::protocol::Boot;
 use hosts::{Host, Inventory};
-use monitoring::format::duration;
 use serde_json::{Value, json};
 
 use super::Details;

@@ -1,11 +1,11 @@
 //! The table of members in `paxosctl status -o wide`. It compares the members in the replicated log
 //! with the inventory.
 
+use api::format::counted;
+use api::status::{self, Configuration, Member, MemberRole};
 use deploy::plan::cluster_settings::ClusterSettings;
 use hosts::{Host, Inventory};
-use monitoring::format::counted;
 use monitoring::sample::Sample;
-use monitoring::status::{self, Configuration, Member, MemberRole};
 use serde_json::{Value, json};
 
 use super::Details;

@@ -3,7 +3,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use monitoring::status::NodeStatus;
+use api::status::NodeStatus;
 use rand::Rng;
 
 use super::faults::Evidence;

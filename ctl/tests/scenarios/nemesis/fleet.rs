@@ -6,12 +6,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use api::status::{MemberRole, NodeStatus};
 use config::{
     Behaviour, ClientSecurity, Listen, MemberConfig, Members, NodeConfig, PeerSecurity, Role,
     Security, Trace,
 };
 use ctl::local::{random_uuid, status};
-use monitoring::status::{MemberRole, NodeStatus};
 use rand::Rng;
 use rand::rngs::SmallRng;
 use redis_client::Target;
@@ -232,7 +232,7 @@ impl Fleet {
     /// Returns the node that reports to be the leader. If several do, returns the one with the
     /// highest ballot.
     pub(crate) fn leader(&self) -> Option<NodeStatus> {
-        monitoring::status::leader(self.statuses().values()).cloned()
+        api::status::leader(self.statuses().values()).cloned()
     }
 
     pub(crate) fn wait_for_leader(&self) -> NodeStatus {

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use api::status::{Configuration, MemberRole};
 use ctl::faults::Fault;
-use monitoring::status::{Configuration, MemberRole};
 use rand::Rng;
 
 use super::faults::Evidence;

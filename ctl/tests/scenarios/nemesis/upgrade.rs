@@ -13,10 +13,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::status::NodeStatus;
 use bytes::Bytes;
 use ctl::agreement::compare_states;
 use ctl::local;
-use monitoring::status::NodeStatus;
 use proof::check::{Verdict, linearizable};
 use proof::delivery::Actors;
 use proof::history::History;

@@ -1,8 +1,8 @@
 //! Plans `member rebuild`: a voter is replaced by a new node on its own host. The old node may have forgotten
 //! votes, so only its name and its addresses stay.
 
+use api::status::{NodeStatus, older_copies};
 use hosts::Host;
-use monitoring::status::{NodeStatus, older_copies};
 
 use super::{MembershipPlanner, replacement};
 use crate::cluster_state::NodeState;

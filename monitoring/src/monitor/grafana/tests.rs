@@ -9,9 +9,9 @@ const OVERVIEW_PAGE: &str = "/api/dashboards/uid/paxos-cluster";
 const DETAILS_PAGE: &str = "/api/dashboards/uid/paxos-details";
 const HEALTH_PAGE: &str = "/api/datasources/uid/paxos-prometheus/health";
 
-fn settings() -> Settings {
+fn settings() -> ProgramSettings {
     let [prometheus, grafana] = [19_090, 13_000].map(|port| ([127, 0, 0, 1], port).into());
-    Settings { prometheus, grafana, scrape_interval: Duration::from_secs(1) }
+    ProgramSettings { prometheus, grafana, scrape_interval: Duration::from_secs(1) }
 }
 
 /// Checks a server that gives this answer at `page`, and the answers of a healthy Grafana elsewhere.

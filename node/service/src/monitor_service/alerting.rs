@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use api::alertmanager::Alertmanager;
+use api::companion::{Access, AlertStatus, MonitorSettings, Settings};
+use api::receivers::{Resolved, SECRETS_FILE, Secrets};
 use futures_util::future::join_all;
-use monitoring::alertmanager::Alertmanager;
-use monitoring::companion::{Access, AlertStatus, MonitorSettings, Settings};
 use monitoring::monitor::{self, ALERTMANAGER_CONFIG, File};
-use monitoring::receivers::{Resolved, SECRETS_FILE, Secrets};
 
 use super::deliveries::{self, Failures};
 use super::periodic::Periodic;

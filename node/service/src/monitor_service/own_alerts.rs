@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
-use monitoring::alertmanager::Alertmanager;
+use api::alertmanager::Alertmanager;
+use api::receivers::TEST_ALERT;
 use monitoring::date::rfc3339;
-use monitoring::receivers::TEST_ALERT;
 use serde_json::{Value, json};
 
 use super::web;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use api::receivers::hide_secrets_of_urls;
 use monitoring::monitor::CommandLine;
-use monitoring::receivers::hide_secrets_of_urls;
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;

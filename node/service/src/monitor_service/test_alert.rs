@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use monitoring::alertmanager::Alertmanager;
-use monitoring::companion::{Delivery, DeliveryOutcome, MonitorSettings};
+use api::alertmanager::Alertmanager;
+use api::companion::{Delivery, DeliveryOutcome, MonitorSettings};
 use serde_json::Value;
 use tokio::time::sleep;
 

@@ -3,8 +3,8 @@
 //! Any crash can happen during a request by chance. So a request is blamed only if several processes
 //! have ended in it, and none has completed its slot since.
 
+use api::crash::{Cause, Crash, CrashReport, Position};
 use borsh::{BorshDeserialize, BorshSerialize};
-use monitoring::crash::{Cause, Crash, CrashReport, Position};
 
 const VERSION: u64 = 1;
 pub(super) const NAME_BYTES: usize = 24;

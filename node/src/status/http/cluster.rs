@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api::status::{Member, NodeStatus};
 use monitoring::graphs::Point;
 use monitoring::sample::{Failure, Reading, Sample, Target, Via};
 use monitoring::scrape::{self, Deadlines};
-use monitoring::status::{Member, NodeStatus};
 use monitoring::{http, overview};
 use tokio::task::JoinSet;
 

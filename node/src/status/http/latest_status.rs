@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use monitoring::status::NodeStatus;
+use api::status::NodeStatus;
 use tokio::sync::watch;
 
 use crate::status::metrics::Metrics;

@@ -1,9 +1,9 @@
 //! The gauges, computed from the newest status when Prometheus reads the page `/metrics`.
 
-use monitoring::backup_job::FailureKind;
+use api::backup_job::FailureKind;
+use api::status::{NodeStatus, Role};
 use monitoring::exposition::Exposition;
 use monitoring::metrics as table;
-use monitoring::status::{NodeStatus, Role};
 
 use super::seconds;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use hyper::Uri;
+use http::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

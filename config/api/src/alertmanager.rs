@@ -62,7 +62,7 @@ impl FromStr for Alertmanager {
 }
 
 /// Returns the list for Prometheus' `file_sd_configs`. `prometheus.yml` makes URLs from its labels.
-pub(crate) fn to_json(all: &[Alertmanager]) -> String {
+pub fn to_json(all: &[Alertmanager]) -> String {
     let group = |Alertmanager { scheme, address, prefix }: &Alertmanager| {
         let labels = json!({ "scheme": scheme, "path": format!("{prefix}/api/v2/alerts") });
         json!({ "targets": [address], "labels": labels })
@@ -71,7 +71,7 @@ pub(crate) fn to_json(all: &[Alertmanager]) -> String {
 }
 
 /// Returns the addresses in a list of [`to_json`].
-pub(crate) fn addresses_in(json: &str) -> Vec<String> {
+pub fn addresses_in(json: &str) -> Vec<String> {
     let groups: Vec<Value> = serde_json::from_str(json).unwrap_or_default();
     groups.iter().filter_map(|group| Some(group["targets"][0].as_str()?.to_owned())).collect()
 }

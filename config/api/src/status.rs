@@ -315,7 +315,7 @@ pub struct StateHash {
     pub hash: String,
 }
 
-/// An event that a node has seen. [`crate::timeline`] collects them.
+/// An event that a node has seen. `monitoring::timeline` collects them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// Wall clock of the node that has seen the event, in milliseconds since 1970.
@@ -462,7 +462,7 @@ impl NodeStatus {
 
     /// Returns whether this node is ready at least for reads and deletions. They work on a full disk,
     /// and without a data folder.
-    pub(crate) fn serves(&self, lag_slots_max: u64) -> bool {
+    pub fn serves(&self, lag_slots_max: u64) -> bool {
         let can_accept = self.can_accept || self.disk_is_full || self.has_lost_data;
         self.readiness_for(lag_slots_max, can_accept).is_ok()
     }
@@ -511,7 +511,7 @@ impl NodeStatus {
     }
 }
 
-pub(crate) fn too_far_behind(slots: u64, limit: u64) -> String {
+pub fn too_far_behind(slots: u64, limit: u64) -> String {
     format!("{slots} slots behind; the limit is {limit}")
 }
 
@@ -554,16 +554,15 @@ pub fn writers_slowed(peers: &[Peer]) -> Option<String> {
 }
 
 /// Serializes 64-bit numbers as strings. Reads strings and plain numbers.
-pub(crate) mod string {
+pub mod string {
     use serde::{Deserialize, Deserializer, Serializer, de};
     use serde_json::Value;
 
-    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's `with` passes references")]
-    pub(crate) fn serialize<S: Serializer>(value: &u64, serializer: S) -> Result<S::Ok, S::Error> {
+    pub fn serialize<S: Serializer>(value: &u64, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(value)
     }
 
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
         match Value::deserialize(deserializer)? {
             Value::String(text) => text.parse().map_err(de::Error::custom),
             number => u64::deserialize(number).map_err(de::Error::custom),

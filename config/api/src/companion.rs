@@ -3,15 +3,13 @@
 //! Programs of other releases read all of this. So only add fields, each with a default.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::alertmanager::Alertmanager;
 use crate::format::parse_harmless;
-use crate::monitor::grafana;
-use crate::monitor::{self, CommandLine, ScrapeTarget};
 use crate::receivers::Receivers;
 
 /// The settings file. A companion reads it only at its start, so a change needs a trial.
@@ -41,21 +39,28 @@ pub struct GatewaySettings {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct MonitorSettings {
-    pub programs: monitor::Settings,
+    pub programs: ProgramSettings,
     pub alertmanager: SocketAddr,
     pub alertmanager_config: Option<PathBuf>,
 }
 
-impl MonitorSettings {
-    /// Prometheus comes first. A monitor works without the other programs.
-    pub fn commands(&self, dir: &Path) -> [CommandLine; 3] {
-        let config = self.alertmanager_config.as_deref();
-        [
-            monitor::prometheus_command(dir, &self.programs),
-            grafana::command(dir, &self.programs),
-            monitor::alertmanager_command(dir, self.alertmanager, config),
-        ]
-    }
+/// Where Prometheus and Grafana listen, and how often Prometheus reads the metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProgramSettings {
+    pub prometheus: SocketAddr,
+    pub grafana: SocketAddr,
+    pub scrape_interval: Duration,
+}
+
+/// One node or gateway whose metrics Prometheus reads, with the labels that Prometheus adds to them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScrapeTarget {
+    pub node: String,
+    pub host: String,
+    /// Empty if the inventory names no zone.
+    pub zone: String,
+    /// Address of the node's HTTP pages, as host:port.
+    pub address: String,
 }
 
 /// The file `access.toml`: how to reach the cluster. A running companion follows it. It has no secret.

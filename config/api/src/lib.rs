@@ -1,0 +1,19 @@
+//! The interface between `paxos-node` and the toolkit: the settings and reports that they exchange.
+//! The two sides can be of different releases, so the names of all fields must stay.
+//!
+//! - [`status`]: the page `/status` of a node. [`users`]: the list of users.
+//! - [`backup`]: the reports about backups and disks. [`backup_job`]: the job that sends backups.
+//! - [`crash`]: the report about a request that crashes a node.
+//! - [`companion`]: the settings and the status of a gateway or monitor.
+//! - [`alertmanager`]: where Prometheus sends alerts. [`receivers`]: where Alertmanager sends them.
+//! - [`format`](mod@format): formats values for people, and makes the texts of a host safe to show.
+
+pub mod alertmanager;
+pub mod backup;
+pub mod backup_job;
+pub mod companion;
+pub mod crash;
+pub mod format;
+pub mod receivers;
+pub mod status;
+pub mod users;
