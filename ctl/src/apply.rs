@@ -8,13 +8,15 @@ mod lock_wait;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use deploy::facts::{self, AllFacts};
-use deploy::fleet::{Fleet, in_parallel};
-use deploy::lock::{self, Holder};
+use deploy::execute::run::Run;
+use deploy::learn::cluster_state;
+use deploy::learn::facts::{self, AllFacts};
 use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request, Risk, Stage};
 use deploy::progress::{Event, Progress};
-use deploy::run::Run;
-use deploy::{audit, cluster_state, execute, role};
+use deploy::reach::audit;
+use deploy::reach::fleet::{Fleet, in_parallel};
+use deploy::reach::lock::{self, Holder};
+use deploy::{execute, role};
 use hosts::{Host, Inventory};
 use serde_json::json;
 

@@ -10,7 +10,7 @@ use clap::{Args, ColorChoice, ValueEnum};
 use config::reader::Word;
 pub use config::validate::duration;
 use deploy::plan::RiskKind;
-use deploy::ssh::quote_path;
+use deploy::reach::ssh::quote_path;
 
 use crate::error::{self, Kind};
 use crate::loopback;
@@ -113,7 +113,10 @@ pub enum Format {
 pub fn version() -> &'static str {
     static VERSION: LazyLock<String> = LazyLock::new(|| {
         let version = env!("CARGO_PKG_VERSION");
-        match deploy::carried::find(deploy::carried::NODE, std::env::consts::ARCH) {
+        match deploy::artifacts::carried::find(
+            deploy::artifacts::carried::NODE,
+            std::env::consts::ARCH,
+        ) {
             Some(it) => format!("{version} (commit {}, node {})", it.commit, it.release),
             None => version.to_owned(),
         }

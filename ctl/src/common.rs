@@ -8,11 +8,11 @@ use std::path::Path;
 use std::time::Instant;
 
 use api::format::counted;
-use deploy::fleet::Fleet;
 use deploy::local_file;
-use deploy::lock;
 use deploy::progress::{Event, Progress};
-use deploy::ssh::{Destination, quote_path};
+use deploy::reach::fleet::Fleet;
+use deploy::reach::lock;
+use deploy::reach::ssh::{Destination, quote_path};
 use hosts::{Host, Inventory, Selection, SshAddress};
 use serde_json::{Value, json};
 
@@ -298,7 +298,7 @@ pub fn parallel(context: &Context, inventory: &Inventory) -> usize {
 }
 
 pub async fn connect(context: &Context, inventory: &Inventory, hosts: &[&Host]) -> Fleet {
-    deploy::fleet::connect(hosts, parallel(context, inventory), |host| {
+    deploy::reach::fleet::connect(hosts, parallel(context, inventory), |host| {
         Destination::of(inventory, host)
     })
     .await

@@ -57,7 +57,7 @@ pub fn execute(name: &str, global: Global, job: impl FnOnce(&Context) -> Job<'_>
     if global.verbose > 0 {
         ui::start_tracing(global.verbose);
     }
-    deploy::ssh::sudo::ask_with(ui::ask_sudo_password);
+    deploy::reach::ssh::sudo::ask_with(ui::ask_sudo_password);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_stack_size(STACK_BYTES)

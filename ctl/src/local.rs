@@ -19,7 +19,7 @@ use config::{
     Behaviour, ClientSecurity, Listen, MemberConfig, Members, NodeConfig, PeerSecurity, Role,
     Security, Trace,
 };
-use deploy::facts::Identity;
+use deploy::learn::facts::Identity;
 use redis_client::Target;
 use tokio::time::Instant;
 

@@ -24,7 +24,7 @@ impl NodeProgram {
         // A name without a folder must not be searched in PATH.
         let named =
             self.binary.as_ref().map(|path| std::path::absolute(path).unwrap_or(path.clone()));
-        named.map_or_else(deploy::release::default_program, Ok)
+        named.map_or_else(deploy::artifacts::release::default_program, Ok)
     }
 }
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use api::format::harmless_text;
-use deploy::certificates::{Trust, explain_io};
-use deploy::route::{Port, Routes};
-use deploy::ssh::{quote, quote_path};
+use deploy::artifacts::certificates::{Trust, explain_io};
+use deploy::reach::route::{Port, Routes};
+use deploy::reach::ssh::{quote, quote_path};
 use hosts::{Host, Inventory};
 use redis_client::{Lost, Target, Tls};
 

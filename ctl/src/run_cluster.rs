@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use config::Members;
-use deploy::ssh::quote_path;
+use deploy::reach::ssh::quote_path;
 use hosts::Inventory;
 
 use crate::cli::{Global, Source};

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use config::NodeConfig;
 use ctl::local::metric;
-use deploy::certificates::{Authority, Pair, Trust};
+use deploy::artifacts::certificates::{Authority, Pair, Trust};
 use redis_client::resp::Reply;
 use redis_client::{Connection, Lost, Tls, command};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

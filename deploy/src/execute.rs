@@ -1,22 +1,25 @@
 //! Executes the steps of a plan in order. The executor makes no decisions of its own.
 
+pub mod run;
+pub mod scrub;
+mod steps;
+
 use std::pin::Pin;
 use std::time::Instant;
 
-use crate::alerts;
-use crate::audit;
-use crate::error::{Error, Kind, Result};
-use crate::facts::Facts;
-use crate::fleet::{Fleet, Member};
-use crate::lock::{self, Holder};
-use crate::plan::{Activation, HostPlan, Scheduled, Step};
-use crate::preflight;
-use crate::progress::Progress;
-use crate::run::Run;
-use crate::steps::{
+use self::run::Run;
+use self::steps::{
     await_removal, await_snapshots, backups, catch_up, change, companion, data, install,
     members_toml, reboot, restart, skip, start_stop,
 };
+use crate::error::{Error, Kind, Result};
+use crate::learn::facts::Facts;
+use crate::learn::{alerts, preflight};
+use crate::plan::{Activation, HostPlan, Scheduled, Step};
+use crate::progress::Progress;
+use crate::reach::audit;
+use crate::reach::fleet::{Fleet, Member};
+use crate::reach::lock::{self, Holder};
 
 /// Fails if the plan starts a service that cannot work. These checks need more than the facts of its host.
 pub async fn refuse_hopeless_start(member: &Member, facts: &Facts, plan: &HostPlan) -> Result<()> {

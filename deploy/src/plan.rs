@@ -11,6 +11,7 @@ pub mod addresses;
 mod backups;
 pub mod cluster_settings;
 mod drift;
+pub mod guard;
 mod installed;
 pub mod lost_cluster;
 pub mod member;
@@ -37,11 +38,12 @@ use hosts::{Host, Inventory, Role};
 use paxos_host::protocol::{Boot, Deployment, Trial};
 use serde::Serialize;
 
+use crate::artifacts::release::Release;
 use crate::error::{Error, Kind, Result};
-use crate::facts::{AllFacts, Data, Facts};
-use crate::history::History;
-use crate::release::Release;
-use crate::{diagnosis, layout};
+use crate::layout;
+use crate::learn::facts::{AllFacts, Data, Facts};
+use crate::learn::history::History;
+use crate::reach::diagnosis;
 use addresses::Addresses;
 
 pub use drift::{difference, warnings};

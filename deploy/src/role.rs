@@ -3,7 +3,7 @@
 //!
 //! | | node | gateway | monitor |
 //! |---|---|---|---|
-//! | settings | [`crate::render::node_toml`] | [`settings`] | [`settings`] |
+//! | settings | [`crate::artifacts::render::node_toml`] | [`settings`] | [`settings`] |
 //! | is healthy when | all nodes have caught up | it reaches a node | its programs run |
 //! | may restart if | the quorum stays | it has no clients | its alert settings are valid |
 
@@ -15,8 +15,8 @@ use std::time::Duration;
 use api::companion::Status;
 use hosts::{Host, Inventory, Role};
 
+use crate::artifacts::{certificates, render};
 use crate::error::Result;
-use crate::{certificates, render};
 
 /// A gateway loads no data, and its programs wait while it is on trial.
 const GATEWAY_HEALTHY_WITHIN: Duration = Duration::from_secs(20);

@@ -3,10 +3,11 @@
 use std::fs;
 use std::time::Duration;
 
-use deploy::backup::BackupFile;
+use deploy::artifacts::backup_file::BackupFile;
+use deploy::artifacts::backup_job;
+use deploy::digest;
 use deploy::plan::{self, DesiredState, RiskKind, Step};
 use deploy::protocol::BackupDigests;
-use deploy::{backup_job, digest};
 use hosts::Backup;
 use tempfile::NamedTempFile;
 

@@ -2,10 +2,10 @@
 
 use crate::world::{UUID, World};
 use api::status::NodeStatus;
-use deploy::cluster_state::cluster_uuid;
-use deploy::facts::Data;
+use deploy::artifacts::render;
+use deploy::learn::cluster_state::cluster_uuid;
+use deploy::learn::facts::Data;
 use deploy::plan::{self, Quorum};
-use deploy::render;
 
 #[test]
 fn one_host_cannot_choose_the_identity_of_the_cluster() {

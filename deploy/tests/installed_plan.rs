@@ -4,7 +4,7 @@
 use crate::world::{
     World, configure, data_trouble, leave_on_trial, refused, select_release, steps_of, text,
 };
-use deploy::facts::{Data, Facts, Former};
+use deploy::learn::facts::{Data, Facts, Former};
 use deploy::plan::{self, Plan, Step};
 use deploy::protocol::{Boot, Cause, Deployment};
 

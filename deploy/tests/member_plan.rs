@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::world::{UUID, World, configure, identity, leave_on_trial, text};
 use api::status::{Ballot, Configuration, Member, MemberRole, NodeStatus, Refused, Role};
-use deploy::facts::{Data, Facts};
-use deploy::guard;
+use deploy::learn::facts::{Data, Facts};
 use deploy::plan::cluster_settings::{self, ClusterSettings};
-use deploy::plan::{DesiredState, Plan, member};
+use deploy::plan::{DesiredState, Plan, guard, member};
 use deploy::{Kind, Result};
 
 const LEADER: u32 = 2;
@@ -81,9 +80,9 @@ fn start_n4_as(world: &mut World, name: &str) {
     let mut facts = world.facts[&1].clone();
     facts.data = Data::Identity(identity(4));
     let host = world.inventory.host(name).unwrap();
-    let node_toml = deploy::render::node_toml(&world.inventory, host, UUID).unwrap();
+    let node_toml = deploy::artifacts::render::node_toml(&world.inventory, host, UUID).unwrap();
     configure(&mut facts, &node_toml);
-    facts.service.setup = Some(deploy::render::setup(&world.inventory, host));
+    facts.service.setup = Some(deploy::artifacts::render::setup(&world.inventory, host));
     facts.status = None;
     world.facts.insert(4, facts);
 }
@@ -324,8 +323,10 @@ fn harmful_change_is_refused_with_a_solution() {
     let mut world = serving();
     world.of(4).data = Data::Unread { files: 7 };
     refuses(add(&world, "n4"), Kind::Guard, &["7 files", "--as-node -- 'cd /var/lib/paxos &&"]);
-    world.of(4).data =
-        Data::Identity(deploy::facts::Identity { cluster_uuid: "ff".to_owned(), ..identity(4) });
+    world.of(4).data = Data::Identity(deploy::learn::facts::Identity {
+        cluster_uuid: "ff".to_owned(),
+        ..identity(4)
+    });
     refuses(add(&world, "n4"), Kind::Guard, &["cluster ff"]);
     world.of(4).data = Data::Identity(identity(4));
     world.of(4).is_removed = true;
@@ -419,7 +420,8 @@ fn new_port_is_written_to_the_log_before_the_restart() {
     // An operator has already started the node with the new port. Only the address in the log must
     // be changed.
     let wanted =
-        deploy::render::node_toml(&world.inventory, &world.inventory.hosts[0], UUID).unwrap();
+        deploy::artifacts::render::node_toml(&world.inventory, &world.inventory.hosts[0], UUID)
+            .unwrap();
     configure(world.of(1), &wanted);
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
     ~ n1  change the addresses in the log: clients 10.0.0.11:6379 -> 10.0.0.11:7479
@@ -505,7 +507,7 @@ fn running_older_copy_counts_for_no_quorum_and_is_rebuilt() {
 #[test]
 fn older_copy_is_not_confused_with_its_replacement_and_needs_a_member_as_witness() {
     let copies = |world: &World| {
-        Vec::from_iter(api::status::older_copies(deploy::facts::statuses(&world.facts)))
+        Vec::from_iter(api::status::older_copies(deploy::learn::facts::statuses(&world.facts)))
     };
     let mut world = serving();
     members(&mut world, &[1, 2, 3, 4].map(|id| (id, MemberRole::Voter)));

@@ -5,15 +5,16 @@ use api::companion::Status;
 use api::crash::{Cause, Crash, CrashReport, Position};
 use api::receivers::Setting;
 use config::reader::Word;
-use deploy::backup::BackupFile;
-use deploy::differences::Values;
-use deploy::facts::{AllFacts, Data, Facts, Former};
-use deploy::history::Author;
+use deploy::artifacts::backup_file::BackupFile;
+use deploy::artifacts::render;
+use deploy::learn::differences::Values;
+use deploy::learn::facts::{AllFacts, Data, Facts, Former};
+use deploy::learn::history::Author;
 use deploy::plan::{
     DesiredState, Group, MemberChange, Operation, Plan, Quorum, Request, RiskKind, Stage,
 };
 use deploy::protocol::{Boot, Machine, Volatile};
-use deploy::{digest, layout, render, role};
+use deploy::{digest, layout, role};
 use hosts::{Host, Role};
 
 use crate::member_plan::serving;

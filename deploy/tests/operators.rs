@@ -5,8 +5,8 @@ use std::path::Path;
 use crate::world::{UUID, World, configure, select_release, text};
 use api::status::{Configuration, Member, MemberRole, NodeStatus, Role};
 use deploy::Result;
-use deploy::facts::{Facts, Former};
-use deploy::history::{Author, History};
+use deploy::learn::facts::{Facts, Former};
+use deploy::learn::history::{Author, History};
 use deploy::plan::{DesiredState, Plan, Step, member};
 use hosts::{ClientSecurity, Inventory};
 
@@ -52,8 +52,10 @@ pub(crate) fn up(world: &mut World, who: &str) {
     record(world, &plan, who);
     for host in &plan.hosts {
         let Some(release) = &host.release else { continue };
-        let setup =
-            deploy::render::setup(&world.inventory, world.inventory.host_by_id(host.id).unwrap());
+        let setup = deploy::artifacts::render::setup(
+            &world.inventory,
+            world.inventory.host_by_id(host.id).unwrap(),
+        );
         let found = world.of(host.id);
         found.service.setup = Some(setup);
         let deployment = found.current.clone().unwrap();

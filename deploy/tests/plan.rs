@@ -6,7 +6,7 @@ use crate::world::{
     UUID, World, data_trouble, identity, leave_on_trial, refused, select_release, text,
 };
 use deploy::digest;
-use deploy::facts::{Data, Facts, Identity};
+use deploy::learn::facts::{Data, Facts, Identity};
 use deploy::plan::{self, Activation, Quorum, Step};
 use deploy::protocol::{Boot, Cause, Service};
 

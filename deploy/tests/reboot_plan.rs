@@ -1,7 +1,7 @@
 //! Tests plans of `restart --reboot`. No real host is used.
 
 use api::status::{Configuration, Member, MemberRole, NodeStatus};
-use deploy::facts::{Data, Facts};
+use deploy::learn::facts::{Data, Facts};
 use deploy::plan::{self, Plan, Step};
 use deploy::protocol::{Boot, Cause, Machine};
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use deploy::render::{self, compose};
+use deploy::artifacts::render::{self, compose};
 
 fn project() -> compose::Project<'static> {
     compose::Project {

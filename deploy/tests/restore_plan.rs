@@ -1,13 +1,13 @@
 //! Tests the plans of `restore` and `recover`. No real host is used.
 
 use crate::world::{UUID, World, identity, process, refused, text};
-use deploy::backup::BackupFile;
+use deploy::artifacts::backup_file::BackupFile;
+use deploy::artifacts::render;
 use deploy::digest;
-use deploy::facts::{Data, Facts, Identity, SETTINGS};
-use deploy::lost_members;
+use deploy::learn::facts::{Data, Facts, Identity, SETTINGS};
+use deploy::manage::lost_members;
 use deploy::plan::{self, DesiredState, HostPlan, Plan, Step};
 use deploy::protocol::Service;
-use deploy::render;
 
 fn backup_file() -> BackupFile {
     BackupFile { path: "demo.paxos".into(), bytes: 1 << 20, digest: "b".repeat(64) }

@@ -4,12 +4,14 @@ use crate::operators::{admit_n4, allow, record, up, use_release};
 use crate::world::{UUID, World, configure, select_release, steps_of, text};
 use api::crash::{CrashReport, DataRefusal};
 use config::{ClientSecurity, PeerSecurity};
-use deploy::backup::BackupFile;
-use deploy::facts::Data;
-use deploy::plan::RiskKind::{LessSecurity, Lockout, UndoRollback, UndoStop, VolatileStorage};
-use deploy::plan::{self, DesiredState, Plan, RiskKind, Step, lost_cluster};
+use deploy::artifacts::backup_file::BackupFile;
+use deploy::artifacts::render;
+use deploy::learn::facts::Data;
+use deploy::plan::RiskKind::{
+    self, LessSecurity, Lockout, UndoRollback, UndoStop, VolatileStorage,
+};
+use deploy::plan::{self, DesiredState, Plan, Step, lost_cluster};
 use deploy::protocol::{Boot, Machine, Volatile};
-use deploy::render;
 use hosts::ConfigChoice;
 
 fn reviewed(world: &World, mut plan: Plan) -> Plan {

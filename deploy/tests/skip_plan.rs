@@ -1,7 +1,7 @@
 //! Plans of `paxosctl skip`.
 
 use api::crash::{Cause, Crash, CrashReport, Position};
-use deploy::crashes;
+use deploy::learn::crashes;
 use deploy::plan::{self, Plan, Step};
 
 use crate::world::{World, steps_of, text};

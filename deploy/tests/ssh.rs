@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use deploy::Kind;
 use deploy::execute::under_lock;
-use deploy::fleet::Fleet;
 use deploy::progress::Progress;
 use deploy::protocol::{Exec, Output, Place, ReadClock, ReadLogs, TakeLock, TextFile, WriteFile};
-use deploy::ssh::known_hosts::{State, examine};
-use deploy::ssh::{Destination, HostKeys, Session};
+use deploy::reach::fleet::Fleet;
+use deploy::reach::ssh::known_hosts::{State, examine};
+use deploy::reach::ssh::{Destination, HostKeys, Session};
 use sshd::{Sshd, await_file, free_port, keygen};
 
 async fn exec(session: &Session, line: &str, seconds: u64) -> deploy::Result<Output> {
@@ -203,9 +203,9 @@ async fn pitfall_95_requests_of_a_killed_command_do_not_disturb_the_next_one() {
         _ = first => panic!("the request ended too early"),
         () = await_file(&said) => {}
     }
-    wait::until("a free lock", async || deploy::lock::live(&next).await.is_none()).await;
+    wait::until("a free lock", async || deploy::reach::lock::live(&next).await.is_none()).await;
     let progress = Progress::new(move |_| fs::write(&waits, "").unwrap());
-    deploy::lock::await_last_requests(&next, &progress).await;
+    deploy::reach::lock::await_last_requests(&next, &progress).await;
     let second = async |fleet: &Fleet| {
         exec(&fleet.members[0].session, &say("second"), 60).await?;
         let late = WriteFile { file: TextFile::Wiping, text: Some(String::new()) };
@@ -227,8 +227,8 @@ async fn host_without_a_writable_folder_can_be_skipped() {
     // No user can create a file in /sys/kernel, not even root.
     hosts[1].deploy_dir = "/sys/kernel/paxos".into();
     let destination = |host: &hosts::Host| Destination::of(&inventory, host);
-    let mut fleet = deploy::fleet::connect(&Vec::from_iter(&hosts), 2, destination).await;
-    let errors = deploy::lock::skip_unwritable(&mut fleet).await;
+    let mut fleet = deploy::reach::fleet::connect(&Vec::from_iter(&hosts), 2, destination).await;
+    let errors = deploy::reach::lock::skip_unwritable(&mut fleet).await;
     assert_eq!((fleet.members.len(), errors.len()), (1, 1), "{errors:?}");
     assert_eq!(errors[0].host.as_deref(), Some("n2"));
     assert!(errors[0].to_string().contains("/sys"), "{errors:?}");

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use api::users::{User, UserList, UsersAtNode, fingerprint};
+use deploy::manage::users::{Change, Edit, Node, Nodes};
 use deploy::protocol::Output;
-use deploy::users::{Change, Edit, Node, Nodes};
 use deploy::{Error, Kind, Result};
 
 #[derive(Clone, Copy, PartialEq)]

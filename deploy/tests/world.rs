@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use deploy::facts::{Data, Facts, Identity, Process, SETTINGS};
+use deploy::artifacts::release::Release;
+use deploy::artifacts::render;
+use deploy::learn::facts::{Data, Facts, Identity, Process, SETTINGS};
 use deploy::plan::{self, DesiredState, Plan, Step};
 use deploy::protocol::{Cause, Deployment, Folder, Trial, Trouble};
-use deploy::release::Release;
-use deploy::{digest, layout, render};
+use deploy::{digest, layout};
 
 pub(crate) const UUID: &str = "00112233445566778899aabbccddeeff";
 

@@ -9,8 +9,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use config::NodeConfig;
+use deploy::artifacts::render::{self, compose};
 use deploy::local_file;
-use deploy::render::{self, compose};
 use hosts::{Host, Inventory};
 use rustix::process::{getgid, getuid};
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use deploy::execute::under_lock;
-use deploy::fleet::Fleet;
-use deploy::lock::{self, Holder};
 use deploy::progress::Progress;
+use deploy::reach::fleet::Fleet;
+use deploy::reach::lock::{self, Holder};
 use hosts::Inventory;
 
 use crate::common::Context;

@@ -1,8 +1,9 @@
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use deploy::backup::{Copied, take};
-use deploy::{cluster_state, local_file};
+use deploy::learn::cluster_state;
+use deploy::local_file;
+use deploy::manage::backup::{Copied, take};
 use serde_json::json;
 
 use crate::backup_file;
@@ -68,10 +69,11 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let (partial, mut file) =
         local_file::create_private(&path).map_err(common::file_error("write", &path))?;
     let copied = take(&inventory, &fleet, &mut file, &progress).await?;
-    let (releases, why_unchecked) = match deploy::release::find(&inventory.cluster.binary) {
-        Ok(releases) => (releases, "`binary` names no program for this machine".to_owned()),
-        Err(error) => (Default::default(), error.to_string()),
-    };
+    let (releases, why_unchecked) =
+        match deploy::artifacts::release::find(&inventory.cluster.binary) {
+            Ok(releases) => (releases, "`binary` names no program for this machine".to_owned()),
+            Err(error) => (Default::default(), error.to_string()),
+        };
     let is_checked = backup_file::finish(partial, file, &path, &copied.facts, &releases).await?;
     let deleted = match args.keep {
         Some(keep) if uuid.as_ref() == Some(&copied.facts.cluster_uuid) => {

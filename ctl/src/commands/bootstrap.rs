@@ -1,8 +1,8 @@
 use std::path::{Path, PathBuf};
 
-use deploy::fleet::Member;
 use deploy::protocol::Bootstrap;
-use deploy::ssh::{Destination, Rights};
+use deploy::reach::fleet::Member;
+use deploy::reach::ssh::{Destination, Rights};
 use hosts::Host;
 
 use crate::common::{self, Context};
@@ -48,7 +48,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         destination
     };
     let fleet =
-        deploy::fleet::connect(&hosts, common::parallel(context, &inventory), destination).await;
+        deploy::reach::fleet::connect(&hosts, common::parallel(context, &inventory), destination)
+            .await;
     let prepare = async |member: Member| {
         let account = account(&member.host)?.to_owned();
         member.ask("prepare the host", Bootstrap { account, keys: keys.clone() }).await

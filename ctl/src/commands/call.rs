@@ -131,7 +131,7 @@ impl Cluster {
 /// ports of `target`, no node was asked, and the cluster may be healthy.
 async fn unless_blocked(error: Error, target: &Target) -> Error {
     let addresses = target.nodes.iter().map(|address| target.route(address).to_owned());
-    if !deploy::preflight::are_blocked(addresses.collect()).await {
+    if !deploy::learn::preflight::are_blocked(addresses.collect()).await {
         return error;
     }
     Error { kind: Kind::Unknown, ..error }

@@ -1,10 +1,10 @@
 mod trust;
 
 use api::format::counted;
-use deploy::facts::AllFacts;
+use deploy::learn::facts::AllFacts;
+use deploy::learn::preflight::{self, Finding, Outcome};
 use deploy::plan::{DesiredState, Risk, RiskKind, lost_cluster};
-use deploy::preflight::{self, Finding, Outcome};
-use deploy::ssh::Destination;
+use deploy::reach::ssh::Destination;
 use hosts::Host;
 use serde_json::json;
 
@@ -54,7 +54,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         }
     }
     let mut findings = Vec::new();
-    let releases = match deploy::release::find(&inventory.cluster.binary) {
+    let releases = match deploy::artifacts::release::find(&inventory.cluster.binary) {
         Ok(releases) => releases,
         Err(error) => {
             let hint = error.hint.unwrap_or_default();
@@ -68,7 +68,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let fleet = common::connect(context, &inventory, &nodes).await;
     let unreached = fleet.unasked.iter().any(|error| error.kind == Kind::Ssh);
     if !context.global.dry_run {
-        findings.extend(deploy::scrub::findings(&fleet).await);
+        findings.extend(deploy::execute::scrub::findings(&fleet).await);
     }
     let allows_volatile = context.global.allow.contains(&RiskKind::VolatileStorage);
     let (found, facts) = if nodes.is_empty() {
@@ -77,7 +77,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         preflight::check(&inventory, &architectures, allows_volatile, &fleet).await
     };
     findings.extend(found);
-    findings.extend(deploy::certificate_findings::findings(&inventory, &facts));
+    findings.extend(deploy::learn::certificate_findings::findings(&inventory, &facts));
     if facts.len() == inventory.hosts.len() && findings.iter().all(|it| it.result != Outcome::Fail)
     {
         let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
@@ -87,7 +87,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let mut host_count = fleet.members.len();
     let check =
         async |host: &Host| preflight::check_companion(&inventory, &architectures, host).await;
-    for found in deploy::fleet::in_parallel(others, parallel, check).await {
+    for found in deploy::reach::fleet::in_parallel(others, parallel, check).await {
         host_count += usize::from(found.is_ok());
         // A machine of a program that is switched off must not stop `check && up`.
         let result = if nodes.is_empty() { Outcome::Fail } else { Outcome::Warn };

@@ -1,4 +1,4 @@
-use deploy::facts::AllFacts;
+use deploy::learn::facts::AllFacts;
 use deploy::plan::{DesiredState, Group, Operation, Plan, Request};
 use hosts::{Host, Inventory, SshAddress};
 use serde_json::Value;

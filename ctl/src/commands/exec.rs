@@ -1,8 +1,8 @@
 use std::time::Duration;
 
-use deploy::fleet::Member;
 use deploy::protocol::{Exec, Output};
-use deploy::ssh::{Destination, Rights, quote};
+use deploy::reach::fleet::Member;
+use deploy::reach::ssh::{Destination, Rights, quote};
 
 use crate::cli;
 use crate::common::{self, Context};
@@ -56,7 +56,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     let (hosts, parallel) =
         (common::select_or_nodes(context, &inventory)?, common::parallel(context, &inventory));
-    let fleet = deploy::fleet::connect(&hosts, parallel, destination).await;
+    let fleet = deploy::reach::fleet::connect(&hosts, parallel, destination).await;
     let mut errors = fleet.unasked.clone();
     let run = async |member: Member| {
         let seconds = args.within.as_secs().max(1);

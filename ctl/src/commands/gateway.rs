@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use config::validate;
-use deploy::certificates::Trust;
+use deploy::artifacts::certificates::Trust;
 use gateway::{Mistake, Options, StartError};
 
 use crate::common::Context;

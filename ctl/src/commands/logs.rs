@@ -2,8 +2,8 @@ mod local;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use deploy::fleet::{Fleet, Member};
 use deploy::protocol::{LogGap, ReadLogs};
+use deploy::reach::fleet::{Fleet, Member};
 use monitoring::date;
 use serde::Serialize;
 use tokio::sync::mpsc;

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use deploy::facts::AllFacts;
-use deploy::guard::{self, Redundancy};
+use deploy::execute::run::Run;
+use deploy::learn::facts::AllFacts;
 use deploy::plan::cluster_settings::ClusterSettings;
+use deploy::plan::guard::{self, Redundancy};
 use deploy::plan::member::DepartingMember;
 use deploy::plan::{DesiredState, MemberChange, Operation, Plan};
-use deploy::run::Run;
 use serde_json::json;
 
 use super::monitor;
@@ -158,7 +158,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     common::show_insecure(context, &inventory);
     let releases = match action {
         Change::Remove { .. } | Change::Settings { .. } => BTreeMap::new(),
-        _ => deploy::release::find(&inventory.cluster.binary)?,
+        _ => deploy::artifacts::release::find(&inventory.cluster.binary)?,
     };
     let (inventory, edit) = match action {
         Change::Rebuild(_) => rebuild::with_new_id(context, inventory, node).await?,
@@ -211,7 +211,8 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         let is_name_reused = matches!(action, Change::Replace { .. }) && typed == node;
         let named = inventory.host(typed).filter(|_| !is_name_reused);
         let ids = [*id, named.map_or(*id, |host| host.id)];
-        let others = deploy::cluster_state::read_some(&fleet, |host| !ids.contains(&host.id)).await;
+        let others =
+            deploy::learn::cluster_state::read_some(&fleet, |host| !ids.contains(&host.id)).await;
         if others.configuration().is_some_and(|it| ids.iter().any(|id| it.member(*id).is_some())) {
             return Err(Error::new(Kind::Partly, format!("cannot confirm the removal of {name}"))
                 .because(format!("the other nodes still list {name} as a member"))

@@ -3,15 +3,16 @@ mod report;
 use std::path::{Path, PathBuf};
 
 use api::backup::Survey;
-use deploy::backup::{BackupFile, Copied};
-use deploy::facts::{AllFacts, survey, survey_all};
-use deploy::fleet::{Fleet, Member};
+use deploy::artifacts::backup_file::BackupFile;
+use deploy::execute::run::Run;
+use deploy::learn::facts::{AllFacts, survey, survey_all};
 use deploy::local_file;
-use deploy::lost_members::{self, FormerCluster, LostMember, refuse_living};
+use deploy::manage::backup::Copied;
+use deploy::manage::lost_members::{self, FormerCluster, LostMember, refuse_living};
+use deploy::manage::survivors;
 use deploy::plan::{self, DesiredState, Plan};
 use deploy::progress::Progress;
-use deploy::run::Run;
-use deploy::survivors;
+use deploy::reach::fleet::{Fleet, Member};
 use hosts::Inventory;
 
 use self::report::Report;
@@ -68,7 +69,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     }
     let series = series(&inventory);
     let new_name = PathBuf::from(backup_file::name(&series));
-    let releases = deploy::release::find(&inventory.cluster.binary)?;
+    let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
     let fleet = common::connect_all(context, &inventory).await;
     Error::merge(fleet.unasked.clone()).map_err(|error| {
         error.and_hint(
@@ -96,7 +97,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         let args = restore::Args { file, set_aside: true, drill: false, start: args.start };
         return Box::pin(restore::run(args, context)).await;
     }
-    deploy::crashes::refuse_before_skip(DOING, &inventory, &facts)?;
+    deploy::learn::crashes::refuse_before_skip(DOING, &inventory, &facts)?;
     let path = args.out.unwrap_or(new_name);
     let file = path.display();
     // Never overwrite this file. It may be the only copy of the data that an earlier `recover` has
@@ -341,7 +342,7 @@ async fn start_again(inventory: &Inventory, fleet: &Fleet, done: &Plan, error: E
 
 #[cfg(test)]
 mod tests {
-    use deploy::facts::Facts;
+    use deploy::learn::facts::Facts;
 
     use super::*;
 

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use api::backup::CheckedBackup;
 use api::format::harmless_text;
-use deploy::backup::BackupFile;
-use deploy::facts::{AllFacts, survey_all};
-use deploy::fleet::Fleet;
-use deploy::lost_members::{self, FormerCluster, LostMember, refuse_living, refuse_living_source};
+use deploy::artifacts::backup_file::BackupFile;
+use deploy::execute::run::Run;
+use deploy::learn::facts::{AllFacts, survey_all};
+use deploy::manage::lost_members::{
+    self, FormerCluster, LostMember, refuse_living, refuse_living_source,
+};
 use deploy::plan::{DesiredState, Group, Operation, Plan, Request};
-use deploy::run::Run;
-use deploy::ssh::quote_path;
+use deploy::reach::fleet::Fleet;
+use deploy::reach::ssh::quote_path;
 use serde_json::json;
 
 use crate::apply::{self, Change, LockWait, apply};
@@ -76,7 +78,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
                 inventory.origin
             )));
     }
-    let releases = deploy::release::find(&inventory.cluster.binary)?;
+    let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
     let found = backup_file::check_for_restore(&releases, &args.file).await?;
     let file = BackupFile::open(&args.file)?;
     let fleet = common::connect_all(context, &inventory).await;

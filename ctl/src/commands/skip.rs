@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use deploy::facts::AllFacts;
+use deploy::learn::facts::AllFacts;
 use deploy::plan::{DesiredState, Operation, Plan};
 use serde_json::json;
 

@@ -5,12 +5,12 @@ mod local;
 
 use std::time::Duration;
 
-use deploy::differences::Key;
-use deploy::facts::AllFacts;
-use deploy::fleet::Member;
+use deploy::execute::run::Run;
+use deploy::learn::differences::Key;
+use deploy::learn::facts::AllFacts;
 use deploy::plan::{DesiredState, Group, Operation, Plan, Request, Step};
 use deploy::protocol::{Machine, TestReboot};
-use deploy::run::Run;
+use deploy::reach::fleet::Member;
 use hosts::Inventory;
 use serde_json::Value;
 

@@ -12,12 +12,13 @@ use std::time::{Duration, Instant};
 
 use api::status::Ballot;
 use clap::ValueEnum;
-use deploy::facts::AllFacts;
-use deploy::fleet::Member;
+use deploy::learn::facts::{self, AllFacts};
+use deploy::learn::{cluster_state, unfinished};
 use deploy::plan::lost_cluster;
-use deploy::route::{Port, Routes};
-use deploy::ssh::{Destination, Session, sudo};
-use deploy::{cluster_state, diagnosis, facts, unfinished};
+use deploy::reach::diagnosis;
+use deploy::reach::fleet::Member;
+use deploy::reach::route::{Port, Routes};
+use deploy::reach::ssh::{Destination, Session, sudo};
 use hosts::{Host, Inventory};
 use monitoring::health::{
     self, COLUMNS, ClusterStatus, Expectations, Health, Hint, Row, State, VERSION_COLUMN,

@@ -1,4 +1,4 @@
-use deploy::facts::AllFacts;
+use deploy::learn::facts::AllFacts;
 use deploy::plan::{DesiredState, Group, Operation, Plan, Quorum, Request};
 use hosts::{Host, Inventory};
 use serde_json::Value;

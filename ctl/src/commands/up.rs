@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use deploy::facts::{self, AllFacts};
-use deploy::fleet::Fleet;
+use deploy::execute::run::Run;
+use deploy::learn::facts::{self, AllFacts};
 use deploy::plan::{DesiredState, Group, HostPlan, Operation, Plan, Request, Step};
-use deploy::run::Run;
+use deploy::reach::fleet::Fleet;
 use serde_json::Value;
 
 use crate::apply::{self, Change, apply, confirm_restarts};
@@ -105,7 +105,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
             );
         }
     }
-    let releases = deploy::release::find(&inventory.cluster.binary)?;
+    let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
     let fleet = common::connect_to_change(context, &inventory).await;
     let saved = args.plan.as_deref().map(saved::read).transpose()?;
     let fresh_uuid = match &saved {

@@ -7,11 +7,13 @@ use api::format::harmless_text;
 use api::users::{ALL_RIGHTS, NONE_YET, User};
 use clap::Subcommand;
 use config::validate::word;
-use deploy::fleet::Fleet;
+use deploy::digest;
+use deploy::learn::cluster_state;
+use deploy::manage::users::{Change, Connections, Edit, HostNode, Node, Nodes, Users};
 use deploy::plan::RiskKind;
-use deploy::ssh::quote;
-use deploy::users::{Change, Connections, Edit, HostNode, Node, Nodes, Users};
-use deploy::{audit, cluster_state, digest};
+use deploy::reach::audit;
+use deploy::reach::fleet::Fleet;
+use deploy::reach::ssh::quote;
 use hosts::Inventory;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use deploy::certificates::Authority;
+use deploy::artifacts::certificates::Authority;
 
 use super::process::Gateway;
 use crate::local_cluster::start;

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use deploy::certificates::Trust;
+use deploy::artifacts::certificates::Trust;
 use proof::load::{Load, Spec};
 use redis_client::Target;
 

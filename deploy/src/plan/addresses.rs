@@ -7,7 +7,7 @@ use api::status::{Configuration, Member};
 use hosts::Host;
 use serde::Serialize;
 
-use crate::facts::{AllFacts, Facts};
+use crate::learn::facts::{AllFacts, Facts};
 
 /// The addresses of a member, each as host:port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

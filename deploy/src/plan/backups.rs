@@ -5,9 +5,10 @@ use hosts::{Backup, Inventory};
 use paxos_host::protocol::{BackupDigests, BackupEnvironment};
 
 use super::{HostPlan, Step};
+use crate::artifacts::backup_job;
+use crate::digest;
 use crate::error::Result;
-use crate::facts::{AllFacts, Facts};
-use crate::{backup_job, digest};
+use crate::learn::facts::{AllFacts, Facts};
 
 /// Returns the step that gives a host the settings of the inventory, if the host has others.
 pub(super) fn step(inventory: &Inventory, facts: &Facts) -> Result<Option<Step>> {

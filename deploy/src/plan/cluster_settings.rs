@@ -3,7 +3,7 @@
 
 use super::{DesiredState, Goal, HostPlan, Plan, Quorum, Step};
 use crate::error::Result;
-use crate::facts::{self, AllFacts};
+use crate::learn::facts::{self, AllFacts};
 
 pub use super::new_settings::ClusterSettings;
 

@@ -5,8 +5,8 @@ use hosts::{Host, Inventory};
 use monitoring::membership;
 
 use super::{Membership, membership_of, newest_configuration};
-use crate::diagnosis;
-use crate::facts::AllFacts;
+use crate::learn::facts::AllFacts;
+use crate::reach::diagnosis;
 
 pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
     let mut notes = match newest_configuration(facts) {

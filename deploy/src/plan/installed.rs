@@ -11,9 +11,9 @@ use super::{
     Activation, Goal, HostPlan, Membership, Plan, Step, lost_cluster, membership_of, operators,
     preconditions,
 };
-use crate::cluster_state::NodeReport;
 use crate::error::{Error, Kind, Result};
-use crate::facts::{AllFacts, Data, Facts, Former};
+use crate::learn::cluster_state::NodeReport;
+use crate::learn::facts::{AllFacts, Data, Facts, Former};
 
 pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
     let mut plan =

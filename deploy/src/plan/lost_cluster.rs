@@ -15,8 +15,8 @@ use paxos_host::protocol::Cause;
 use super::membership::has_members;
 use super::{Plan, Risk, RiskKind, Step};
 use crate::error::Error;
-use crate::facts::{AllFacts, Data, Facts};
 use crate::layout;
+use crate::learn::facts::{AllFacts, Data, Facts};
 
 /// Returns the next step, if most of the `host_count` hosts were read and none of them holds data.
 pub fn advice(host_count: usize, facts: &AllFacts) -> Option<String> {

@@ -25,11 +25,11 @@ use super::up::{host_plan, lacks_copy};
 use super::{
     DesiredState, Goal, HostPlan, Membership, Plan, Quorum, Step, membership_of, operators,
 };
+use crate::artifacts::render;
 use crate::digest;
 use crate::error::{Error, Kind, Result};
-use crate::facts::{self, AllFacts, Data, Facts, Identity};
-use crate::guard;
-use crate::render;
+use crate::learn::facts::{self, AllFacts, Data, Facts, Identity};
+use crate::plan::guard;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Change {

@@ -3,7 +3,7 @@
 
 use api::status::{self, Configuration};
 
-use crate::facts::{self, AllFacts, Data, Facts};
+use crate::learn::facts::{self, AllFacts, Data, Facts};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {

@@ -8,10 +8,10 @@ use paxos_host::protocol::Machine;
 
 use super::cluster_settings::{self, ClusterSettings};
 use super::{DesiredState, Goal, Plan, Quorum, lost_cluster, member, service};
-use crate::backup::BackupFile;
+use crate::artifacts::backup_file::BackupFile;
 use crate::error::{Error, Kind, Result};
-use crate::facts::AllFacts;
-use crate::guard;
+use crate::learn::facts::AllFacts;
+use crate::plan::guard;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Operation<'a> {
@@ -84,7 +84,7 @@ pub struct Request<'a> {
     pub has_selection: bool,
     /// The names behind `-n`.
     pub named: &'a [String],
-    /// The [`crate::audit::operator`].
+    /// The [`crate::reach::audit::operator`].
     pub operator: String,
     /// True if the operator's machine knows that this cluster was created.
     pub is_recorded: bool,

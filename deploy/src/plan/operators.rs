@@ -1,14 +1,14 @@
 //! Protects a cluster from an outdated inventory: a plan names each change, and finds the changes
-//! of other operators that it would undo. See [`crate::history`].
+//! of other operators that it would undo. See [`crate::learn::history`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
 use super::{HostPlan, Plan, Step};
-use crate::differences::{Difference, Key, Text, Values};
-use crate::facts::AllFacts;
-use crate::history::Author;
+use crate::learn::differences::{Difference, Key, Text, Values};
+use crate::learn::facts::AllFacts;
+use crate::learn::history::Author;
 
 /// The values of a node before and after a plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -7,11 +7,12 @@ use paxos_host::protocol::Boot;
 
 use super::lost_cluster;
 use super::membership::{has_members, has_started};
+use crate::artifacts::render;
 use crate::error::{Error, Kind, Result};
-use crate::facts::{self, AllFacts, Data, Facts, Identity};
-use crate::machine;
-use crate::render;
-use crate::{diagnosis, layout};
+use crate::layout;
+use crate::learn::facts::{self, AllFacts, Data, Facts, Identity};
+use crate::learn::machine;
+use crate::reach::diagnosis;
 
 /// Returns an error if two nodes on the same machine would use the same port or folder.
 pub(super) fn separate_machines(inventory: &Inventory, facts: &AllFacts) -> Result<()> {

@@ -5,10 +5,10 @@ use paxos_host::protocol::{Boot, Machine};
 
 use super::installed::{self, is_installed};
 use super::{Goal, Plan, Step, preconditions};
-use crate::diagnosis;
 use crate::error::{Error, Kind, Result};
-use crate::facts::{AllFacts, Facts};
-use crate::machine::goes_down_with;
+use crate::learn::facts::{AllFacts, Facts};
+use crate::learn::machine::goes_down_with;
+use crate::reach::diagnosis;
 
 /// Returns the plan that reboots the machines of `hosts`. `paxosctl` runs on the machine `own`.
 pub fn reboot(

@@ -2,7 +2,7 @@
 
 use super::{Goal, Plan, Step, operators};
 use crate::error::{Error, Result};
-use crate::facts::AllFacts;
+use crate::learn::facts::AllFacts;
 
 impl Plan {
     /// Removes all steps of a plan for `up` that start a node, or take effect only with a start.

@@ -9,11 +9,11 @@ use super::installed::is_installed;
 use super::preconditions::{is_prepared, move_data_away, unknown_files};
 use super::up::{host_plan, up};
 use super::{Activation, DesiredState, Plan, Quorum, Step, lost_cluster, stop};
-use crate::backup::BackupFile;
-use crate::differences::Values;
+use crate::artifacts::backup_file::BackupFile;
 use crate::error::{Error, Kind, Result};
-use crate::facts::{self, AllFacts, Data, Facts, Identity};
 use crate::layout::is_of_restore;
+use crate::learn::differences::Values;
+use crate::learn::facts::{self, AllFacts, Data, Facts, Identity};
 
 /// Returns the plan for `restore`. Existing data on the hosts is an error, unless `set_aside` is
 /// true: then the plan moves this data into another folder.

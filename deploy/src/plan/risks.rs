@@ -11,10 +11,12 @@ use hosts::Inventory;
 use serde::Serialize;
 
 use super::{Goal, HostPlan, Membership, Plan, Step, Undone, membership_of, preconditions};
-use crate::differences::{Difference, Key, Values};
-use crate::facts::{AllFacts, Facts};
-use crate::history::Author;
-use crate::{certificates, diagnosis, layout};
+use crate::artifacts::certificates;
+use crate::layout;
+use crate::learn::differences::{Difference, Key, Values};
+use crate::learn::facts::{AllFacts, Facts};
+use crate::learn::history::Author;
+use crate::reach::diagnosis;
 
 /// The operator allows each kind separately, so a script that expects one risk takes no other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,9 +7,9 @@ use hosts::Inventory;
 use serde::{Serialize, Serializer};
 
 use super::{Goal, HostPlan, Plan, Step};
-use crate::cluster_state::NodeState;
-use crate::facts::AllFacts;
-use crate::guard;
+use crate::learn::cluster_state::NodeState;
+use crate::learn::facts::AllFacts;
+use crate::plan::guard;
 
 /// A step, and the hosts that do it at the same time.
 #[derive(Clone, Debug, Serialize)]

@@ -8,8 +8,10 @@ use super::{
     up,
 };
 use crate::error::{Error, Kind, Result};
-use crate::facts::{AllFacts, Data, Facts};
-use crate::{alerts, diagnosis, digest, layout, role};
+use crate::learn::alerts;
+use crate::learn::facts::{AllFacts, Data, Facts};
+use crate::reach::diagnosis;
+use crate::{digest, layout, role};
 
 /// The `hosts` of the request's inventory must be only the members. `all` has the facts of `host`.
 pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result<Plan> {

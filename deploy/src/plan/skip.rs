@@ -4,9 +4,9 @@
 use hosts::{Host, Inventory};
 
 use super::{Goal, Membership, Plan, Quorum, Step, installed, membership_of};
-use crate::crashes::{self, DOING, Stage};
 use crate::error::{Error, Kind, Result};
-use crate::facts::AllFacts;
+use crate::learn::crashes::{self, DOING, Stage};
+use crate::learn::facts::AllFacts;
 
 /// `unchecked` names the nodes for which the operator needs no proof that they lack the request.
 pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Result<Plan> {

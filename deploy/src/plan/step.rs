@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::addresses::{self, Addresses};
 use super::new_settings::ClusterSettings;
-use crate::backup::BackupFile;
+use crate::artifacts::backup_file::BackupFile;
 
 /// New nodes are prepared completely before any of them starts. Running nodes restart one at a time,
 /// and only after the other nodes are up.

@@ -5,7 +5,7 @@ use config::StoreVersions;
 
 use super::{DesiredState, Goal, HostPlan, Plan, Step, newest_configuration};
 use crate::error::{Error, Kind, Result};
-use crate::facts::{self, AllFacts};
+use crate::learn::facts::{self, AllFacts};
 
 const FINISH: &str = "finish the update";
 

@@ -10,10 +10,12 @@ use super::{
     Activation, DesiredState, Goal, HostPlan, Membership, Plan, Step, addresses, backups, drift,
     membership_of, newest_configuration, operators, preconditions, store_version,
 };
-use crate::differences::Values;
+use crate::artifacts::{certificates, render};
 use crate::error::{Error, Result};
-use crate::facts::{AllFacts, Data, Facts, SETTINGS};
-use crate::{certificate_findings, certificates, digest, layout, render, role};
+use crate::learn::certificate_findings;
+use crate::learn::differences::Values;
+use crate::learn::facts::{AllFacts, Data, Facts, SETTINGS};
+use crate::{digest, layout, role};
 
 /// Returns the plan for `up`. A host that could not be reached or read is missing in `facts`, and
 /// the plan has no steps for it.
@@ -94,7 +96,7 @@ pub(super) fn host_plan(
                 facts.arch,
                 have.join(", ")
             ))
-            .hint(crate::release::FOR_BOTH_PROCESSORS)
+            .hint(crate::artifacts::release::FOR_BOTH_PROCESSORS)
     })?;
     let node_toml = role::settings_toml(desired.inventory, host, facts.tls.as_ref(), uuid)?;
     let (settings, access) = config::split_node_toml(&node_toml);

@@ -8,8 +8,8 @@ use monitoring::http;
 use paxos_host::protocol::{Page, ReadStatus};
 
 use crate::error::{Error, Result};
-use crate::fleet::{self, Fleet, Member};
-use crate::ssh::Destination;
+use crate::reach::fleet::{self, Fleet, Member};
+use crate::reach::ssh::Destination;
 
 const PAGE_WITHIN: Duration = Duration::from_secs(1);
 

@@ -8,8 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-use deploy::fleet::Fleet;
-use deploy::ssh::{Destination, HostKeys, Rights, Ssh};
+use deploy::reach::fleet::Fleet;
+use deploy::reach::ssh::{Destination, HostKeys, Rights, Ssh};
 use wait::{blocking, until};
 
 /// A private sshd with its own host key and one authorized key.
@@ -125,7 +125,8 @@ impl Sshd {
         let mut inventory = hosts::parse(&text, "demo.toml", self.folder.path()).unwrap();
         inventory.cluster.binary = hosts::Binary::File(host_program());
         let all: Vec<&hosts::Host> = inventory.hosts.iter().collect();
-        let fleet = deploy::fleet::connect(&all, 2, |host| Destination::of(&inventory, host)).await;
+        let fleet =
+            deploy::reach::fleet::connect(&all, 2, |host| Destination::of(&inventory, host)).await;
         let errors = &fleet.unasked;
         assert!(errors.is_empty(), "{errors:?}");
         (inventory, fleet)

@@ -5,13 +5,14 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use deploy::facts::{self, AllFacts, Facts};
-use deploy::fleet::{Fleet, Member};
+use deploy::artifacts::render;
+use deploy::execute::run::Run;
+use deploy::learn::facts::{self, AllFacts, Facts};
 use deploy::plan::{self, HostPlan, Plan, Step};
 use deploy::progress::Progress;
 use deploy::protocol::{Deployment, Place, Start, TakeLock, Trial, Undo, WriteSettings};
-use deploy::run::Run;
-use deploy::{digest, layout, render};
+use deploy::reach::fleet::{Fleet, Member};
+use deploy::{digest, layout};
 use serde_json::json;
 
 use super::sshd::{Sshd, host_program};

@@ -5,9 +5,9 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use deploy::fleet::in_parallel;
-use deploy::ssh::Destination;
-use deploy::ssh::known_hosts::{HostKey, Recorded, State, address, examine, key, mark};
+use deploy::reach::fleet::in_parallel;
+use deploy::reach::ssh::Destination;
+use deploy::reach::ssh::known_hosts::{HostKey, Recorded, State, address, examine, key, mark};
 use serde_json::json;
 
 use crate::common::{self, Context};

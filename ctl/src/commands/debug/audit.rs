@@ -1,5 +1,5 @@
-use deploy::audit::{self, Entry};
-use deploy::lock;
+use deploy::reach::audit::{self, Entry};
+use deploy::reach::lock;
 use serde_json::json;
 
 use crate::common::{self, Context};

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use api::format::mebibytes;
-use deploy::bundle::{self, Item};
-use deploy::route::{Port, Routes};
+use deploy::manage::bundle::{self, Item};
+use deploy::reach::route::{Port, Routes};
 use hosts::Host;
 use serde_json::json;
 

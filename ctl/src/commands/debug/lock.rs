@@ -1,7 +1,7 @@
 use clap::Subcommand;
-use deploy::audit;
-use deploy::fleet::Member;
-use deploy::lock::{self, Held};
+use deploy::reach::audit;
+use deploy::reach::fleet::Member;
+use deploy::reach::lock::{self, Held};
 use monitoring::date::rfc3339;
 use serde_json::json;
 

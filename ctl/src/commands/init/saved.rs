@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use api::format::{harmless, harmless_text};
 use deploy::LoginFailure;
 use deploy::protocol::{ReadFile, TextFile};
-use deploy::ssh::{Destination, Rights, Session, Ssh};
+use deploy::reach::ssh::{Destination, Rights, Session, Ssh};
 use hosts::SshAddress;
 use toml::{Table, Value};
 

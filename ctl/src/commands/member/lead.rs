@@ -1,7 +1,7 @@
 use api::status::NodeStatus;
-use deploy::admin::{Transfer, transfer_leadership};
-use deploy::cluster_state;
-use deploy::fleet::Fleet;
+use deploy::learn::cluster_state;
+use deploy::manage::admin::{Transfer, transfer_leadership};
+use deploy::reach::fleet::Fleet;
 use hosts::Inventory;
 use serde_json::json;
 
@@ -26,7 +26,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let doing = "transfer leadership";
     let inventory = common::load_inventory_quietly(context)?;
     let fleet = common::connect_all(context, &inventory).await;
-    let (facts, _) = deploy::facts::survey(&fleet).await;
+    let (facts, _) = deploy::learn::facts::survey(&fleet).await;
     context.ui.warn_all(deploy::plan::warnings(&inventory, &facts));
     let now = cluster_state::read(&fleet).await;
     let Some((_, status)) = now.leader() else {

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use deploy::execute::run::Run;
+use deploy::learn::{cluster_state, facts};
 use deploy::plan::{DesiredState, member};
-use deploy::run::Run;
-use deploy::{cluster_state, facts};
 use hosts::Inventory;
 
 use crate::common::{self, Context};

@@ -1,7 +1,7 @@
 //! The words and the hints for each way in which a move can fail.
 
 use api::format::{counted, harmless_text};
-use deploy::certificates::Obstacle;
+use deploy::artifacts::certificates::Obstacle;
 use migration::{Error as Failure, Plan, Side};
 use redis_client::Lost;
 

@@ -3,7 +3,7 @@
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-use deploy::certificates::Foreign;
+use deploy::artifacts::certificates::Foreign;
 use migration::Endpoint;
 
 use crate::backup_file::RDB_HINT;

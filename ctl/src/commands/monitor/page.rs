@@ -3,10 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 
-use deploy::fleet::in_parallel;
+use deploy::reach::fleet::in_parallel;
+use deploy::reach::route::{Port, Routes};
 use deploy::role::report::{self, Report};
 use deploy::role::settings::monitor_settings;
-use deploy::route::{Port, Routes};
 use hosts::{Host, Inventory};
 use monitoring::http;
 
@@ -43,7 +43,7 @@ pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
     context.ui.say(format!("status page: http://{local}/ while this tunnel runs:"));
     context.ui.say(format!(
         "  {}",
-        deploy::tunnel::command(host, local, (host.listen, host.http_port).into())
+        deploy::reach::tunnel::command(host, local, (host.listen, host.http_port).into())
     ));
     if let Access::Refused(own) = access {
         let mut list = inventory.security.scrape_from.clone();
@@ -79,7 +79,7 @@ pub async fn run_tunnel(context: &Context, inventory: &Inventory, program: &str)
     let local = free_local_address();
     let url = command.url.replace(&command.listen.to_string(), &local.to_string());
     context.ui.say(format!("{program}: {url} while this tunnel runs; Ctrl-C ends it"));
-    let tunnel = format!("exec {}", deploy::tunnel::command(host, local, command.listen));
+    let tunnel = format!("exec {}", deploy::reach::tunnel::command(host, local, command.listen));
     let mut ssh = tokio::process::Command::new("sh");
     let status = ssh.args(["-c", &tunnel]).kill_on_drop(true).status().await;
     let status = status.map_err(common::internal("run ssh"))?;

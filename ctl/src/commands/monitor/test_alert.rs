@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use api::companion::{Delivery, DeliveryOutcome};
+use deploy::learn::{alerts, facts};
 use deploy::role::report;
-use deploy::{alerts, facts};
 use serde_json::json;
 
 use crate::common::{self, Context};

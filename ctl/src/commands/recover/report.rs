@@ -1,7 +1,7 @@
 //! Tells the user which data `recover` has saved, and which data is lost.
 
 use api::backup::Merged;
-use deploy::lost_members::LostMember;
+use deploy::manage::lost_members::LostMember;
 
 #[derive(Default)]
 pub(super) struct Report {

@@ -14,7 +14,7 @@ use crate::local::Spec;
 /// second for each MiB.
 pub(super) async fn check(file: &Path, spec: &Spec, context: &Context) -> Result<Duration> {
     let bytes = file.metadata().map_err(file_error("read the backup", file))?.len();
-    let releases = deploy::release::find(&Binary::File(spec.binary.clone()))?;
+    let releases = deploy::artifacts::release::find(&Binary::File(spec.binary.clone()))?;
     if let Some(found) = backup_file::check_for_restore(&releases, file).await? {
         context.ui.say(format!("the backup is intact: {}", backup_file::describe(&found.facts)));
     }

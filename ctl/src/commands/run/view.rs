@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use api::format::{grouped, millis};
 use api::status::{self, NodeStatus, Role};
 use config::Listen;
-use deploy::ssh::quote;
+use deploy::reach::ssh::quote;
 use proof::stats::{Counts, Stats};
 
 use crate::commands::chaos::SERVERS_MIN;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::companion::Status;
 use api::format::{counted, harmless};
-use deploy::fleet::in_parallel;
+use deploy::reach::fleet::in_parallel;
 use deploy::role;
 use deploy::role::report::{Report, read_directly, read_through_ssh};
 use hosts::{Host, Inventory};

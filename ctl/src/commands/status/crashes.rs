@@ -1,7 +1,7 @@
 //! Adds to the status what the hosts know about a request that crashes their nodes.
 
-use deploy::crashes::{self, Advice};
-use deploy::facts::AllFacts;
+use deploy::learn::crashes::{self, Advice};
+use deploy::learn::facts::AllFacts;
 use hosts::Inventory;
 use monitoring::sample::{Failure, Sample};
 

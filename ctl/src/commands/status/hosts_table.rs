@@ -1,7 +1,7 @@
 //! The table of hosts in `paxosctl status -o wide`: the process, release and data on each host.
 
 use api::format::duration;
-use deploy::facts::{Data, Facts, Identity};
+use deploy::learn::facts::{Data, Facts, Identity};
 use deploy::protocol::Boot;
 use hosts::{Host, Inventory};
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ const COLUMNS: [&str; 10] = [
 pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Details> {
     let hosts = common::select(context, inventory)?;
     let fleet = common::connect_selected(context, inventory).await?;
-    let (facts, errors) = deploy::facts::survey(&fleet).await;
+    let (facts, errors) = deploy::learn::facts::survey(&fleet).await;
     let json = |host: &&Host| {
         let error = errors.iter().find(|error| error.host.as_deref() == Some(&host.name));
         json!({
@@ -47,7 +47,8 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
     });
     let diagnoses = |host: &&Host| {
         let troubles = facts.get(&host.id).into_iter().flat_map(|facts| &facts.troubles);
-        let troubles = troubles.map(|trouble| deploy::diagnosis::of(host, trouble).to_string());
+        let troubles =
+            troubles.map(|trouble| deploy::reach::diagnosis::of(host, trouble).to_string());
         let damage = facts.get(&host.id).and_then(|facts| facts.damage(&host.name));
         Vec::from_iter(troubles.chain(damage.map(|it| it.hint().to_string())))
     };

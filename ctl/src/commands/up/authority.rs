@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use deploy::certificate_findings::needs_first_authority;
-use deploy::certificates::Authority;
-use deploy::facts::AllFacts;
+use deploy::artifacts::certificates::Authority;
+use deploy::learn::certificate_findings::needs_first_authority;
+use deploy::learn::facts::AllFacts;
 use deploy::plan::{DesiredState, Plan};
 use hosts::{Certificates, Inventory, Tls};
 use serde_json::json;

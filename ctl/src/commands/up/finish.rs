@@ -1,6 +1,6 @@
 //! `paxosctl up --finish`.
 
-use deploy::facts::AllFacts;
+use deploy::learn::facts::AllFacts;
 use deploy::plan::{DesiredState, Operation, Plan, Step};
 use hosts::Inventory;
 use serde_json::Value;
@@ -15,7 +15,7 @@ struct Finish;
 
 pub(super) async fn run(context: &Context, inventory: &Inventory, lock: &LockWait) -> Result<Plan> {
     common::refuse_selection(context, "all nodes finish an update together")?;
-    let releases = deploy::release::find(&inventory.cluster.binary)?;
+    let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
     let desired = DesiredState { inventory, releases: &releases, fresh_uuid: "" };
     let request =
         apply::request(context, Operation::Finish, desired, inventory.all_hosts().collect());

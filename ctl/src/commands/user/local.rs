@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::process::Stdio;
 
+use deploy::manage::users::Node;
 use deploy::protocol::Output;
-use deploy::users::Node;
 use hosts::Host;
 
 use crate::common::file_error;
@@ -19,7 +19,7 @@ pub struct RunNode {
 
 pub fn nodes(cluster: &RunCluster, hosts: &[&Host]) -> Result<Vec<RunNode>> {
     cluster.check_running()?;
-    let program = deploy::release::default_program()?;
+    let program = deploy::artifacts::release::default_program()?;
     let node = |host: &&Host| RunNode { node: cluster.node(host.id), program: program.clone() };
     Ok(hosts.iter().map(node).collect())
 }

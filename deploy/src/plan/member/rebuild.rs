@@ -5,12 +5,12 @@ use api::status::{NodeStatus, older_copies};
 use hosts::Host;
 
 use super::{MembershipPlanner, replacement};
-use crate::cluster_state::NodeState;
 use crate::error::{Kind, Result};
-use crate::facts::{AllFacts, Data, Facts, SETTINGS, statuses};
+use crate::layout;
+use crate::learn::cluster_state::NodeState;
+use crate::learn::facts::{AllFacts, Data, Facts, SETTINGS, statuses};
 use crate::plan::preconditions::{OTHER_FOLDER, TRY_LATER, free_id, has_data_dir_of};
-use crate::plan::{DesiredState, Plan, Step};
-use crate::{guard, layout};
+use crate::plan::{DesiredState, Plan, Step, guard};
 
 /// The node program says this about a whole identity that its settings do not name.
 const OF_OTHER_NODE: &str = "belongs to node";

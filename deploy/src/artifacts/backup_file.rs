@@ -1,0 +1,29 @@
+//! A backup on this machine, which `restore` copies to the hosts.
+
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+
+use crate::error::{Error, Result};
+use crate::{digest, layout};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct BackupFile {
+    pub path: PathBuf,
+    pub bytes: u64,
+    pub digest: String,
+}
+
+impl BackupFile {
+    pub fn open(path: &Path) -> Result<BackupFile> {
+        let error = |cause| Error::usage(format!("cannot read {}", path.display())).because(cause);
+        let bytes = path.metadata().map_err(error)?.len();
+        let digest = digest::of_file(path).map_err(error)?;
+        Ok(BackupFile { path: path.to_owned(), bytes, digest })
+    }
+
+    /// Returns the file name that the backup gets in the data folder of a new node.
+    pub fn name(&self) -> String {
+        layout::backup(&self.digest)
+    }
+}

@@ -1,0 +1,23 @@
+//! Turns `[backup]` of the inventory into the two files that a host needs to send backups.
+
+use api::backup_job::Settings;
+use hosts::Backup;
+use paxos_host::protocol::{BackupEnvironment, Secret};
+
+use crate::error::Result;
+
+pub fn settings(backup: &Backup, trial: Option<String>) -> String {
+    let every_ms = backup.every.as_millis() as u64;
+    let settings = Settings { every_ms, send: backup.send.clone(), trial };
+    serde_json::to_string(&settings).expect("all keys are strings")
+}
+
+/// Reads the file `environment`. If this machine lacks the file, the hosts keep their variables.
+pub fn environment(backup: &Backup) -> Result<BackupEnvironment> {
+    let Some(path) = &backup.environment else { return Ok(BackupEnvironment::Remove) };
+    let Some(variables) = crate::artifacts::environment::read(path)? else {
+        return Ok(BackupEnvironment::Keep);
+    };
+    let json = serde_json::to_string(&variables).expect("all keys are strings");
+    Ok(BackupEnvironment::Replace(Secret(json)))
+}

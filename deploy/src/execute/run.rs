@@ -1,0 +1,161 @@
+//! The data that all steps of one run share, and the quorum checks.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use crate::error::{Error, Kind, Result};
+use crate::learn::cluster_state::{self, ClusterState, NodeState};
+use crate::plan::{Goal, HostPlan, Plan, Quorum, guard};
+use crate::progress::Progress;
+use crate::reach::fleet::{Fleet, Member};
+
+/// After the time limit of the health check, `paxosctl` has this much time to confirm a trial.
+const TO_CONFIRM: Duration = Duration::from_secs(15);
+
+#[derive(Debug)]
+pub struct Run<'a> {
+    pub inventory: &'a hosts::Inventory,
+    pub plan: &'a Plan,
+    pub fleet: &'a Fleet,
+    pub progress: &'a Progress,
+    /// Maximum time until all nodes are healthy. It includes the replay of their journals.
+    pub healthy_within: Duration,
+    pub catch_up_within: Duration,
+    /// Maximum time from the order to reboot until the host has started its node.
+    pub boots_within: Duration,
+    /// Names the command that continues an interrupted run, for the hint of the error.
+    pub resume: String,
+    done: AtomicUsize,
+}
+
+impl<'a> Run<'a> {
+    pub fn new(
+        inventory: &'a hosts::Inventory,
+        plan: &'a Plan,
+        fleet: &'a Fleet,
+        progress: &'a Progress,
+    ) -> Self {
+        Run {
+            inventory,
+            plan,
+            fleet,
+            progress,
+            healthy_within: Duration::from_secs(60),
+            catch_up_within: Duration::from_secs(600),
+            boots_within: Duration::from_secs(600),
+            resume: "the same command".to_owned(),
+            done: AtomicUsize::new(0),
+        }
+    }
+
+    /// Returns the time after which a host ends a trial that was not confirmed.
+    pub(crate) fn trial_seconds(&self) -> u64 {
+        (self.healthy_within + TO_CONFIRM).as_secs()
+    }
+
+    /// Returns an error if the run must stop, because of Ctrl-C or the loss of the operator lock.
+    pub(crate) fn pause(&self, next: &str) -> Result<()> {
+        let Some(why) = self.progress.stopped_because() else { return Ok(()) };
+        Err(Error::new(Kind::Stopped, format!("stopped before: {next}")).because(why))
+    }
+
+    /// Returns an error if the cluster would lose its quorum without the nodes in `stopped`. Reads
+    /// the state of all nodes again, because it may have changed since the plan was made.
+    pub(crate) async fn check_quorum(&self, stopped: &BTreeSet<u32>) -> Result<()> {
+        if self.plan.quorum == Quorum::MayBeLost {
+            return Ok(());
+        }
+        let (voters, now) = self.voters().await;
+        guard::may_stop(&voters, stopped).map_err(|refusal| {
+            now.explain(self.refused("did not stop nodes, to keep the quorum", refusal, stopped))
+        })
+    }
+
+    /// Returns an error if the cluster would lose its quorum by one change that removes the voters
+    /// in `leaving` and adds `joining` new voters.
+    pub(crate) async fn check_quorum_after_change(
+        &self,
+        joining: usize,
+        leaving: &BTreeSet<u32>,
+    ) -> Result<()> {
+        let (voters, now) = self.voters().await;
+        guard::may_change(&voters, joining, leaving).map_err(|refusal| {
+            let doing = "did not change the voters, to keep the quorum";
+            now.explain(self.refused(doing, refusal, leaving))
+        })
+    }
+
+    /// Returns the state of all voters. If a voter seems to lag or to be cut off, reads all nodes
+    /// a second time, because writes or an election may happen between the readings of two nodes.
+    async fn voters(&self) -> (Vec<guard::Voter>, ClusterState) {
+        let max_lag_slots = self.inventory.guard.max_lag_slots;
+        let now = cluster_state::read(self.fleet).await;
+        let hosts = &self.inventory.hosts;
+        let voters = guard::voters(hosts, &now.by_node(), max_lag_slots, None);
+        if !voters.iter().any(|v| matches!(v.state, NodeState::Behind(_) | NodeState::CutOff)) {
+            return (voters, now);
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let later = cluster_state::read(self.fleet).await;
+        (guard::voters(hosts, &later.by_node(), max_lag_slots, now.chosen_slot()), later)
+    }
+
+    fn refused(&self, doing: &str, refusal: String, nodes: &BTreeSet<u32>) -> Error {
+        let is_up = self.plan.goal == Goal::Inventory && self.plan.change.is_none();
+        let wait = "run the command again when the other nodes have caught up; `paxosctl status` \
+                    shows their state";
+        let hint = if is_up && nodes.len() > 1 {
+            // `up` stops several nodes at once only if they have lost their files. Waiting does not help.
+            "these hosts have lost files of their nodes. Repair one after the other with `paxosctl up -n \
+             NODE`. Only if that is refused too, run `paxosctl stop --all`, then `paxosctl up`"
+                .to_owned()
+        } else if is_up {
+            format!("{wait}. If all nodes crash after each start, run `paxosctl stop --all` first")
+        } else {
+            wait.to_owned()
+        };
+        let error = Error::new(Kind::Guard, doing).because(refusal).hint(hint);
+        match nodes.first().and_then(|id| self.inventory.host_by_id(*id)) {
+            Some(host) if nodes.len() == 1 => error.on(&*host.name),
+            _ => error,
+        }
+    }
+
+    pub(crate) fn takes_part(&self, id: u32) -> bool {
+        self.plan.hosts.iter().any(|host| host.id == id && !host.stays_out)
+    }
+
+    /// Does a step on all its hosts at the same time.
+    pub(crate) async fn on_each(
+        &self,
+        hosts: &[&HostPlan],
+        work: impl AsyncFn(&Run<'_>, &Member, &HostPlan) -> Result<()>,
+    ) -> Result<()> {
+        let planned = |id: u32| hosts.iter().find(|host| host.id == id);
+        let work = async |member: Member| {
+            let plan = planned(member.host.id).expect("the plan contains each chosen host");
+            work(self, &member, plan).await
+        };
+        let (done, errors) = self.fleet.gather_from(|host| planned(host.id).is_some(), work).await;
+        self.done.fetch_add(done.len(), Ordering::SeqCst);
+        Error::merge(errors)
+    }
+
+    /// Does a step that needs no connection to its hosts.
+    pub(crate) async fn one_by_one(
+        &self,
+        hosts: &[&HostPlan],
+        work: impl AsyncFn(&Run<'_>, &HostPlan) -> Result<()>,
+    ) -> Result<()> {
+        for plan in hosts {
+            work(self, plan).await?;
+            self.done.fetch_add(1, Ordering::SeqCst);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn steps_done(&self) -> usize {
+        self.done.load(Ordering::SeqCst)
+    }
+}

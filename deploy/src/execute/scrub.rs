@@ -1,0 +1,118 @@
+//! Lets a running node check and repair its files now. After a stop, it could no longer repair them.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use api::format::counted;
+use api::status::ScrubStatus;
+
+use crate::error::{Error, Kind, Result};
+use crate::execute::run::Run;
+use crate::learn::cluster_state;
+use crate::learn::preflight::{Finding, Outcome};
+use crate::manage::admin;
+use crate::reach::fleet::{Fleet, Member};
+
+/// `--settle` can raise this limit.
+const SCRUB_WITHIN: Duration = Duration::from_secs(120);
+const BETWEEN_READINGS: Duration = Duration::from_millis(200);
+
+/// The numbers count files.
+enum Scrubbed {
+    Whole,
+    Repaired(u64),
+    Damaged(u64),
+    Unfinished,
+}
+
+impl fmt::Display for Scrubbed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let files = |count: &u64| counted(*count as usize, "damaged file");
+        match self {
+            Scrubbed::Whole => write!(f, "all files of the node are whole"),
+            Scrubbed::Repaired(count) => {
+                write!(f, "the node has repaired {}; this disk may fail again", files(count))
+            }
+            Scrubbed::Damaged(count) => write!(f, "the node has not repaired {} yet", files(count)),
+            Scrubbed::Unfinished => write!(f, "the node has not read all its files yet"),
+        }
+    }
+}
+
+/// Scrubs all connected nodes that run.
+pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
+    // The other checks report a host that fails.
+    let (found, _) = fleet.gather(async |member| scrub(&member, SCRUB_WITHIN).await).await;
+    let finding = |(member, found): (Member, Option<Scrubbed>)| {
+        let result = match found.as_ref()? {
+            Scrubbed::Whole => Outcome::Pass,
+            Scrubbed::Repaired(_) | Scrubbed::Unfinished => Outcome::Warn,
+            Scrubbed::Damaged(_) => Outcome::Fail,
+        };
+        Some(Finding {
+            node: member.host.name.clone(),
+            check: "scrub",
+            result,
+            message: found?.to_string(),
+        })
+    };
+    found.into_iter().filter_map(finding).collect()
+}
+
+/// Fails unless a node that can scrub has whole files in the end.
+pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
+    let name = &member.host.name;
+    match scrub(member, run.healthy_within.max(SCRUB_WITHIN)).await? {
+        Some(Scrubbed::Whole) | None => {}
+        Some(repaired @ Scrubbed::Repaired(_)) => {
+            run.progress.warn(vec![format!("{name}: {repaired}")])
+        }
+        Some(why) => {
+            let error =
+                Error::new(Kind::Guard, "did not stop the node, because it may not start again");
+            return Err(error.on(&**name).because(why).hint(format!(
+                "`--settle 10m` gives it more time. A repair also needs a leader and disk space. To \
+                 continue without it, run `paxosctl stop -n {name}` first"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns `None` if the node cannot scrub: it is down or frozen, crashes, has no data folder, or runs release 0.1.
+async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
+    let deadline = Instant::now() + within;
+    let Some(first) = read(member).await? else { return Ok(None) };
+    let answer = admin::request(member, &["scrub"]).await?.ok();
+    let Some(awaited_count) = answer.and_then(|it| it["finished_count"].as_u64()) else {
+        return Ok(None);
+    };
+    let mut last = first;
+    while last.finished_count < awaited_count || last.damaged_count > 0 {
+        if Instant::now() > deadline {
+            let count = last.damaged_count;
+            return Ok(Some(if count > 0 {
+                Scrubbed::Damaged(count)
+            } else {
+                Scrubbed::Unfinished
+            }));
+        }
+        tokio::time::sleep(BETWEEN_READINGS).await;
+        match read(member).await? {
+            // A new process knows nothing of the request.
+            Some(now) if (now.finished_count, now.age_ms) < (last.finished_count, last.age_ms) => {
+                return Ok(None);
+            }
+            Some(now) => last = now,
+            None if last.damaged_count == 0 => return Ok(None),
+            None => {}
+        }
+    }
+    let count = last.repaired_count.saturating_sub(first.repaired_count);
+    Ok(Some(if count > 0 { Scrubbed::Repaired(count) } else { Scrubbed::Whole }))
+}
+
+async fn read(member: &Member) -> Result<Option<ScrubStatus>> {
+    let report = cluster_state::read_one(member.clone()).await?;
+    Ok(report.status().filter(|it| !it.is_stuck()).and_then(|it| it.scrub))
+}

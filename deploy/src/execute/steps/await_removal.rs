@@ -1,0 +1,131 @@
+//! Waits until a removed node has stopped by itself, and has left a tombstone on its disk: a file
+//! that prevents another start. If the node was down when it was removed, this step writes the
+//! tombstone. If the node does not stop, this step stops it. That is safe because a removed node
+//! no longer votes.
+//!
+//! First, a quorum of the remaining voters must report the new configuration. Until then, they may
+//! still need the removed node: they may wait for its promise, or it may be the only node that
+//! knows the new configuration.
+//!
+//! The host may already belong to another node, so only a disk with the identity of the removed
+//! node gets the tombstone.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use api::status::{Configuration, NodeStatus};
+use paxos_host::protocol::Retire;
+
+use crate::error::{Error, Kind, Result};
+use crate::execute::run::Run;
+use crate::execute::steps::start_stop::stop_node;
+use crate::learn::{cluster_state, facts};
+use crate::plan::HostPlan;
+use crate::reach::fleet::Member;
+
+/// Maximum time until the node stops by itself, and until a quorum reports the new configuration.
+const STOPS_WITHIN: Duration = Duration::from_secs(20);
+
+pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+    let began = Instant::now();
+    let mut found = facts::read(member).await?;
+    while found.process.is_some() && began.elapsed() < STOPS_WITHIN {
+        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
+        found = facts::read(member).await?;
+    }
+    let has_stopped_itself = found.process.is_none() && found.is_removed;
+    // The number goes only into a new tombstone.
+    let configuration =
+        if has_stopped_itself { 0 } else { known_by_a_quorum(run, &plan.name).await? };
+    if found.process.is_some() {
+        run.progress.step(&plan.name, "still runs; stopping it now");
+        stop_node(run, member).await?;
+    }
+    let doing = "record the removal on the disk of the node";
+    let text = match member.ask(doing, Retire { id: plan.id, configuration }).await? {
+        true if has_stopped_itself => "has stopped permanently",
+        true => "has stopped; a mark on its disk prevents another start",
+        false => "has no data on this host",
+    };
+    run.progress.step(&plan.name, text);
+    Ok(())
+}
+
+/// Waits until a quorum of the voters in the newest configuration reports this configuration.
+/// Returns the number of the configuration.
+async fn known_by_a_quorum(run: &Run<'_>, leaving: &str) -> Result<u32> {
+    let began = Instant::now();
+    loop {
+        let now = cluster_state::read(run.fleet).await;
+        let Some(newest) = now.configuration() else {
+            let doing = "find out which nodes know of the removal";
+            return Err(now.no_leader(doing));
+        };
+        let unaware = unaware(newest, now.statuses());
+        if unaware.len() <= (newest.voters().count() - 1) / 2 {
+            return Ok(newest.number);
+        }
+        if began.elapsed() > STOPS_WITHIN {
+            return Err(Error::new(Kind::Guard, "cannot stop the removed node yet")
+                .on(leaving)
+                .because(format!(
+                    "{leaving} must not stop before a quorum knows of its removal, but {} did not \
+                     confirm it",
+                    unaware.join(" and "),
+                ))
+                .hint(format!(
+                    "{leaving} is no longer a member, but still runs: start the other nodes with \
+                     `paxosctl up`, then run the same command again"
+                )));
+        }
+        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
+    }
+}
+
+/// Returns the voters of the configuration `newest` that do not have it on disk yet.
+fn unaware<'a>(
+    newest: &Configuration,
+    statuses: impl Iterator<Item = &'a NodeStatus>,
+) -> Vec<String> {
+    let is_aware = |known: &Configuration| known.number >= newest.number && !known.change_under_way;
+    let aware = statuses.filter(|status| is_aware(&status.configuration));
+    let aware: BTreeSet<u32> = aware.map(|status| status.id).collect();
+    let unaware = newest.voters().filter(|voter| !aware.contains(&voter.id));
+    unaware.map(|voter| newest.name_of(voter.id)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use api::status::{Member, MemberRole};
+
+    use super::*;
+
+    fn voter(id: u32) -> Member {
+        let [peer, client, http] = [7380, 6379, 7381].map(|port| format!("10.0.0.{id}:{port}"));
+        Member { id, name: format!("n{id}"), role: MemberRole::Voter, peer, client, http }
+    }
+
+    fn knows(id: u32, number: u32, voters: &[u32]) -> NodeStatus {
+        let members = voters.iter().copied().map(voter).collect();
+        let configuration = Configuration { number, members, ..Configuration::default() };
+        NodeStatus { id, configuration, ..NodeStatus::default() }
+    }
+
+    /// The cluster had two voters, and its leader n2 was removed. Only n2 knows the new
+    /// configuration. If n2 stopped now, n1 would wait forever for the promise of n2. So `unaware`
+    /// must return n1 until n1 knows the new configuration.
+    #[test]
+    fn removed_node_runs_until_a_quorum_knows_of_the_removal() {
+        let removed = knows(2, 7, &[1]);
+        let newest = removed.configuration.clone();
+        let asleep = knows(1, 6, &[1, 2]);
+        assert_eq!(unaware(&newest, [&removed, &asleep].into_iter()), ["n1"]);
+        assert_eq!(unaware(&newest, [&removed].into_iter()), ["n1"]);
+        assert!(unaware(&newest, [&knows(1, 7, &[1])].into_iter()).is_empty());
+        let mut unsynced = knows(1, 7, &[1]);
+        unsynced.configuration.change_under_way = true;
+        assert_eq!(unaware(&newest, [&unsynced].into_iter()), ["n1"]);
+        let grown = knows(1, 8, &[1, 3]);
+        assert!(unaware(&newest, [&grown].into_iter()).is_empty());
+    }
+}

@@ -1,0 +1,85 @@
+//! Gives the hosts their settings for backups, and tries these settings.
+
+use std::time::{Duration, Instant};
+
+use api::backup_job::{FailureKind, Report};
+use paxos_host::protocol::{BackupEnvironment, Boot, WriteBackupJob};
+
+use crate::artifacts::{backup_job, render};
+use crate::digest;
+use crate::error::{Kind, Result};
+use crate::execute::run::Run;
+use crate::learn::{cluster_state, facts};
+use crate::plan::HostPlan;
+use crate::reach::fleet::Member;
+
+const DOING: &str = "send a backup with the new settings";
+const ASK_EVERY: Duration = Duration::from_millis(500);
+const STARTS_WITHIN: Duration = Duration::from_secs(90);
+/// The job has a shorter time limit of its own. This one is for a host that lies.
+const ENDS_WITHIN: Duration = Duration::from_secs(48 * 3600);
+
+/// Writes the settings of the inventory, or removes them if it has none.
+pub(crate) async fn write(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
+    write_with(run, member, None).await
+}
+
+async fn write_with(run: &Run<'_>, member: &Member, trial: Option<String>) -> Result<()> {
+    let backup = run.inventory.backup.as_ref();
+    let request = WriteBackupJob {
+        settings: backup.map(|backup| backup_job::settings(backup, trial)),
+        environment: backup.map_or(Ok(BackupEnvironment::Remove), backup_job::environment)?,
+    };
+    member.ask("write the settings for backups", request).await
+}
+
+/// Lets the host send a backup now. Its watcher starts the job, so the trial runs in the same sandbox
+/// as all later backups.
+pub(crate) async fn try_once(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+    let error = || member.session.error(Kind::Remote, DOING);
+    let trial = digest::random(6).map_err(|cause| error().because(cause))?;
+    write_with(run, member, Some(trial.clone())).await?;
+    run.progress.step(&plan.name, "sending a backup");
+    let report = await_end(run, member, &trial).await?;
+    if let Some(failure) = report.failure {
+        let error = error().because(failure.reason).hint(format!(
+            "correct [backup], its variables or the storage. Only {} has got the new settings",
+            plan.name
+        ));
+        let has_sandbox = facts::read(member).await.is_ok_and(|it| it.service.boot == Boot::System);
+        if failure.kind == FailureKind::CommandFailed && has_sandbox {
+            return Err(error.and_hint(&sandbox_hint(run, member)));
+        }
+        return Err(error);
+    }
+    let file = report.newest.map(|newest| newest.file).unwrap_or_default();
+    run.progress.step(&plan.name, format!("sent {file}"));
+    Ok(())
+}
+
+fn sandbox_hint(run: &Run<'_>, member: &Member) -> String {
+    let (name, unit) = (&member.host.name, render::setup(run.inventory, &member.host).unit);
+    format!(
+        "if the storage is a folder of the host: the sandbox of systemd hides /home and /tmp, and \
+         makes all other folders read-only, except data_dir. Prefer storage on another machine. To \
+         allow a folder, run `systemctl edit {unit}` as root on {name}, and add the lines [Service] \
+         and ReadWritePaths=FOLDER. Then run `paxosctl stop -n {name}` and `paxosctl start -n \
+         {name}`. Repeat this for each voter"
+    )
+}
+
+async fn await_end(run: &Run<'_>, member: &Member, trial: &str) -> Result<Report> {
+    let (began, mut seen_running) = (Instant::now(), Instant::now());
+    while seen_running.elapsed() < STARTS_WITHIN && began.elapsed() < ENDS_WITHIN {
+        run.pause("the end of the backup, which the host continues")?;
+        tokio::time::sleep(ASK_EVERY).await;
+        let node = cluster_state::read_one(member.clone()).await?;
+        match node.status().and_then(|status| status.backup.as_ref()) {
+            Some(report) if report.trial.as_deref() == Some(trial) => return Ok(report.clone()),
+            Some(report) if report.is_running => seen_running = Instant::now(),
+            _ => {}
+        }
+    }
+    let error = member.session.error(Kind::Remote, DOING).because("the job reports no result");
+    Err(error.hint(format!("`paxosctl logs -n {}` shows the reason", member.host.name)))
+}

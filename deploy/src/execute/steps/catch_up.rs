@@ -1,0 +1,83 @@
+//! Waits until a new learner has caught up. The nodes are read at slightly different times while
+//! clients write, so their slots in one reading cannot be compared. Therefore the learner must have
+//! applied the highest slot that was chosen at the previous reading.
+
+use std::time::{Duration, Instant};
+
+use crate::error::{Error, Kind, Result};
+use crate::execute::run::Run;
+use crate::execute::steps::exit::exited;
+use crate::learn::cluster_state::{self, NodeReport, NodeState, judge};
+use crate::plan::{HostPlan, Step};
+
+/// Time between two progress lines if the output is not a terminal.
+const SAY_EVERY: Duration = Duration::from_secs(5);
+/// A node that is found down again after this time has failed.
+const DOWN_MAX: Duration = Duration::from_millis(250);
+/// A lost ssh connection does not come back. So the step ends if no reading has worked for this time.
+const UNREAD_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
+    let (began, mut said_at) = (Instant::now(), Instant::now());
+    let (mut goal, mut stopped_at) = (None, None);
+    let mut unread_since = None;
+    loop {
+        run.pause(&Step::CatchUp.words(run.plan.role).title)?;
+        let now = cluster_state::read(run.fleet).await;
+        let chosen = now.chosen_slot().unwrap_or(0);
+        let own = now.hosts.iter().find(|(member, _)| member.host.id == plan.id);
+        let behind = match own {
+            None => "ssh does not reach the host".to_owned(),
+            Some((member, NodeReport::Stopped)) => {
+                // The host may start the node again after a crash.
+                if stopped_at.get_or_insert_with(Instant::now).elapsed() > DOWN_MAX {
+                    return Err(exited(member).await);
+                }
+                "the node does not run".to_owned()
+            }
+            Some((_, NodeReport::Silent)) => "the node does not answer yet".to_owned(),
+            Some((_, NodeReport::Running(status)))
+                if status.configuration.member(plan.id).is_none() =>
+            {
+                "the node does not know yet that it is a member".to_owned()
+            }
+            Some((_, report @ NodeReport::Running(status))) => {
+                match judge(report, goal.unwrap_or(chosen), 0, true) {
+                    NodeState::CaughtUp if goal.is_some() => {
+                        let (seconds, slot) = (began.elapsed().as_secs_f64(), status.applied_slot);
+                        let text = format!("has caught up after {seconds:.1} s, at slot {slot}");
+                        run.progress.step(&plan.name, text);
+                        return Ok(());
+                    }
+                    NodeState::Behind(lag) => format!("{lag} slots behind"),
+                    other => format!("the node {other}"),
+                }
+            }
+        };
+        goal = Some(chosen);
+        let is_late = began.elapsed() > run.catch_up_within;
+        if let Some(error) = now.unasked.iter().find(|it| it.host.as_deref() == Some(&plan.name)) {
+            if is_late || unread_since.get_or_insert_with(Instant::now).elapsed() > UNREAD_MAX {
+                return Err(error.clone());
+            }
+        } else {
+            unread_since = None;
+        }
+        if is_late {
+            let within = run.catch_up_within;
+            return Err(Error::new(Kind::Unavailable, "the new node has not caught up")
+                .on(&*plan.name)
+                .because(format!("after {within:?}: {behind}"))
+                .hint(format!(
+                    "`paxosctl logs -n {}` shows the reason; `--catch-up TIME` waits longer",
+                    plan.name
+                )));
+        }
+        run.progress.tick(&plan.name, format!("catching up: {behind}"));
+        if said_at.elapsed() > SAY_EVERY {
+            said_at = Instant::now();
+            run.progress.step(&plan.name, format!("catching up: {behind}"));
+        }
+        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
+    }
+}

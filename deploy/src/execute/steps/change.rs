@@ -1,0 +1,178 @@
+//! Changes the membership, the cluster settings and the addresses of members in the log.
+
+use std::collections::BTreeSet;
+
+use api::status::{Configuration, NodeStatus};
+
+use crate::error::{Kind, Result};
+use crate::execute::run::Run;
+use crate::execute::steps::{connect_members, members_toml};
+use crate::learn::cluster_state;
+use crate::manage::admin;
+use crate::plan::addresses::Addresses;
+use crate::plan::cluster_settings::ClusterSettings;
+use crate::plan::{HostPlan, Step};
+use crate::reach::fleet::Member;
+
+/// Calls [`admin::change`] for a step of this run. Returns the status of the leader after the change.
+async fn ask_leader(
+    run: &Run<'_>,
+    doing: &str,
+    is_done: impl Fn(&Configuration) -> bool,
+    words: &[&str],
+    options: &[String],
+) -> Result<NodeStatus> {
+    admin::change(run.fleet, run.healthy_within, doing, is_done, words, options).await
+}
+
+pub(crate) async fn add_learner(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+    let doing = "add the node as a learner";
+    let identity = members_toml::identity(member).await?;
+    let host = &member.host;
+    let mut words = vec![
+        "member".to_owned(),
+        "add".to_owned(),
+        host.id.to_string(),
+        host.name.clone(),
+        identity.incarnation.clone(),
+        identity.public_key.clone(),
+        host.peer_endpoint(),
+        host.client_endpoint(),
+        host.http_endpoint(),
+    ];
+    // Name the voter that this node replaces. Otherwise, the leader refuses a new node with the
+    // same name or address.
+    for step in &plan.steps {
+        if let Step::ReplaceVoter { old, .. } = step {
+            words.push(old.to_string());
+        }
+    }
+    // Leave out the store version if it is 1, because every release supports it.
+    let mut options = Vec::new();
+    if let Some(newest) = identity.store_version_newest.filter(|newest| *newest > 1) {
+        options.extend(["--store-version-newest".to_owned(), newest.to_string()]);
+    }
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let is_done = |c: &Configuration| c.member(plan.id).is_some();
+    let leader = ask_leader(run, doing, is_done, &words, &options).await?;
+    // Another run may have added a member with the same id but with another disk. Report this as an
+    // error.
+    if let Some(leader) = run.fleet.member(leader.id) {
+        let known = admin::members(leader).await?;
+        let known = known.members.iter().find(|known| known.id == plan.id);
+        if known.is_some_and(|known| known.incarnation != identity.incarnation) {
+            return Err(member
+                .session
+                .error(Kind::Guard, doing)
+                .because(format!("id {} already belongs to a member with another disk", plan.id))
+                .hint("in the inventory, give this host an id that was never used"));
+        }
+    }
+    run.progress.step(&plan.name, "is a learner now");
+    Ok(())
+}
+
+pub(crate) async fn change_settings(
+    run: &Run<'_>,
+    plan: &HostPlan,
+    settings: &ClusterSettings,
+) -> Result<()> {
+    let (words, options) = (["member", "settings"], settings.flags());
+    let is_done = |c: &Configuration| settings.are_in_effect(c);
+    let leader = ask_leader(run, "change cluster settings", is_done, &words, &options).await?;
+    let number = leader.configuration.number;
+    let text = format!("cluster settings changed: {settings} (configuration {number})");
+    run.progress.step(&plan.name, text);
+    Ok(())
+}
+
+pub(crate) async fn raise_store_version(run: &Run<'_>, to: u32) -> Result<()> {
+    let options = ["--store-version".to_owned(), to.to_string()];
+    let is_done = |c: &Configuration| c.store_version >= to;
+    ask_leader(run, "raise the store version", is_done, &["member", "settings"], &options).await?;
+    run.progress.step("cluster", format!("store version {to} is in effect"));
+    Ok(())
+}
+
+/// Changes the addresses of a member in the log to those that it has now. If there is no leader, first
+/// tells each member the new addresses of all others, so that they can elect a leader.
+pub(crate) async fn change_addresses(
+    run: &Run<'_>,
+    plan: &HostPlan,
+    now: &Addresses,
+) -> Result<()> {
+    if !plan.moves_now() {
+        return Ok(());
+    }
+    let moving = run.plan.hosts.iter().filter(|plan| plan.moves_now());
+    let moved = moving.filter_map(|plan| Some((plan.id, plan.new_addresses()?.0.peer.clone())));
+    connect_members::announce_addresses(run, &moved.collect()).await?;
+    set_addresses(run, plan, now).await
+}
+
+/// Changes the addresses of one member in the log. The other members keep their open connections,
+/// and use the new addresses after the restart of this member.
+pub(super) async fn set_addresses(run: &Run<'_>, plan: &HostPlan, to: &Addresses) -> Result<()> {
+    let is_done = |c: &Configuration| c.member(plan.id).is_some_and(|member| to.are_of(member));
+    let words = ["member", "move", &plan.id.to_string(), &to.peer, &to.client, &to.http];
+    ask_leader(run, "change addresses of members in the log", is_done, &words, &[]).await?;
+    run.progress.step(&plan.name, format!("clients now find this node at {}", to.client));
+    Ok(())
+}
+
+pub(crate) async fn promote(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
+    run.check_quorum_after_change(1, &BTreeSet::new()).await?;
+    let words = ["member", "promote", &plan.id.to_string()];
+    let is_done = |c: &Configuration| c.is_voter(plan.id);
+    ask_leader(run, "make the node a voter", is_done, &words, &[]).await?;
+    run.progress.step(&plan.name, "is a voter now");
+    Ok(())
+}
+
+pub(crate) async fn replace_voter(
+    run: &Run<'_>,
+    plan: &HostPlan,
+    old: u32,
+    old_name: &str,
+) -> Result<()> {
+    run.check_quorum_after_change(1, &BTreeSet::from([old])).await?;
+    transfer_leadership_from(run, old, old_name).await?;
+    let words = ["member", "replace", &old.to_string(), &plan.id.to_string()];
+    let is_done = |c: &Configuration| c.is_voter(plan.id) && c.member(old).is_none();
+    ask_leader(run, "replace the old voter with the new node", is_done, &words, &[]).await?;
+    let text = format!("is a voter now; {old_name} (id {old}) is no longer a member");
+    run.progress.step(&plan.name, text);
+    Ok(())
+}
+
+pub(crate) async fn remove_member(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
+    if plan.votes {
+        run.check_quorum_after_change(0, &BTreeSet::from([plan.id])).await?;
+        transfer_leadership_from(run, plan.id, &plan.name).await?;
+    }
+    let words = ["member", "remove", &plan.id.to_string()];
+    let is_done = |c: &Configuration| c.member(plan.id).is_none();
+    let leader = ask_leader(run, "remove the node from the cluster", is_done, &words, &[]).await?;
+    let number = leader.configuration.number;
+    run.progress.step(&plan.name, format!("is no longer a member (configuration {number})"));
+    Ok(())
+}
+
+/// If the member to remove is the leader, transfers leadership first, so that clients need not wait
+/// for an election. If no other node can lead, the member stays the leader until it is removed.
+async fn transfer_leadership_from(run: &Run<'_>, id: u32, name: &str) -> Result<()> {
+    let now = cluster_state::read(run.fleet).await;
+    let leads = now.leader().is_some_and(|(_, status)| status.id == id);
+    let is_only_voter = now.configuration().is_some_and(|c| c.voters().count() < 2);
+    if !leads || is_only_voter {
+        return Ok(());
+    }
+    match admin::transfer_leadership(run.fleet, None, Some(id)).await {
+        Ok(moved) => run.progress.step(name, format!("transferred leadership to {}", moved.to)),
+        Err(error) if error.kind == Kind::Guard => {
+            run.progress.step(name, format!("stays the leader until it is removed: {error}"));
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! The work that only a gateway or a monitor needs. All other steps are those of a node.
+
+use std::time::{Duration, Instant};
+
+use paxos_host::protocol::{TextFile, WriteAlertSecrets};
+
+use super::exit::exited;
+use crate::error::{Error, Kind, Result};
+use crate::execute::run::Run;
+use crate::learn::alerts::{self, WantedSecrets};
+use crate::plan::HostPlan;
+use crate::reach::fleet::Member;
+use crate::role;
+use crate::role::report::{self, Report};
+
+const BETWEEN_READINGS: Duration = Duration::from_millis(250);
+
+pub(crate) async fn claim(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
+    let mark = role::settings::mark(run.inventory, &member.host);
+    member.write_file(TextFile::Companion, Some(mark)).await
+}
+
+pub(crate) async fn write_alert_secrets(
+    run: &Run<'_>,
+    member: &Member,
+    _: &HostPlan,
+) -> Result<()> {
+    match alerts::wanted_secrets(&run.inventory.monitoring.alerts)? {
+        WantedSecrets::Known(secrets) => {
+            member.ask("write the secrets for alerts", WriteAlertSecrets(secrets)).await
+        }
+        WantedSecrets::Unknown(error) => Err(error),
+    }
+}
+
+/// Waits until the companion has reported no problem for the time `steady_for`.
+pub(super) async fn wait(
+    run: &Run<'_>,
+    member: &Member,
+    deadline: Instant,
+    steady_for: Duration,
+) -> Result<()> {
+    let (name, role) = (&member.host.name, member.host.role());
+    let failed = || Error::new(Kind::Remote, format!("the {role} does not work")).on(&**name);
+    let mut healthy_since = None;
+    loop {
+        run.pause(&format!("wait until the {role} works"))?;
+        let problem = match report::read_through_ssh(member).await? {
+            Report::Stopped => return Err(exited(member).await),
+            Report::Silent => Some("it does not answer".to_owned()),
+            Report::Running(status)
+                if status.missing_programs.iter().any(|it| it == "prometheus") =>
+            {
+                return Err(failed().because("its host lacks Prometheus").hint(format!(
+                    "`paxosctl check -n {name}` names the package. Install it, and run `paxosctl restart -n {name}`"
+                )));
+            }
+            Report::Running(status) => status.problem,
+        };
+        match problem {
+            None if healthy_since.get_or_insert_with(Instant::now).elapsed() >= steady_for => {
+                return Ok(());
+            }
+            None => {}
+            Some(problem) if Instant::now() > deadline => {
+                return Err(failed().because(problem).hint(format!(
+                    "`paxosctl logs -n {name}` and `paxosctl check -n {name}` show the reason"
+                )));
+            }
+            Some(_) => healthy_since = None,
+        }
+        tokio::time::sleep(BETWEEN_READINGS).await;
+    }
+}

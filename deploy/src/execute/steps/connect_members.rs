@@ -1,0 +1,137 @@
+//! Uses ssh to help members that cannot find the leader. A member that was down while the
+//! membership changed may know only removed nodes, and does not know which new nodes it can trust
+//! (PITFALLS 113). If most hosts have new addresses, the members do not find each other at all.
+//! Then there is no leader that could change the addresses in the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use config::MemberConfig;
+
+use crate::error::{Error, Kind, Result};
+use crate::execute::run::Run;
+use crate::learn::cluster_state::{self, NodeReport};
+use crate::manage::admin;
+use crate::reach::fleet::Member;
+use api::status::{Ballot, NodeStatus, Role};
+
+/// Helps running nodes that have an old membership and find no leader, or reach no other member,
+/// because their votes may be needed. Gives them the address of the leader. If there is no leader, gives them the address of a
+/// node with the newest membership.
+pub(super) async fn connect_lost(run: &Run<'_>, readings: &[(Member, NodeReport)]) -> Result<()> {
+    let statuses =
+        || readings.iter().filter_map(|(member, report)| Some((member, report.status()?)));
+    let ranked =
+        statuses().filter_map(|(at, status)| Some((rank(at.host.id, status)?, at, status)));
+    let Some((_, at, guide)) = ranked.max_by_key(|(rank, ..)| *rank) else { return Ok(()) };
+    let newest = guide.configuration.number;
+    let lost = statuses().filter(|(_, status)| is_lost(status, newest));
+    let lost: Vec<&Member> = lost.map(|(member, _)| member).collect();
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let known = admin::members(at).await?;
+    let Some(known) = known.members.iter().find(|member| member.id == guide.id) else {
+        return Ok(());
+    };
+    for member in lost {
+        let text = match introduce(member, known, &known.peer).await? {
+            Ok(()) => format!("reached no current member, so it got the address of {}", known.name),
+            Err(said) => format!("refuses the address of {}: {said}", known.name),
+        };
+        run.progress.step(&member.host.name, text);
+    }
+    Ok(())
+}
+
+/// Returns how well the node on the host `host_id` can guide lost nodes. Returns `None` if it names
+/// another id: they would trust its key under this id, also after the removal of the host.
+fn rank(host_id: u32, status: &NodeStatus) -> Option<(Option<Ballot>, u32)> {
+    let ballot = (status.role == Role::Leader).then_some(status.ballot);
+    (status.id == host_id).then_some((ballot, status.configuration.number))
+}
+
+/// Returns whether a node needs the address of a current member. `newest` is the number of the
+/// newest configuration. If all other members have new addresses, the node may still hear the
+/// leader, but cannot answer it. Then the node reports that it is isolated.
+fn is_lost(status: &NodeStatus, newest: u32) -> bool {
+    (status.leader.is_none() || status.alone.is_some()) && status.configuration.number < newest
+}
+
+/// Tells each running node the new peer addresses of the others, until there is a leader. `moved`
+/// contains these addresses by node id.
+pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, String>) -> Result<()> {
+    let deadline = Instant::now() + run.healthy_within;
+    let mut told = BTreeSet::new();
+    loop {
+        run.pause("tell the nodes the new addresses")?;
+        let now = cluster_state::read(run.fleet).await;
+        if now.leader().is_some() {
+            return Ok(());
+        }
+        if Instant::now() > deadline {
+            let doing = "the members do not find each other at their new addresses";
+            return Err(Error::new(Kind::Unavailable, doing)
+                .because("the nodes have not elected a leader")
+                .hint("`paxosctl logs` shows the reason"));
+        }
+        for (member, report) in &now.hosts {
+            let Some(own) = report.status().map(|status| status.id) else { continue };
+            if !told.insert(own) {
+                continue;
+            }
+            let known = admin::members(member).await?.members;
+            for (id, address) in moved.iter().filter(|(id, _)| **id != own) {
+                let Some(peer) = known.iter().find(|peer| peer.id == *id) else { continue };
+                let text = match introduce(member, peer, address).await? {
+                    Ok(()) => format!("now knows the new address of {}: {address}", peer.name),
+                    Err(said) => format!("refuses the new address of {}: {said}", peer.name),
+                };
+                run.progress.step(&member.host.name, text);
+            }
+        }
+        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
+    }
+}
+
+/// Tells the node on `to` the `address` of `peer`. Returns `Ok(Err(reason))` if the node refuses
+/// it.
+async fn introduce(to: &Member, peer: &MemberConfig, address: &str) -> Result<Result<(), String>> {
+    let id = peer.id.to_string();
+    let words = [
+        "member",
+        "meet",
+        &id,
+        &peer.name,
+        &peer.incarnation,
+        if peer.public_key.is_empty() { "-" } else { &peer.public_key },
+        address,
+        &peer.client,
+        &peer.http,
+    ];
+    Ok(admin::request(to, &words).await?.map(drop).map_err(|refusal| refusal.said))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_guides_lost_nodes_only_under_its_own_id() {
+        let leader = NodeStatus { id: 99, role: Role::Leader, ..NodeStatus::default() };
+        let mut follower = NodeStatus { id: 1, role: Role::Follower, ..NodeStatus::default() };
+        follower.configuration.number = 4;
+        assert!(rank(99, &leader) > rank(1, &follower));
+        assert_eq!(rank(4, &leader), None);
+    }
+
+    #[test]
+    fn isolated_node_that_hears_the_leader_needs_an_address() {
+        let mut status = NodeStatus { leader: Some(1), ..NodeStatus::default() };
+        status.configuration.number = 4;
+        // This node only lags: it is connected to other members.
+        assert!(!is_lost(&status, 5));
+        status.alone = Some("this node is isolated".to_owned());
+        assert!(is_lost(&status, 5) && !is_lost(&status, 4));
+    }
+}

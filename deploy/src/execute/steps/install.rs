@@ -1,0 +1,83 @@
+//! Installs releases and settings on the hosts, and the service that runs the node.
+
+use std::time::SystemTime;
+
+use hosts::Host;
+use monitoring::date::rfc3339;
+use paxos_host::protocol::{Boot, Place, Select, SetUp, TextFile, WriteAccess, WriteSettings};
+
+use crate::artifacts::render;
+use crate::error::Result;
+use crate::execute::run::Run;
+use crate::learn::history::Author;
+use crate::plan::HostPlan;
+use crate::reach::audit;
+use crate::reach::fleet::Member;
+
+pub(crate) async fn upload(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+    let release = plan.release.as_ref().expect("a plan with the step Upload has a release");
+    let name = release.name();
+    run.progress.step(&plan.name, format!("copy {name} ({} KiB)", release.bytes >> 10));
+    let on_sent = run.progress.transfer(&plan.name, "copy");
+    let doing = format!("copy and run release {name}");
+    member.session.upload(&doing, &release.path, Place::Release, &release.digest, &on_sent).await
+}
+
+/// Writes the change into the history of each host, before the change takes effect. This does not
+/// count as a completed step, because it changes no node.
+pub(crate) async fn record(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
+    let author = Author { who: audit::operator().into(), when: rfc3339(SystemTime::now()).into() };
+    let planned = |host: &Host| hosts.iter().find(|plan| plan.id == host.id);
+    let write = async |member: Member| {
+        let plan = planned(&member.host).expect("the plan contains each chosen host");
+        let mut history = plan.history.clone();
+        history.record(author.clone(), &plan.transition.differences(), plan.goes_back());
+        member.write_file(TextFile::History, Some(history.to_json())).await
+    };
+    run.fleet.all(|host| planned(host).is_some(), write).await.map(drop)
+}
+
+/// A deployment on trial takes effect with the start or the restart that follows. So this does not
+/// count as a completed step.
+pub(crate) async fn prepare_trial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
+    let planned = |host: &Host| hosts.iter().find(|plan| plan.id == host.id);
+    let write = async |member: Member| {
+        let plan = planned(&member.host).expect("the plan contains each chosen host");
+        write_settings(&member, plan).await
+    };
+    run.fleet.all(|host| planned(host).is_some(), write).await.map(drop)
+}
+
+pub(crate) async fn select(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+    write_settings(member, plan).await?;
+    let deployment = plan.deployment.clone().expect("a plan with the step Deploy has a deployment");
+    member.ask("select the release and settings", Select(deployment)).await
+}
+
+async fn write_settings(member: &Member, plan: &HostPlan) -> Result<()> {
+    let (settings, _) = config::split_node_toml(&plan.node_toml);
+    member.ask("write the settings", WriteSettings(settings.to_owned())).await
+}
+
+pub(crate) async fn write_access(member: &Member, plan: &HostPlan, reloads: bool) -> Result<()> {
+    let (_, text) = config::split_node_toml(&plan.node_toml);
+    let doing = if reloads { "reload the settings" } else { "write the access settings" };
+    member.ask(doing, WriteAccess { text: text.to_owned(), reloads }).await
+}
+
+pub(crate) async fn set_up_service(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+    let setup = render::setup(run.inventory, &member.host);
+    let role = run.plan.role;
+    let text = match member.ask(&format!("set up the service of the {role}"), SetUp(setup)).await? {
+        Boot::None => format!("nothing starts the {role} at boot: `paxosctl check` says why"),
+        boot => format!("{boot} starts the {role} at boot"),
+    };
+    run.progress.step(&plan.name, text);
+    Ok(())
+}
+
+/// Saves a copy of the inventory on the host, for the case that the original is lost.
+pub(crate) async fn copy_inventory(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
+    member.write_file(TextFile::Preset, render::preset_file(run.inventory)?).await?;
+    member.write_file(TextFile::Inventory, Some(run.inventory.text.clone())).await
+}

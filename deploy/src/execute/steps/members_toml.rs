@@ -1,0 +1,136 @@
+//! Writes `members.toml`, the list of members that a new node reads at its first start. It is sent
+//! only over ssh, because the nodes trust the public keys in this list.
+
+use std::collections::BTreeMap;
+
+use paxos_host::protocol::{ReadFile, TextFile};
+
+use crate::artifacts::render;
+use crate::error::{Error, Kind, Result};
+use crate::execute::run::Run;
+use crate::learn::facts::Identity;
+use crate::manage::admin;
+use crate::plan::{HostPlan, Step};
+use crate::reach::fleet::Member;
+
+const FILE: &str = crate::layout::MEMBERS;
+const IDENTITY_SECONDS_MAX: u64 = 20;
+
+/// Writes the first list of members. It comes only from the inventory and from the identity of each
+/// disk. Returns an error if a host already has another list.
+pub(crate) async fn write_initial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
+    let read = async |member: Member| {
+        let text =
+            member.ask("read members.toml", ReadFile(TextFile::Members)).await?.unwrap_or_default();
+        Ok((identity(&member).await?, text))
+    };
+    let (mut identities, mut written) = (BTreeMap::new(), Vec::new());
+    for (member, (identity, text)) in run.fleet.all(|host| run.takes_part(host.id), read).await? {
+        identities.insert(member.host.id, identity);
+        if !text.trim().is_empty() {
+            written.push((member.host.name.clone(), text));
+        }
+    }
+    let text = first_list(run.inventory, &run.plan.cluster_uuid, &identities, &written)?;
+    let write = async |_: &Run<'_>, member: &Member, _: &_| {
+        member.write_file(TextFile::Members, Some(text.clone())).await
+    };
+    run.on_each(hosts, write).await
+}
+
+/// Writes `members.toml` for a node that joins an existing cluster. The leader reports the current
+/// members.
+pub(crate) async fn write_current(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
+    let (leader, _) =
+        admin::await_leader(run.fleet, &Step::WriteCurrentMembers.words(run.plan.role).title)
+            .await?;
+    let members = admin::members(&leader).await?;
+    let write = async |_: &Run<'_>, member: &Member, _: &_| {
+        let mut members = members.clone();
+        // Leave out the member with the address of this host. It is the new node itself, or a
+        // former node.
+        members.members.retain(|known| known.peer != member.host.peer_endpoint());
+        member.write_file(TextFile::Members, Some(members.to_toml())).await
+    };
+    run.on_each(hosts, write).await
+}
+
+pub(super) async fn identity(member: &Member) -> Result<Identity> {
+    member
+        .ask_node("read the node's identity", vec!["identity".to_owned()], IDENTITY_SECONDS_MAX)
+        .await
+}
+
+/// Returns the first list of members. `written` holds the names of the hosts that already have a
+/// list, each with its list. These lists are only compared, because a host may have forged its list.
+fn first_list(
+    inventory: &hosts::Inventory,
+    cluster_uuid: &str,
+    identities: &BTreeMap<u32, Identity>,
+    written: &[(String, String)],
+) -> Result<String> {
+    let refusal = |name: &str, cause: &str| {
+        Error::new(Kind::Guard, "cannot write the first list of members").on(name).because(cause).hint(
+            "if the first `up` was interrupted, run it again with the same hosts and addresses, or \
+             begin again after `paxosctl destroy`. If the cluster has run before, start its other \
+             nodes with `paxosctl start -n NODES` first",
+        )
+    };
+    for host in &inventory.hosts {
+        let cause = match identities.get(&host.id) {
+            None => "this host was skipped, or the list on another host leaves it out",
+            Some(identity) if identity.cluster_uuid != cluster_uuid => {
+                "the disk of this node belongs to another cluster"
+            }
+            Some(_) => continue,
+        };
+        return Err(refusal(&host.name, cause));
+    }
+    let text = render::members_toml(inventory, cluster_uuid, identities)?;
+    let members = config::Members::parse(&text, FILE).map_err(|problems| {
+        Error::new(Kind::Remote, "a host has sent an invalid identity").because(problems)
+    })?;
+    let differs = |list: &str| config::Members::parse(list, FILE).ok().as_ref() != Some(&members);
+    match written.iter().find(|(_, list)| differs(list)) {
+        Some((name, _)) => Err(refusal(
+            name,
+            "members.toml on this host does not match the inventory and the disks of the nodes",
+        )),
+        None => Ok(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_host_cannot_choose_the_first_members_of_the_others() {
+        let uuid = "0a".repeat(16);
+        let inventory = |count: u32| {
+            let host =
+                |id| format!("[[host]]\nname = \"n{id}\"\nid = {id}\naddress = \"10.0.0.{id}\"\n");
+            let hosts: String = (1..=count).map(host).collect();
+            let text = format!("schema = 1\n[cluster]\nname = \"demo\"\n{hosts}");
+            hosts::parse(&text, "demo.toml", "/".as_ref()).unwrap()
+        };
+        let identity = |id: u32| Identity {
+            id,
+            cluster_uuid: uuid.clone(),
+            incarnation: format!("{id:016x}"),
+            public_key: format!("{id:064x}"),
+            store_version_newest: None,
+        };
+        let identities = |count| (1..=count).map(|id| (id, identity(id))).collect();
+        let list = |count| first_list(&inventory(count), &uuid, &identities(count), &[]).unwrap();
+        let beside = |list: String, disks| {
+            first_list(&inventory(3), &uuid, &identities(disks), &[("n1".to_owned(), list)])
+        };
+        assert_eq!(beside(format!("# forged\n{}", list(3)), 3).unwrap(), list(3));
+        for (forged, disks) in
+            [(list(5), 3), (list(3).replace("10.0.0.2", "10.6.6.6"), 3), (list(1), 1)]
+        {
+            assert_eq!(beside(forged, disks).unwrap_err().kind, Kind::Guard);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Reboots one machine, and waits until all nodes have caught up. This step never starts a node: the
+//! boot must do this, as it would after a power cut.
+//!
+//! The machine forgets its operator lock. The other hosts keep other operators out meanwhile.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use paxos_host::protocol::{Holder, Machine, Page, ReadStatus, Reboot, TakeLock};
+
+use crate::error::{Error, Kind, Result};
+use crate::execute::run::Run;
+use crate::execute::steps::exit::exited;
+use crate::execute::steps::wait_healthy;
+use crate::learn::{facts, machine};
+use crate::plan::{HostPlan, Step};
+use crate::reach::fleet::Member;
+use crate::reach::lock;
+use crate::reach::ssh::Absence;
+
+/// The pause between two logins doubles from the first value to the second, because some firewalls
+/// block a client that connects often.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(8);
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+const SHUTS_DOWN_WITHIN: Duration = Duration::from_secs(120);
+
+/// One host of the machine, with what it was before the reboot.
+struct Rebooted<'a> {
+    member: &'a Member,
+    machine: Machine,
+    holder: Holder,
+    /// True for the one host that gets the order. It ends its node before the reboot.
+    gets_order: bool,
+}
+
+pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
+    let mut rebooted = Vec::new();
+    for plan in hosts {
+        let member = run.fleet.member(plan.id).expect("a plan has only connected hosts");
+        let holder = lock::look(member).await?.unwrap_or_default().holder;
+        let machine = facts::read(member).await?.machine;
+        rebooted.push(Rebooted { member, machine, holder, gets_order: rebooted.is_empty() });
+    }
+    let ids = BTreeSet::from_iter(hosts.iter().map(|host| host.id));
+    let work = async {
+        for Rebooted { member, .. } in &rebooted {
+            crate::execute::scrub::before_stop(run, member).await?;
+        }
+        run.check_quorum(&ids).await?;
+        let began = Instant::now();
+        reboot(run, &rebooted, began).await?;
+        run.on_each(hosts, async |run, member, plan| match plan.stays_out {
+            true => Ok(()),
+            false => await_node(run, member, began).await,
+        })
+        .await?;
+        wait_healthy::wait_for_all(run, Duration::ZERO).await.map(drop)
+    };
+    work.await.map_err(|error| with_hosts_left(run, hosts[0], error))
+}
+
+/// Returns when all hosts of the machine have booted, and this command holds their locks again.
+async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result<()> {
+    let mut absences = join_all(hosts.iter().map(|host| host.member.session.absence())).await;
+    run.progress.step(&hosts[0].member.host.name, "rebooting");
+    let request = Reboot { seconds: run.boots_within.min(SHUTS_DOWN_WITHIN).as_secs() };
+    match absences[0].ask("reboot the host", request).await {
+        Err(error) if error.kind != Kind::Ssh => return Err(error),
+        // A reboot ends the connection.
+        _ => {}
+    }
+    let waits = hosts.iter().zip(absences).map(|(host, it)| await_boot(run, host, it, began));
+    Error::merge(join_all(waits).await.into_iter().filter_map(Result::err).collect())
+}
+
+async fn await_boot(
+    run: &Run<'_>,
+    host: &Rebooted<'_>,
+    absence: Absence<'_>,
+    began: Instant,
+) -> Result<()> {
+    let (name, mut pause) = (&host.member.host.name, PAUSE_MIN);
+    loop {
+        tokio::time::sleep(pause).await;
+        pause = (2 * pause).min(PAUSE_MAX);
+        run.pause("wait until the host has booted")?;
+        let cause = match log_in(host, &absence).await {
+            Ok(Some(member)) => {
+                absence.end(member.session).await;
+                run.progress.step(name, format!("back after {} s", began.elapsed().as_secs()));
+                return Ok(());
+            }
+            Ok(None) => {
+                return Err(Error::new(Kind::Ssh, "the host has not rebooted")
+                    .on(&**name)
+                    .because("the connection was lost, but the node still runs")
+                    .hint("check the host and the network, then run the command again"));
+            }
+            Err(error) => error.causes.first().unwrap_or(&error.doing).clone(),
+        };
+        if began.elapsed() > run.boots_within {
+            let doing = format!("the host is not back {:?} after its reboot", run.boots_within);
+            return Err(Error::new(Kind::Ssh, doing).on(&**name).because(cause).hint(
+                "look at its console. When it boots, it starts its node by itself. For slow hosts, \
+                 raise `--boot-within`",
+            ));
+        }
+    }
+}
+
+/// Returns a connection that holds the lock, or `None` if the order to reboot was lost.
+async fn log_in(host: &Rebooted<'_>, absence: &Absence<'_>) -> Result<Option<Member>> {
+    let member = Member { host: host.member.host.clone(), session: absence.connect().await? };
+    // A host holds the former lock as long as it works on the order.
+    member.ask("take the operator lock again", TakeLock(host.holder.clone())).await?;
+    let found = facts::read(&member).await?;
+    if machine::has_booted(&host.machine, &found.machine) {
+        Ok(Some(member))
+    } else if host.gets_order && found.process.is_some() {
+        Ok(None)
+    } else {
+        Err(Error::new(Kind::Remote, "it answers, but has not booted"))
+    }
+}
+
+/// sshd may start before the node does.
+async fn await_node(run: &Run<'_>, member: &Member, began: Instant) -> Result<()> {
+    while member.ask("read the status of the node", ReadStatus).await? == Page::Stopped {
+        run.pause("wait until the host has started its node")?;
+        if began.elapsed() > run.boots_within {
+            let doing = "the host has booted, but has not started its node".to_owned();
+            return Err(Error { doing, ..exited(member).await });
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Ok(())
+}
+
+fn with_hosts_left(run: &Run<'_>, failed: &HostPlan, error: Error) -> Error {
+    let mut reboots = run.plan.schedule();
+    reboots.retain(|it| matches!(it.step, Step::Reboot { .. }));
+    let left = reboots.iter().flat_map(|it| &it.hosts).skip_while(|host| host.id != failed.id);
+    let names = Vec::from_iter(left.map(|host| &*host.name)).join(",");
+    error.and_hint(&format!(
+        "`paxosctl restart --reboot -n {names}` reboots only the unfinished hosts"
+    ))
+}

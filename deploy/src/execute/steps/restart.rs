@@ -1,0 +1,242 @@
+//! Restarts a running node. Before the restart, this step checks that the remaining voters are a
+//! quorum. After it, this step waits until all nodes have caught up.
+//!
+//! A restart with another release or settings is a trial: without a confirmation, the host returns to
+//! the former release and settings by itself. If the cluster does not become healthy in time, another
+//! node may be the cause. So the next step depends only on the restarted node:
+//!
+//! - The restarted node is not healthy: this step returns the node to its former release and
+//!   settings. A node that knows no leader counts as not healthy, because the restart may have
+//!   caused this. So does a node that had memory for more data before its restart, and has none now.
+//! - The restarted node is healthy: this step confirms the trial.
+//! - The state of the restarted node is unknown, for example because the connection was lost: the
+//!   trial continues, and the next run can still confirm it. The trial also continues if this run
+//!   was asked to stop.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use api::format::mebibytes;
+use api::status::NodeStatus;
+use paxos_host::protocol::{Confirm, FailedTrial, Trial, Undo};
+
+use crate::error::{Error, Kind, Result};
+use crate::execute::run::Run;
+use crate::execute::steps::wait_healthy::{self, TRIAL_WATCHED_FOR};
+use crate::execute::steps::{change, connect_members, start_stop};
+use crate::learn::cluster_state;
+use crate::plan::{HostPlan, Step};
+use crate::reach::fleet::Member;
+use crate::reach::ssh::excerpt;
+
+pub(crate) async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+    if member.host.is_node() {
+        crate::execute::scrub::before_stop(run, member).await?;
+        run.check_quorum(&BTreeSet::from([plan.id])).await?;
+    }
+    if let Some((_, to)) = plan.new_addresses() {
+        change::set_addresses(run, plan, to).await?;
+    }
+    let Some(trial) = plan.new_trial() else {
+        start_stop::start(run, member, plan).await?;
+        return wait_healthy::wait_for_all(run, Duration::ZERO).await.map(drop);
+    };
+    let (failed, error) = match begin_trial(run, member, plan).await {
+        None => {
+            let still_open = |error: Error| error.because(wait_healthy::open_trial(run, plan));
+            (confirm(member, trial).await.map_err(still_open)?, None)
+        }
+        Some((state, error)) => {
+            let (failed, error) = end_trial(run, member, plan, trial, state, error).await?;
+            (failed, Some(error))
+        }
+    };
+    match (failed, error) {
+        (None, None) => Ok(()),
+        (None, Some(error)) => {
+            let which = if plan.goes_back() { "former" } else { "new" };
+            Err(error.because(format!(
+                "{} is healthy after its restart, and keeps the {which} release and settings",
+                plan.name
+            )))
+        }
+        (Some(failed), cause) => {
+            let mut error = returned(run, plan, &failed);
+            let still_moved = restore_addresses(run, plan).await.err();
+            error.others.extend(cause.into_iter().chain(still_moved));
+            Err(error)
+        }
+    }
+}
+
+/// The state of the restarted node, if the restart has failed.
+#[derive(PartialEq)]
+enum Restarted {
+    Healthy,
+    NotHealthy,
+    /// The connection was lost, or the run was asked to stop.
+    Unknown,
+}
+
+impl Restarted {
+    fn after(error: &Error) -> Restarted {
+        match error.kind {
+            Kind::Ssh | Kind::Stopped => Restarted::Unknown,
+            _ => Restarted::NotHealthy,
+        }
+    }
+}
+
+/// Restarts the node on trial, and waits until the cluster is healthy. Returns `None` on success.
+/// Otherwise returns the error and the state of the restarted node.
+async fn begin_trial(
+    run: &Run<'_>,
+    member: &Member,
+    plan: &HostPlan,
+) -> Option<(Restarted, Error)> {
+    let before = cluster_state::read_some(run.fleet, |host| host.id == plan.id).await;
+    let lacked_memory = before.statuses().any(NodeStatus::lacks_memory);
+    if let Err(error) = start_stop::start(run, member, plan).await {
+        return Some((Restarted::after(&error), error));
+    }
+    let deadline = Instant::now() + run.healthy_within;
+    let (statuses, error) = match wait_healthy::wait_for_all(run, TRIAL_WATCHED_FOR).await {
+        Ok(statuses) => (statuses, None),
+        Err(error) => {
+            match wait_healthy::wait(run, deadline, TRIAL_WATCHED_FOR, |host| host.id == plan.id)
+                .await
+            {
+                Ok(own) => (own, Some(error)),
+                Err(own) => return Some((Restarted::after(&own), error)),
+            }
+        }
+    };
+    // A node that was full before must not fail its trial, or no update would work in a full cluster.
+    match statuses.iter().find(|status| status.id == plan.id) {
+        Some(own) if own.lacks_memory() && !lacked_memory => {
+            Some((Restarted::NotHealthy, without_memory(plan, own)))
+        }
+        _ => error.map(|error| (Restarted::Healthy, error)),
+    }
+}
+
+fn without_memory(plan: &HostPlan, status: &NodeStatus) -> Error {
+    let [data, limit] = [status.store_bytes, status.store_limit_bytes].map(mebibytes);
+    Error::new(Kind::Remote, "the node had no memory for more data, so writes were refused")
+        .on(&*plan.name)
+        .because(format!("the data needs {data}, but the new limit is {limit}"))
+        .hint("raise `store_bytes_max`, or delete keys first")
+}
+
+/// Writes the former addresses of a node into the log again, after a failed trial.
+async fn restore_addresses(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
+    let Some((former, _)) = plan.new_addresses() else { return Ok(()) };
+    let moved = BTreeMap::from([(plan.id, former.peer.clone())]);
+    connect_members::announce_addresses(run, &moved).await?;
+    change::set_addresses(run, plan, former).await
+}
+
+/// Ends a node's trial after the restart has failed with `error`. If the node itself is healthy, it
+/// keeps the release and settings. Otherwise, it returns to the former ones. Returns the failed trial,
+/// if it has failed, and the error of the restart.
+///
+/// If the state of the node is unknown or the run was asked to stop, returns an error without
+/// ending the trial.
+async fn end_trial(
+    run: &Run<'_>,
+    member: &Member,
+    plan: &HostPlan,
+    trial: Trial,
+    state: Restarted,
+    error: Error,
+) -> Result<(Option<FailedTrial>, Error)> {
+    if state == Restarted::Unknown || run.progress.stopped_because().is_some() {
+        return Err(error.because(wait_healthy::open_trial(run, plan)));
+    }
+    if state == Restarted::Healthy {
+        return match confirm(member, trial).await {
+            Ok(failed) => Ok((failed, error)),
+            Err(second) => Err(error.and(second)),
+        };
+    }
+    let mut error = match undo(member, trial).await {
+        Ok(Some(failed)) => return Ok((Some(failed), error)),
+        // The restart has failed before the trial began.
+        Ok(None) => error,
+        Err(second) => error.and(second),
+    };
+    error.others.extend(restore_addresses(run, plan).await.err());
+    Err(error)
+}
+
+/// The step [`Step::WaitHealthy`]. If it fails, says what has become of each trial.
+pub(crate) async fn await_started(run: &Run<'_>) -> Result<()> {
+    let on_trial =
+        Vec::from_iter(run.plan.hosts.iter().filter(|it| it.steps.contains(&Step::Confirm)));
+    let steady_for = if on_trial.is_empty() { Duration::ZERO } else { TRIAL_WATCHED_FOR };
+    let Err(mut error) = wait_healthy::wait_for_all(run, steady_for).await else { return Ok(()) };
+    for plan in on_trial {
+        // Such an error means that the node has ended, or that its watcher hangs.
+        let is_own = |it: &Error| it.kind == Kind::Remote && it.host.as_deref() == Some(&plan.name);
+        if (is_own(&error) || error.others.iter().any(is_own))
+            && let Some(member) = run.fleet.member(plan.id)
+            && let Ok(Some(failed)) = undo(member, trial_to_confirm(plan)).await
+        {
+            error = error.and(returned(run, plan, &failed));
+        } else {
+            error = error.because(wait_healthy::open_trial(run, plan));
+        }
+    }
+    Err(error)
+}
+
+fn trial_to_confirm(plan: &HostPlan) -> Trial {
+    let trial = plan.new_trial().or_else(|| plan.trial.clone());
+    trial.expect("a plan with the step Confirm has a trial")
+}
+
+/// Confirms a trial that the start of a stopped node has begun, or that an interrupted run has left.
+/// All nodes are healthy now.
+pub(crate) async fn confirm_trial(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+    let trial = trial_to_confirm(plan);
+    // It is not known whether the node was full before its trial, so the other nodes stand in for it.
+    let is_on_trial =
+        |id| run.plan.hosts.iter().any(|it| it.id == id && it.steps.contains(&Step::Confirm));
+    let state = cluster_state::read(run.fleet).await;
+    let full = || state.statuses().filter(|status| status.lacks_memory());
+    if let Some(own) = full().find(|status| status.id == plan.id)
+        && full().all(|status| is_on_trial(status.id))
+    {
+        let error = without_memory(plan, own);
+        return Err(match undo(member, trial).await? {
+            Some(failed) => returned(run, plan, &failed).and(error),
+            None => error,
+        });
+    }
+    match confirm(member, trial).await? {
+        Some(failed) => Err(returned(run, plan, &failed)),
+        None => Ok(()),
+    }
+}
+
+async fn confirm(member: &Member, trial: Trial) -> Result<Option<FailedTrial>> {
+    member.ask("keep the new release and settings", Confirm(trial)).await
+}
+
+async fn undo(member: &Member, trial: Trial) -> Result<Option<FailedTrial>> {
+    member.ask("return to the former release and settings", Undo(trial)).await
+}
+
+fn returned(run: &Run<'_>, plan: &HostPlan, failed: &FailedTrial) -> Error {
+    let (name, former) = (&plan.name, &failed.returned_to.release);
+    run.progress.step(name, format!("went back to release {former} and its former settings"));
+    let role = run.plan.role;
+    Error::new(Kind::Remote, format!("the {role} does not work with its new release and settings"))
+        .on(&**name)
+        .because(excerpt(&failed.why, 13))
+        .because(format!("{name} runs release {former} and its former settings again"))
+        .hint(format!(
+            "correct this release or its settings, then run the command again. If the {role} only needs \
+             more time to load its data, add `--settle 10m`",
+        ))
+}

@@ -1,0 +1,44 @@
+//! Lets stopped nodes leave out a request.
+
+use api::crash::Position;
+use api::format::harmless;
+use paxos_host::protocol::SkipRequest;
+
+use crate::error::{Error, Result};
+use crate::execute::run::Run;
+use crate::learn::{crashes, facts};
+use crate::manage::survivors;
+use crate::plan::HostPlan;
+use crate::reach::fleet::Member;
+
+/// Repeats the check of the plan, because a node may have applied the request before it was stopped.
+pub(crate) async fn check(
+    run: &Run<'_>,
+    hosts: &[&HostPlan],
+    position: Position,
+    unchecked: &[String],
+) -> Result<()> {
+    let start_again = |error: Error| error.and_hint("`paxosctl start` starts the stopped nodes");
+    let (facts, _) = facts::survey(run.fleet).await;
+    let stopped = run.plan.stopped_hosts(run.inventory);
+    crashes::refuse_applied(&stopped, position, unchecked, &facts).map_err(start_again)?;
+
+    // The inventory may lack a member. While no node runs, only the disks know the members.
+    let ids = Vec::from_iter(hosts.iter().map(|host| host.id));
+    let disks = survivors::survey(run.fleet, &ids, &[]).await.into_iter().map(|(_, disk)| disk);
+    let disks = disks.collect::<Result<Vec<_>>>().map_err(start_again)?;
+    crashes::refuse_confirmed(&disks, position).map_err(start_again)?;
+    let newest = disks.iter().max_by_key(|disk| disk.configuration).expect("a step has a host");
+    for member in &newest.members {
+        let name = harmless(&member.name);
+        if !run.takes_part(member.id) && !unchecked.contains(&name) {
+            let why = "it is a member, but no host of the inventory has its data";
+            return Err(start_again(crashes::unknown(&name, why)));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) async fn leave_out(member: &Member, position: Position) -> Result<()> {
+    member.ask("leave out the request", SkipRequest { position: position.to_string() }).await
+}

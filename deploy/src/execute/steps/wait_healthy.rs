@@ -1,0 +1,133 @@
+//! Waits until the cluster is healthy: there is a leader, and every node has caught up. If a node has
+//! exited, the step fails immediately, with its last output.
+
+use std::time::{Duration, Instant};
+
+use api::status::NodeStatus;
+
+use super::exit::exited;
+use crate::error::{Error, Kind, Result};
+use crate::execute::run::Run;
+use crate::execute::steps::connect_members;
+use crate::learn::cluster_state::{self, NodeReport, NodeState, judge};
+use crate::plan::{HostPlan, Step};
+use crate::reach::fleet::Member;
+
+/// A new release or new settings must stay healthy for this time before they are confirmed. It is the
+/// only fixed wait: a release that crashes later stays, and needs a `rollback`.
+pub(crate) const TRIAL_WATCHED_FOR: Duration = Duration::from_secs(2);
+/// Time between two calls of `connect_lost`, which helps nodes that know no current member.
+const CONNECT_EVERY: Duration = Duration::from_secs(2);
+const SAY_EVERY: Duration = Duration::from_millis(500);
+
+/// Says what happens to a trial that this run leaves behind.
+pub(crate) fn open_trial(run: &Run<'_>, plan: &HostPlan) -> String {
+    let (name, seconds) = (&plan.name, run.trial_seconds());
+    match plan.new_trial().or_else(|| plan.trial.clone()).is_some_and(|trial| trial.is_rollback) {
+        true => format!(
+            "{name} runs its former release and settings on trial. To keep them, run `paxosctl \
+             rollback` again within {seconds} s of its start. Otherwise, the host undoes the rollback"
+        ),
+        false => format!(
+            "{name} runs the new release and settings on trial. To keep them, run `paxosctl up` again \
+             within {seconds} s of its start. Otherwise, the host returns to the former ones"
+        ),
+    }
+}
+
+pub(crate) async fn wait_for_all(run: &Run<'_>, steady_for: Duration) -> Result<Vec<NodeStatus>> {
+    wait(run, Instant::now() + run.healthy_within, steady_for, |host| run.takes_part(host.id)).await
+}
+
+/// Waits until the nodes of the hosts that `which` accepts have been healthy for the time `steady_for`,
+/// and returns their statuses. Ignores all other nodes.
+pub(crate) async fn wait(
+    run: &Run<'_>,
+    deadline: Instant,
+    steady_for: Duration,
+    which: impl Fn(&hosts::Host) -> bool,
+) -> Result<Vec<NodeStatus>> {
+    if let Some(member) = run.fleet.service() {
+        return super::companion::wait(run, member, deadline, steady_for)
+            .await
+            .map(|()| Vec::new());
+    }
+    let (mut goal, mut healthy_since) = (None, None);
+    let (mut said, mut said_at, mut connected) = (String::new(), Instant::now(), Instant::now());
+    loop {
+        run.pause(&Step::WaitHealthy.words(run.plan.role).title)?;
+        let readings = read(run, &which).await?;
+        let statuses = || readings.iter().filter_map(|(_, report)| report.status());
+        let unmet = unmet_conditions(&readings, goal.unwrap_or(0)).join("; ");
+        // The first reading cannot show that a node has caught up, because it has no goal.
+        if !unmet.is_empty() || goal.is_none() {
+            healthy_since = None;
+        } else if healthy_since.get_or_insert_with(Instant::now).elapsed() >= steady_for {
+            if !said.is_empty() {
+                let names = Vec::from_iter(readings.iter().map(|(member, _)| &*member.host.name));
+                run.progress.step("cluster", format!("caught up: {}", names.join(", ")));
+            }
+            return Ok(statuses().cloned().collect());
+        }
+        // `highest_known_slot` includes reports of other nodes, so a lag is visible even if `which`
+        // accepts only one node.
+        goal = statuses().map(|it| it.chosen_slot.max(it.highest_known_slot)).max();
+        if !unmet.is_empty() {
+            if Instant::now() > deadline {
+                let within = run.healthy_within;
+                return Err(Error::new(Kind::Unavailable, "the cluster is not healthy")
+                    .because(format!("after {within:?}: {unmet}"))
+                    .hint("`paxosctl status` and `paxosctl logs` show the reason"));
+            }
+            if connected.elapsed() > CONNECT_EVERY {
+                connected = Instant::now();
+                connect_members::connect_lost(run, &readings).await?;
+            }
+            if unmet != said && said_at.elapsed() > SAY_EVERY {
+                run.progress.step("cluster", format!("waiting: {unmet}"));
+                (said, said_at) = (unmet, Instant::now());
+            }
+        }
+        // Under load, a healthy node needs a moment to apply the slots of the last reading. Frequent
+        // readings would find it behind sooner or later, and its time would begin again.
+        let pause =
+            if healthy_since.is_some() { steady_for / 2 } else { cluster_state::BETWEEN_READINGS };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+async fn read(
+    run: &Run<'_>,
+    which: impl Fn(&hosts::Host) -> bool,
+) -> Result<Vec<(Member, NodeReport)>> {
+    let now = cluster_state::read_some(run.fleet, which).await;
+    let mut errors = now.unasked;
+    for (member, _) in now.hosts.iter().filter(|(_, report)| *report == NodeReport::Stopped) {
+        errors.push(exited(member).await);
+    }
+    Error::merge(errors)?;
+    Ok(now.hosts)
+}
+
+/// Returns the reasons why the cluster is not healthy yet. `goal` is the chosen slot of the previous
+/// reading.
+fn unmet_conditions(readings: &[(Member, NodeReport)], goal: u64) -> Vec<String> {
+    let mut unmet = Vec::new();
+    for (member, report) in readings {
+        let name = &member.host.name;
+        match judge(report, goal, 0, true) {
+            // No wait brings a data folder back. The quorum guard does not count such a node.
+            NodeState::CaughtUp | NodeState::LostData => {}
+            NodeState::Silent => unmet.push(format!("{name} does not answer yet")),
+            NodeState::CutOff => unmet.push(format!("{name} knows no leader yet")),
+            state => unmet.push(format!("{name} {state}")),
+        }
+    }
+    let mut leaders =
+        Vec::from_iter(readings.iter().filter_map(|(_, report)| report.status()?.leader));
+    leaders.dedup();
+    if leaders.len() > 1 {
+        unmet.push("the nodes do not agree yet which node leads".to_owned());
+    }
+    unmet
+}

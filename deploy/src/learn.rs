@@ -1,0 +1,13 @@
+//! Learns the state of the hosts ([`facts`]) and of the running cluster ([`cluster_state`]), and
+//! interprets it. [`preflight`] checks whether the hosts can run a cluster.
+
+pub mod alerts;
+pub mod certificate_findings;
+pub mod cluster_state;
+pub mod crashes;
+pub mod differences;
+pub mod facts;
+pub mod history;
+pub mod machine;
+pub mod preflight;
+pub mod unfinished;

@@ -1,0 +1,156 @@
+//! Compares what the nodes report about a request that crashes them. All functions are pure.
+
+use api::backup::Survey;
+use api::crash::{Crash, CrashReport, Position};
+use hosts::{Host, Inventory};
+
+use crate::error::{Error, Kind, Result};
+use crate::learn::facts::{AllFacts, Facts};
+
+pub(crate) const DOING: &str = "cannot leave out the request";
+const OTHER_WAYS: &str = "give the crashing nodes more memory, or return to the former release with \
+     `paxosctl rollback`. While a quorum runs, `paxosctl member replace` can replace them";
+
+/// What one node has done with a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    NotApplied,
+    Applied,
+    Skipped,
+    /// The text says why.
+    Unknown(&'static str),
+}
+
+fn reports(facts: &AllFacts) -> impl Iterator<Item = &CrashReport> {
+    facts.values().filter(|found| !found.is_removed).filter_map(|found| found.crashes.as_ref())
+}
+
+/// Returns the crash that is latest in the log. Its node has applied the requests of all other crashes.
+pub(crate) fn latest(facts: &AllFacts) -> Option<&Crash> {
+    reports(facts).filter_map(|report| report.crash.as_ref()).max_by_key(|crash| crash.position)
+}
+
+/// Returns the request of an interrupted `skip`: a node leaves it out, but no node has come past it.
+fn unfinished(facts: &AllFacts) -> Option<Position> {
+    // If several requests of one slot were left out, the longest list has the newest one.
+    let recency = |report: &&CrashReport| Some((report.skipped.last()?.slot, report.skipped.len()));
+    let newest = reports(facts).max_by_key(recency)?;
+    let position = *newest.skipped.last()?;
+    (!facts.values().any(|found| has_applied(found, position))).then_some(position)
+}
+
+/// Returns the request that some nodes leave out, while other nodes would still execute it.
+pub(crate) fn half_skipped(facts: &AllFacts) -> Option<Position> {
+    unfinished(facts).filter(|it| reports(facts).any(|report| !report.skipped.contains(it)))
+}
+
+/// Returns the request that `paxosctl skip` works on.
+pub(crate) fn target(facts: &AllFacts) -> Option<Position> {
+    half_skipped(facts).or(latest(facts).map(|crash| crash.position)).or(unfinished(facts))
+}
+
+fn has_applied(found: &Facts, position: Position) -> bool {
+    let recorded = found.crashes.as_ref().map(|report| report.applied_slot);
+    let running = found.status.as_ref().map(|status| status.applied_slot);
+    recorded.max(running).is_some_and(|slot| slot >= position.slot)
+}
+
+pub(crate) fn stage(id: u32, position: Position, facts: &AllFacts) -> Stage {
+    let Some(found) = facts.get(&id) else { return Stage::Unknown("its host cannot be read") };
+    // Without a crash, an interrupted run has already made this check.
+    let crash = latest(facts).filter(|crash| crash.position == position);
+    match &found.crashes {
+        Some(report) if report.skipped.contains(&position) => Stage::Skipped,
+        _ if has_applied(found, position) => Stage::Applied,
+        None => Stage::Unknown("its data cannot be read"),
+        Some(report) if crash.is_some_and(|it| it.time_ms < report.uncertain_before_ms) => {
+            Stage::Unknown(
+                "its host was restarted since, or has lost the record of the applied slots",
+            )
+        }
+        Some(_) => Stage::NotApplied,
+    }
+}
+
+/// Returns an error if one of the nodes has applied the request, or may have. The operator vouches for
+/// the nodes in `unchecked`, but cannot overrule a proof.
+pub(crate) fn refuse_applied(
+    hosts: &[&Host],
+    position: Position,
+    unchecked: &[String],
+    facts: &AllFacts,
+) -> Result<()> {
+    let refusal = |host: &&Host| match stage(host.id, position, facts) {
+        Stage::Applied => Some(
+            Error::new(Kind::Guard, DOING).because(applied_by(host, position)).hint(OTHER_WAYS),
+        ),
+        Stage::Unknown(why) if !unchecked.contains(&host.name) => Some(unknown(&host.name, why)),
+        _ => None,
+    };
+    Error::merge(hosts.iter().filter_map(refusal).collect())
+}
+
+/// Returns an error if a journal has a state hash that includes the request. Unlike the record of the
+/// applied slots, this proof survives a power cut.
+pub(crate) fn refuse_confirmed(disks: &[Survey], position: Position) -> Result<()> {
+    let slot = position.slot;
+    if disks.iter().all(|disk| disk.confirmed_slot < slot) {
+        return Ok(());
+    }
+    let why = format!("a majority has applied slot {slot}, so clients may have seen its effects");
+    Err(Error::new(Kind::Guard, DOING).because(why).hint(OTHER_WAYS))
+}
+
+fn applied_by(host: &Host, position: Position) -> String {
+    format!(
+        "{} has applied slot {}, so clients may have seen its effects",
+        host.name, position.slot
+    )
+}
+
+pub(crate) fn unknown(name: &str, why: &str) -> Error {
+    Error::new(Kind::Guard, DOING)
+        .because(format!("it is unknown whether {name} has executed the request: {why}"))
+        .hint(format!(
+            "if you cannot repair this, `paxosctl skip --unchecked {name}` continues anyway. Then a \
+             write that {name} has acknowledged may be lost"
+        ))
+}
+
+/// What an operator can do about a request that crashes nodes.
+#[derive(Debug)]
+pub struct Advice {
+    pub text: String,
+    /// True if `paxosctl skip` is the next command.
+    pub is_skip: bool,
+}
+
+/// Returns `None` if no request crashes a node.
+pub fn advice(inventory: &Inventory, facts: &AllFacts) -> Option<Advice> {
+    if half_skipped(facts).is_some() {
+        let text = "only some nodes leave out a request, because a command was interrupted: \
+                    `paxosctl skip` finishes its work";
+        return Some(Advice { text: text.to_owned(), is_skip: true });
+    }
+    let Crash { position, command, .. } = latest(facts)?;
+    let has_applied = |host: &&Host| stage(host.id, *position, facts) == Stage::Applied;
+    let applier = inventory.hosts.iter().find(has_applied);
+    let way_out = match applier {
+        Some(host) => {
+            format!("It cannot be left out, because {}: {OTHER_WAYS}", applied_by(host, *position))
+        }
+        None => "Stop the client that sends it. Then `paxosctl skip` leaves out this one request, \
+                 and starts the cluster with all other data"
+            .to_owned(),
+    };
+    let text = format!("a request ({command:.24}) crashes nodes at each start. {way_out}");
+    Some(Advice { text, is_skip: applier.is_none() })
+}
+
+/// Returns an error if the data cannot be loaded before `paxosctl skip` has run.
+pub fn refuse_before_skip(doing: &str, inventory: &Inventory, facts: &AllFacts) -> Result<()> {
+    match advice(inventory, facts) {
+        Some(Advice { text, is_skip: true }) => Err(Error::new(Kind::Guard, doing).hint(text)),
+        _ => Ok(()),
+    }
+}

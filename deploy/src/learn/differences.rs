@@ -1,0 +1,152 @@
+//! The settings and the release of a node as named values, and the differences between
+//! two such states. Plans show the differences, and the hosts keep them in their history.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use api::format::harmless_text;
+use paxos_host::protocol::Deployment;
+use serde::{Deserialize, Serialize};
+
+use crate::artifacts::certificates;
+use crate::role;
+
+/// A text that may come from a host. It cannot forge a line of output, or a command in a hint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "String")]
+pub struct Text(String);
+
+/// The name of a value.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Key {
+    /// A key of `node.toml` with its table, such as `behaviour.lease_ms`.
+    Setting(Text),
+    /// The value says when the certificate of the client port expires. Its key is no value.
+    Certificate,
+    Release,
+    /// The value is the name of the `paxos-host` that runs the node.
+    Watcher,
+    /// A value that a newer release has recorded in a history.
+    #[serde(untagged)]
+    Other(Text),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Values(BTreeMap<Key, Text>);
+
+/// A value that changes. `None` means that the value does not exist.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Difference {
+    pub key: Key,
+    pub old: Option<Text>,
+    pub new: Option<Text>,
+}
+
+impl From<String> for Text {
+    fn from(text: String) -> Text {
+        Text(harmless_text(&text))
+    }
+}
+
+impl From<&str> for Text {
+    fn from(text: &str) -> Text {
+        Text(harmless_text(text))
+    }
+}
+
+impl fmt::Display for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl Values {
+    /// Reads the text of a `node.toml`. Accepts unknown keys, because a newer release may have
+    /// written the file. A damaged file has no values.
+    pub fn parse(node_toml: &str) -> Values {
+        if let Some(named) = role::settings::named_values(node_toml) {
+            let entry = |(name, value): (&str, String)| (Key::Setting(name.into()), value.into());
+            return Values(named.into_iter().map(entry).collect());
+        }
+        let mut settings: toml::Table = toml::from_str(node_toml).unwrap_or_default();
+        let mut values = BTreeMap::new();
+        // Take only the known keys of this table, because it contains a private key.
+        if settings.remove("tls").is_some()
+            && let Some(tls) = certificates::installed(node_toml)
+        {
+            let clients = if tls.allow_plain { "allowed" } else { "required" };
+            values.insert(Key::Setting("tls".into()), clients.into());
+            values.insert(Key::Certificate, certificates::describe(&tls.certificate).into());
+        }
+        let mut set = |key: String, value: &toml::Value| {
+            values.insert(Key::Setting(key.into()), value.to_string().into());
+        };
+        for (name, value) in &settings {
+            match value.as_table() {
+                Some(table) => {
+                    // Cut the name, because a host could fill the memory with its repetitions.
+                    for (key, value) in table {
+                        set(format!("{name:.50}.{key}"), value);
+                    }
+                }
+                None => set(name.clone(), value),
+            }
+        }
+        Values(values)
+    }
+
+    pub fn with_release(mut self, release: Option<&str>) -> Values {
+        self.0.extend(release.map(|release| (Key::Release, release.into())));
+        self
+    }
+
+    pub fn with_watcher_of(mut self, deployment: Option<&Deployment>) -> Values {
+        self.0.extend(deployment.map(|it| (Key::Watcher, it.watcher.as_str().into())));
+        self
+    }
+
+    pub fn get(&self, key: &Key) -> Option<&Text> {
+        self.0.get(key)
+    }
+
+    /// Returns whether both states belong to the same node of the same cluster, or to the same service.
+    pub fn is_same_node(&self, other: &Values) -> bool {
+        let is_same =
+            |name| self.setting(name).is_some() && self.setting(name) == other.setting(name);
+        is_same("cluster_uuid") && is_same("id") || is_same("role")
+    }
+
+    /// Returns the value of a setting such as `security.clients`, without its quotation marks.
+    pub fn setting(&self, name: &str) -> Option<&str> {
+        self.get(&Key::Setting(name.into())).map(|value| value.0.trim_matches('"'))
+    }
+
+    pub fn differences_to(&self, wanted: &Values) -> BTreeSet<Difference> {
+        let keys = self.0.keys().chain(wanted.0.keys());
+        let changed = keys.filter(|key| self.get(key) != wanted.get(key));
+        let difference = |key: &Key| Difference {
+            key: key.clone(),
+            old: self.get(key).cloned(),
+            new: wanted.get(key).cloned(),
+        };
+        changed.map(difference).collect()
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let change = arrow(&self.old, &self.new);
+        match &self.key {
+            Key::Setting(name) | Key::Other(name) => write!(f, "~ {name}: {change}"),
+            Key::Certificate => write!(f, "~ certificate: {change}"),
+            Key::Watcher => write!(f, "~ paxos-host: {change}"),
+            Key::Release => write!(f, "~ release: {change}"),
+        }
+    }
+}
+
+fn arrow(old: &Option<Text>, new: &Option<Text>) -> String {
+    let [old, new] = [old, new].map(|value| value.as_ref().map_or("not set", |text| &text.0));
+    format!("{old} -> {new}")
+}

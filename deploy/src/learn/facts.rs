@@ -1,0 +1,422 @@
+//! Reads the facts (the current state) of the hosts. Plans are based only on these facts.
+
+use std::collections::BTreeMap;
+
+use api::companion;
+use api::crash::{CrashReport, DataRefusal};
+use api::format::{harmless, harmless_text, parse_harmless};
+use api::status::{self, NodeStatus};
+use config::StoreVersions;
+use monitoring::health::Finding;
+use paxos_host::protocol::{
+    BackupDigests, Deployment, Disk, Machine, ReadSurvey, Service, Survey, Trouble, Volatile,
+};
+pub use paxos_host::protocol::{Data, Identity, Process};
+use serde::Serialize;
+
+use crate::error::{Error, Kind, Result};
+use crate::learn::cluster_state::{self, NodeReport, no_leader};
+use crate::learn::differences::Values;
+use crate::learn::history::History;
+use crate::reach::fleet::{Fleet, Member};
+use crate::{digest, layout};
+
+/// The key of the settings of the current deployment in [`Facts::files`].
+pub const SETTINGS: &str = "node.toml";
+
+/// The [`Survey`] of a host, after its texts were parsed and made harmless.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct Facts {
+    /// Output of `uname -m`.
+    pub arch: String,
+    /// Identifies the running system. Two hosts with the same value are one machine.
+    pub machine: Machine,
+    pub user: String,
+    /// Name of the host's first process (PID 1), for example systemd.
+    pub init: String,
+    /// Name of the `paxos-host` that comes with this `paxosctl`.
+    pub offered_watcher: String,
+    /// Names of the releases on the host, oldest first. A release whose program was changed later is
+    /// left out.
+    pub releases: Vec<String>,
+    /// The release and settings that the node runs on trial, or else the confirmed ones.
+    pub current: Option<Deployment>,
+    /// Digests of files on the host, by name: [`SETTINGS`], `access.toml`, `inventory.toml`,
+    /// `preset.toml`, `members.toml` (or the node's own copy of it in the data folder), and `wiping`,
+    /// which marks an interrupted wipe.
+    pub files: BTreeMap<String, String>,
+    /// No output has these digests, because they would help to guess a weak password.
+    #[serde(skip)]
+    pub backup_job: BackupDigests,
+    #[serde(skip)]
+    pub alert_secrets_digest: Option<String>,
+    /// The settings of `current`, which the node reads only at its start.
+    #[serde(skip)]
+    pub settings: String,
+    /// All settings of `node.toml`.
+    #[serde(skip)]
+    pub values: Values,
+    /// The table `[tls]` of `node.toml`. It is not verified, and it contains a private key.
+    #[serde(skip)]
+    pub tls: Option<config::ClientTls>,
+    #[serde(skip)]
+    pub history: History,
+    /// The release and settings before the last change. `None` after a rollback.
+    pub former: Option<Former>,
+    /// The store versions that the release of `former` applies.
+    #[serde(skip)]
+    pub former_store_versions: Option<StoreVersions>,
+    /// The store versions that the snapshots need. Left out if the node reports its status.
+    #[serde(skip)]
+    pub stored_versions: Option<StoreVersions>,
+    /// The former data folder, if the inventory names a new one and the data was not moved yet.
+    pub data_left_in: Option<String>,
+    pub process: Option<Process>,
+    /// True if the node's program cannot load its settings, so a start would fail.
+    pub refuses_settings: bool,
+    pub service: Service,
+    pub data: Data,
+    /// Name of the backup in the data folder. The node loads and removes it at its first start.
+    pub backup: Option<String>,
+    /// Name of the backup that an interrupted run has not copied completely.
+    pub missing_backup: Option<String>,
+    /// Names of the backups that have replaced data of this host. The replaced data is in the
+    /// folders `replaced-TIME`.
+    pub replaced_by: Vec<String>,
+    /// Paths of the folders with data of former nodes, such as `replaced-TIME`.
+    pub old_data: Vec<String>,
+    /// True if the data folder holds a tombstone: the node was removed from the cluster.
+    pub is_removed: bool,
+    /// The ids of the members in `members.toml`.
+    pub enrolled: Vec<u32>,
+    pub data_disk: Option<Disk>,
+    pub troubles: Vec<Trouble>,
+    pub volatile_deploy_dir: Option<Volatile>,
+    pub volatile_data_dir: Option<Volatile>,
+    /// True if the host had a node, and has lost its deploy folder: only the boot entry is left.
+    pub has_orphaned_boot_entry: bool,
+    /// The inventory that the last `up` has saved on the host, with the last known addresses of the
+    /// members. Empty if a node runs, because the node reports these addresses.
+    #[serde(skip)]
+    pub former_inventory: String,
+    #[serde(skip)]
+    pub status: Option<NodeStatus>,
+    /// The status of a gateway or a monitor, which never has the `status` of a node.
+    #[serde(skip)]
+    pub service_status: Option<companion::Status>,
+    /// The addresses of the nodes in the settings of a gateway or a monitor.
+    #[serde(skip)]
+    pub configured_nodes: Vec<String>,
+    #[serde(skip)]
+    pub crashes: Option<CrashReport>,
+}
+
+/// The facts of all hosts that could be read, by host id.
+pub type AllFacts = BTreeMap<u32, Facts>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Former {
+    #[serde(flatten)]
+    pub deployment: Deployment,
+    /// The text of its settings.
+    #[serde(skip)]
+    pub text: String,
+}
+
+impl Facts {
+    pub fn identity(&self) -> Option<&Identity> {
+        match &self.data {
+            Data::Identity(identity) => Some(identity),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the folder of the inventory has nothing from which a node could start.
+    pub fn has_lost_data(&self) -> bool {
+        matches!(self.data, Data::Blank | Data::Broken { .. }) && self.data_left_in.is_none()
+    }
+
+    pub fn refusal(&self) -> Option<&DataRefusal> {
+        self.crashes.as_ref()?.refusal.as_ref()
+    }
+
+    /// Returns whether the last process has stopped because its data is damaged or an older copy.
+    pub fn has_refused_damage(&self) -> bool {
+        self.refusal().is_some_and(|refusal| refusal.is_damage)
+    }
+
+    /// Returns the release that the node runs, or that it would run after a start.
+    pub fn runs(&self) -> Option<&str> {
+        let running = self.process.as_ref().map(|process| process.release.as_str());
+        running.or(self.current.as_ref().map(|current| current.release.as_str()))
+    }
+
+    pub fn set_node_toml(&mut self, text: &str) {
+        let (settings, access) = config::split_node_toml(text);
+        settings.clone_into(&mut self.settings);
+        self.configured_nodes = crate::role::settings::nodes_in(access);
+        self.values = Values::parse(text);
+        self.tls = crate::artifacts::certificates::installed(text);
+    }
+
+    /// Returns whether the program of the release `current` was changed or deleted after its
+    /// installation.
+    pub fn has_changed_program(&self) -> bool {
+        self.current.as_ref().is_some_and(|current| !self.releases.contains(&current.release))
+    }
+
+    /// Returns whether the settings of `current` were changed after their installation.
+    pub fn has_changed_settings(&self) -> bool {
+        let found = self.current.as_ref().zip(self.files.get(SETTINGS));
+        found.is_some_and(|(current, digest)| digest::name(digest) != current.settings)
+    }
+
+    /// Returns whether the host has all files with the settings of a node.
+    pub fn has_settings(&self) -> bool {
+        self.current.is_some()
+            && [SETTINGS, layout::ACCESS].iter().all(|name| self.files.contains_key(*name))
+    }
+
+    /// Returns the name of a part of the installation that was changed, if there is one.
+    pub fn changed_part(&self) -> Option<&'static str> {
+        let runs_another =
+            self.process.as_ref().is_some_and(|it| it.release != it.deployment.release);
+        if self.has_changed_program() || runs_another {
+            Some("program")
+        } else if self.service.is_changed {
+            Some("watcher")
+        } else if self.has_changed_settings() {
+            Some("settings file")
+        } else if self.refuses_settings {
+            Some(if self.files.contains_key(SETTINGS) {
+                "file access.toml"
+            } else {
+                "settings file"
+            })
+        } else {
+            // A new host gets its state before this file.
+            let was_installed =
+                self.files.contains_key(layout::ACCESS) && self.identity().is_some();
+            (self.current.is_none() && was_installed).then_some("file state.json")
+        }
+    }
+
+    /// Returns the warning about a part that the next start or the next boot needs.
+    pub fn damage(&self, host_name: &str) -> Option<Finding> {
+        let boot_entry = self.service.has_lost_boot_entry.then_some("boot entry (unit or crontab)");
+        Some(Finding::changed(host_name, self.changed_part().or(boot_entry)?))
+    }
+
+    /// Describes each folder of the host that can lose its files although no disk fails.
+    pub(crate) fn volatile_folders(&self, host: &hosts::Host) -> Vec<String> {
+        let folders = [
+            ("data_dir", &host.data_dir, self.volatile_data_dir),
+            ("deploy_dir", &host.deploy_dir, self.volatile_deploy_dir),
+        ];
+        let mut found = Vec::new();
+        for (key, path, volatile) in folders {
+            let why = match volatile {
+                Some(Volatile::InMemory) => "is in memory, so a reboot deletes its files",
+                Some(Volatile::NeverSynced) => "ignores syncs, so a power cut damages its files",
+                Some(Volatile::Temporary) => "is temporary, so a reboot may delete its files",
+                None => continue,
+            };
+            found.push(format!("{key} {} {why}", path.display()));
+        }
+        found
+    }
+
+    pub fn report(&self) -> NodeReport {
+        match &self.status {
+            Some(status) => NodeReport::Running(Box::new(status.clone())),
+            None if self.process.is_some() => NodeReport::Silent,
+            None => NodeReport::Stopped,
+        }
+    }
+
+    /// Returns a digest of the facts that a plan depends on. Leaves out values that change by
+    /// themselves, such as the free disk space, or the pid after the host has restarted its node.
+    pub fn pin(&self) -> String {
+        let process = self.process.as_ref().map(|process| (&process.release, &process.deployment));
+        let Facts { arch, releases, current, files, service, data, backup, is_removed, .. } = self;
+        let text = format!(
+            "{arch} {releases:?} {current:?} {files:?} {process:?} {service:?} {data:?} {backup:?} \
+             {is_removed} {}",
+            self.offered_watcher
+        );
+        digest::of_bytes(text.as_bytes())
+    }
+}
+
+pub async fn read(member: &Member) -> Result<Facts> {
+    let doing = "read the state of the host";
+    let supervisor = member.host.supervisor;
+    let request = ReadSurvey {
+        allows_systemd: supervisor.allows_systemd(),
+        forbids_cron: supervisor.forbids_cron(),
+    };
+    let mut survey = member.ask(doing, request).await?;
+    let page = survey.status.take_if(|_| !member.host.is_node());
+    let facts = validate(survey)
+        .map_err(|cause| member.session.error(Kind::Remote, doing).because(cause))?;
+    Ok(Facts { service_status: page.as_deref().and_then(companion::Status::parse), ..facts })
+}
+
+/// Returns the facts, and one error for each host that could not be reached or read.
+pub async fn survey(fleet: &Fleet) -> (AllFacts, Vec<Error>) {
+    let (facts, unread) = fleet.gather(async |member| read(&member).await).await;
+    let facts = facts.into_iter().map(|(member, facts)| (member.host.id, facts));
+    (facts.collect(), [fleet.unasked.clone(), unread].concat())
+}
+
+pub async fn survey_all(fleet: &Fleet) -> Result<AllFacts> {
+    let (facts, errors) = survey(fleet).await;
+    Error::merge(errors)?;
+    Ok(facts)
+}
+
+pub fn statuses(facts: &AllFacts) -> impl Iterator<Item = &NodeStatus> {
+    facts.values().filter_map(|facts| facts.status.as_ref())
+}
+
+pub(crate) fn leader<'a>(facts: &'a AllFacts, doing: &str) -> Result<&'a NodeStatus> {
+    status::leader(statuses(facts)).ok_or_else(|| no_leader(statuses(facts), doing))
+}
+
+pub fn by_node(facts: &AllFacts) -> BTreeMap<u32, NodeReport> {
+    cluster_state::by_node(facts.iter().map(|(id, facts)| (*id, facts.report())))
+}
+
+/// Hints contain commands with words of the survey, so no word may have a meaning in a shell.
+fn validate(survey: Survey) -> Result<Facts, String> {
+    let word = |text: String| harmless(&text);
+    if let Some(name) = survey.releases.iter().find(|name| !digest::is_name(name)) {
+        return Err(format!("the host names the invalid release {:?}", harmless_text(name)));
+    }
+    let mut facts = Facts {
+        arch: word(survey.arch),
+        machine: survey.machine,
+        user: word(survey.user),
+        init: word(survey.init),
+        offered_watcher: word(survey.offered_watcher),
+        refuses_settings: survey.refuses_settings,
+        releases: survey.releases,
+        current: survey.current,
+        files: survey.digests,
+        backup_job: survey.backup_job,
+        alert_secrets_digest: survey.alert_secrets_digest,
+        history: survey.history.map_or(Ok(History::default()), |json| History::parse(&json))?,
+        former: survey.former.map(|(deployment, text)| Former { deployment, text }),
+        former_store_versions: survey.former_store_versions,
+        stored_versions: survey.stored_versions,
+        data_left_in: survey.data.left_in.map(word),
+        process: survey.process,
+        service: survey.service,
+        data: match survey.data.content {
+            Data::NotNow { why } => Data::NotNow { why: harmless_text(&why) },
+            Data::Broken { said } => Data::Broken { said: harmless_text(&said) },
+            other => other,
+        },
+        backup: survey.data.backup.map(word),
+        missing_backup: survey.data.missing_backup.map(word),
+        replaced_by: survey.data.replaced_by.into_iter().map(word).collect(),
+        old_data: survey.data.old_data.into_iter().map(word).collect(),
+        is_removed: survey.data.has_tombstone,
+        enrolled: survey.enrolled,
+        data_disk: survey.data_disk,
+        // An honest host names one trouble for each of its two folders.
+        troubles: survey.troubles.into_iter().take(2).collect(),
+        volatile_deploy_dir: survey.volatile_deploy_dir,
+        volatile_data_dir: survey.volatile_data_dir,
+        has_orphaned_boot_entry: survey.has_orphaned_boot_entry,
+        former_inventory: survey.inventory.unwrap_or_default(),
+        status: survey.status.and_then(|page| serde_json::from_str(&page).ok()),
+        crashes: survey.crashes.and_then(|json| parse_harmless(&json).ok()),
+        ..Facts::default()
+    };
+    let texts = [(SETTINGS, &survey.settings), (layout::ACCESS, &survey.access)];
+    for (name, text) in texts {
+        facts
+            .files
+            .extend(text.as_ref().map(|text| (name.to_owned(), digest::of_bytes(text.as_bytes()))));
+    }
+    if let Some(settings) = survey.settings {
+        facts.set_node_toml(&(settings + &survey.access.unwrap_or_default()));
+    }
+    Ok(facts)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Returns the facts of a host that sends `value` at the place `pointer` of its survey.
+    fn with(pointer: &str, value: Value) -> Result<Facts, String> {
+        let name = "0123456789ab";
+        let deployment =
+            json!({ "release": name, "settings": name, "watcher": name, "setup": name });
+        let identity =
+            json!({ "id": 1, "cluster_uuid": "c0", "incarnation": "1f", "public_key": "ab" });
+        let mut survey = json!(Survey::default());
+        survey["current"] = deployment.clone();
+        survey["former"] = json!([deployment, ""]);
+        survey["process"] = json!({ "pid": 4, "uptime_seconds": 1, "release": "0123456789ab", "deployment": deployment });
+        survey["data"]["content"] = json!({ "identity": identity });
+        *survey.pointer_mut(pointer).unwrap() = value;
+        validate(serde_json::from_value(survey).map_err(|error| error.to_string())?)
+    }
+
+    #[test]
+    fn name_of_a_release_leads_to_no_other_folder() {
+        for place in [
+            "/current/release",
+            "/current/settings",
+            "/current/watcher",
+            "/former/0/release",
+            "/process/release",
+        ] {
+            assert!(with(place, json!("aaaaaaaaaaaa")).is_ok(), "{place}");
+            assert!(with(place, json!("/../../.bashrc")).is_err(), "{place}");
+        }
+        assert!(with("/releases", json!(["../../.bashr"])).is_err());
+    }
+
+    #[test]
+    fn identity_of_a_host_is_no_option_or_path_on_other_hosts() {
+        let forged = [
+            ("incarnation", "--config=/tmp/x"),
+            ("public_key", "-c"),
+            ("cluster_uuid", "c0\nid = 7"),
+        ];
+        for (field, forged) in forged {
+            let place = format!("/data/content/identity/{field}");
+            assert!(with(&place, json!("0f")).unwrap().identity().is_some());
+            assert!(with(&place, json!(forged)).is_err(), "{forged}");
+        }
+    }
+
+    #[test]
+    fn words_of_a_host_add_no_command_to_a_hint() {
+        let forged = "x; rm -r $HOME";
+        for place in
+            ["/arch", "/user", "/init", "/data/left_in", "/data/backup", "/data/missing_backup"]
+        {
+            let facts = format!("{:?}", with(place, json!(forged)).unwrap());
+            assert!(facts.contains("x__rm_-r__HOME") && !facts.contains(forged), "{place}");
+        }
+    }
+
+    #[test]
+    fn pin_changes_if_an_input_of_the_plan_changes() {
+        let pin = |place, value| with(place, value).unwrap().pin();
+        let before = pin("/process/pid", json!(4));
+        assert_eq!(pin("/process/pid", json!(5)), before);
+        assert_eq!(pin("/data_disk", json!({ "free_bytes": 1, "free_inodes": 1 })), before);
+        assert_ne!(pin("/process", Value::Null), before);
+        assert_ne!(pin("/current/settings", json!("aaaaaaaaaaaa")), before);
+        assert_ne!(pin("/access", json!("clients = \"open\"")), before);
+        assert_ne!(pin("/data/content/identity/incarnation", json!("2f")), before);
+    }
+}

@@ -1,0 +1,173 @@
+//! The history of a host: who has changed its node. It protects the cluster from an outdated
+//! inventory, and needs no state on the machine of an operator.
+//!
+//! Each host keeps only its own changes, so a hostile host cannot hide the changes of other hosts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::format::harmless_text;
+use serde::{Deserialize, Serialize};
+
+use crate::learn::differences::{Difference, Key, Text, Values};
+
+/// The name of the file in `deploy_dir`. It has one line of JSON.
+pub const FILE: &str = crate::layout::HISTORY;
+/// This limit keeps the facts of a host below the size that `paxosctl` reads.
+const CHANGES_BYTES_MAX: usize = 48 << 10;
+const CHANGES_MAX: usize = 50;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct History {
+    /// The recent changes, oldest first. A change is recorded before it takes effect, so it may
+    /// have failed.
+    changes: Vec<Change>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Change {
+    author: Author,
+    differences: BTreeSet<Difference>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_rollback: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Author {
+    /// In the format RFC 3339, from the clock of the operator's machine.
+    pub when: Text,
+    /// The [`crate::reach::audit::operator`].
+    pub who: Text,
+}
+
+impl History {
+    pub fn parse(json: &str) -> Result<History, String> {
+        let damaged = |why: &str| {
+            format!("the file {FILE} in deploy_dir is damaged ({why:.100}): delete it on this host")
+        };
+        let history: History = serde_json::from_str(json)
+            .map_err(|error| damaged(&harmless_text(&error.to_string())))?;
+        if history.has_too_many_changes() {
+            return Err(damaged("it is too long"));
+        }
+        Ok(history)
+    }
+
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("all keys of a history are strings") + "\n"
+    }
+
+    /// Appends a change, and forgets the oldest changes if there are too many.
+    pub fn record(
+        &mut self,
+        author: Author,
+        differences: &BTreeSet<Difference>,
+        is_rollback: bool,
+    ) {
+        if differences.is_empty() {
+            return;
+        }
+        // The repetition of a failed change replaces the first attempt.
+        self.changes.pop_if(|last| last.differences == *differences);
+        self.changes.push(Change { author, differences: differences.clone(), is_rollback });
+        while self.has_too_many_changes() {
+            self.changes.remove(0);
+        }
+    }
+
+    fn has_too_many_changes(&self) -> bool {
+        let json = serde_json::to_string(&self.changes).expect("all keys of a change are strings");
+        self.changes.len() > CHANGES_MAX || json.len() > CHANGES_BYTES_MAX
+    }
+
+    /// Returns the parts of the last changes that are undone if the node goes from `present` to
+    /// `wanted`.
+    ///
+    /// An outdated inventory lacks *all* changes since some moment. So if `wanted` keeps a newer
+    /// change, it may revert an older one: that is an ordinary edit. The release is judged
+    /// separately, because an operator may have a new `paxosctl` and an old inventory, or the reverse.
+    /// So is the certificate, because an outdated inventory keeps a renewed certificate too.
+    pub fn undone(&self, present: &Values, wanted: &Values) -> Vec<(&Author, &Difference)> {
+        let mut undone = Vec::new();
+        let separate = |key: &Key| {
+            matches!(key, Key::Release | Key::Watcher | Key::Certificate).then(|| key.clone())
+        };
+        for group in [None, Some(Key::Release), Some(Key::Watcher), Some(Key::Certificate)] {
+            let mut changes = Vec::new();
+            for Change { author, differences, .. } in &self.changes {
+                let own = differences.iter().filter(|it| separate(&it.key) == group);
+                changes.push((author, own.collect::<Vec<_>>()));
+            }
+            changes.retain(|(_, differences)| !differences.is_empty());
+            for first in 0..changes.len() {
+                undone.extend(undone_if_missed(&changes[first..], present, wanted));
+            }
+        }
+        let rolled_back = self.rolled_back();
+        undone.retain(|it| !rolled_back.contains(it));
+        undone
+    }
+
+    /// Returns the parts of all rollbacks whose old value no later change has installed again.
+    /// [`History::undone`] leaves them out.
+    pub fn rolled_back(&self) -> Vec<(&Author, &Difference)> {
+        let mut parts: Vec<(&Author, &Difference)> = Vec::new();
+        for Change { author, differences, is_rollback } in &self.changes {
+            for later in differences {
+                parts.retain(|(_, part)| part.key != later.key || part.old != later.new);
+                if *is_rollback {
+                    parts.push((author, later));
+                }
+            }
+        }
+        parts
+    }
+}
+
+/// Assumes that `wanted` was written before the changes in `missed`, and returns what it undoes of
+/// them. Returns nothing if `wanted` keeps one of these changes, because then the assumption is wrong.
+fn undone_if_missed<'a>(
+    missed: &[(&'a Author, Vec<&'a Difference>)],
+    present: &Values,
+    wanted: &Values,
+) -> Vec<(&'a Author, &'a Difference)> {
+    let mut before = BTreeMap::new();
+    for difference in missed.iter().flat_map(|(_, differences)| differences) {
+        before.entry(&difference.key).or_insert(difference.old.as_ref());
+    }
+    let is_as_before = |key: &Key| wanted.get(key) == before[key];
+    let stays = |key: &Key| wanted.get(key) == present.get(key);
+    let is_kept = |it: &&Difference| stays(&it.key) && !is_as_before(&it.key);
+    if missed.iter().any(|(_, differences)| differences.iter().all(is_kept)) {
+        return Vec::new();
+    }
+    let mut undone = Vec::new();
+    // The keys that have the wanted value after the newer changes are undone.
+    let mut reached = BTreeSet::new();
+    for (author, differences) in missed.iter().rev() {
+        for &difference in differences {
+            let key = &difference.key;
+            if is_as_before(key) && !stays(key) && !reached.contains(key) {
+                undone.push((*author, difference));
+                if difference.old.as_ref() == wanted.get(key) {
+                    reached.insert(key);
+                }
+            }
+        }
+    }
+    undone
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Operators with different releases share this file.
+    #[test]
+    fn history_of_another_release_is_read_and_kept() {
+        for key in [r#"{"setting":"id"}"#, r#""release""#, r#""of_tomorrow""#] {
+            let json = r#"{"changes":[{"author":{"when":"noon","who":"ann"},"differences":[{"key":KEY,"old":null,"new":"1"}]}]}"#;
+            let json = json.replace("KEY", key) + "\n";
+            assert_eq!(History::parse(&json).unwrap().to_json(), json);
+        }
+    }
+}

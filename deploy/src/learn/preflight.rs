@@ -1,0 +1,113 @@
+//! Checks, before any installation, whether the hosts can run a cluster. Each host sends its facts and
+//! measures its disk. `reach` checks the network. No files stay on a host.
+
+mod backups;
+mod companion;
+mod judge;
+mod reach;
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use paxos_host::protocol::{Probe, ReadClock, RunProbe};
+use serde::Serialize;
+
+use crate::error::Result;
+use crate::learn::facts::{self, AllFacts, Facts};
+use crate::reach::fleet::{Fleet, Member};
+
+pub use companion::{check_companion, refuse_taken_ports};
+pub use reach::are_blocked;
+pub(crate) use reach::{blocked_peer_ports, connect_from_here};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    pub node: String,
+    pub check: &'static str,
+    pub result: Outcome,
+    pub message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Outcome {
+    Pass,
+    Warn,
+    Fail,
+}
+
+/// All that is known about one host.
+#[derive(Clone, Debug, Default)]
+struct Examined {
+    facts: Facts,
+    probe: Probe,
+    /// How far the host's clock is ahead of this machine's clock. It is negative if the clock is
+    /// behind. The error of the measurement is at most `clock_doubt_ms`.
+    clock_offset_ms: i64,
+    clock_doubt_ms: i64,
+}
+
+/// How often a measurement is repeated. Only the best result counts, because a busy machine makes
+/// single results worse.
+const SAMPLES: usize = 4;
+const SYNCS: usize = 200;
+
+async fn examine(member: Member) -> Result<Examined> {
+    let mut clock = read_clock(&member).await?;
+    for _ in 1..SAMPLES {
+        clock = clock.min(read_clock(&member).await?);
+    }
+    let (clock_doubt_ms, clock_offset_ms) = clock;
+    let ports = member.host.ports().into_iter().map(|(_, port)| port).collect();
+    let syncs = if member.host.is_node() { SYNCS } else { 0 };
+    let request = RunProbe { listen: member.host.listen, ports, syncs };
+    let probe = member.ask("check whether the host can run a node", request).await?;
+    Ok(Examined { facts: facts::read(&member).await?, probe, clock_offset_ms, clock_doubt_ms })
+}
+
+/// Returns the maximum error and the offset of the host's clock, in ms. The error comes first, so
+/// the smallest of several results is the most exact one.
+async fn read_clock(member: &Member) -> Result<(i64, i64)> {
+    let sent = now_ms();
+    // The limit keeps a hostile host from causing an overflow.
+    let time_ms = member.ask("read the clock", ReadClock).await?.clamp(0, 1 << 60);
+    let received = now_ms();
+    Ok(((received - sent + 1) / 2, time_ms - (sent + received) / 2))
+}
+
+/// Checks all hosts that have a connection. The caller must report the other hosts. Also returns the
+/// facts of the hosts. With `allows_volatile`, a folder that does not survive a reboot is only a warning.
+pub async fn check(
+    inventory: &hosts::Inventory,
+    architectures: &[String],
+    allows_volatile: bool,
+    fleet: &Fleet,
+) -> (Vec<Finding>, AllFacts) {
+    let (mut findings, mut probes) = (Vec::new(), Vec::new());
+    for (member, outcome) in fleet.each(|_| true, examine).await {
+        match outcome {
+            Ok(probe) => {
+                findings.extend(judge::host(&member.host, architectures, allows_volatile, &probe));
+                probes.push((member.host.clone(), probe));
+            }
+            Err(error) => findings.push(Finding {
+                node: member.host.name.clone(),
+                check: "probe",
+                result: Outcome::Fail,
+                message: error.to_string(),
+            }),
+        }
+    }
+    findings.extend(judge::together(&probes));
+    findings.extend(backups::check(inventory, fleet).await);
+    findings.extend(reach::check(inventory, fleet).await);
+    let place = |finding: &Finding| {
+        inventory.hosts.iter().position(|host| host.name == finding.node).unwrap_or(usize::MAX)
+    };
+    findings.sort_by_key(place);
+    (findings, probes.into_iter().map(|(host, examined)| (host.id, examined.facts)).collect())
+}
+
+fn now_ms() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,493 @@
+//! Judges the results of the checks on the hosts: pass, warn or fail, and how to fix the problem.
+
+use std::sync::Arc;
+
+use api::format::{harmless_text, mebibytes};
+use hosts::Host;
+use paxos_host::protocol::{Boot, Disk, Folder, NODE_ACCOUNT, PortUse, Probe, Volatile};
+
+use super::{Examined, Finding, Outcome, SAMPLES, SYNCS};
+use crate::learn::facts::Facts;
+use crate::learn::machine;
+use crate::reach::diagnosis;
+
+const SYNC_WARN_MS: f64 = 10.0;
+const SYNC_FAIL_MS: f64 = 100.0;
+const DISK_WARN_BYTES: u64 = 2 << 30;
+/// Snapshots and the journal need this many times the size of the data.
+const DISK_PER_DATA: u64 = 6;
+const DISK_FAIL_BYTES: u64 = 256 << 20;
+/// A release and two copies of `paxos-host` need about this much space in `deploy_dir`.
+const DEPLOY_FAIL_BYTES: u64 = 32 << 20;
+const INODES_FAIL: u64 = 1_000;
+const CLOCK_WARN_MS: i64 = 500;
+const CLOCK_FAIL_MS: i64 = 30_000;
+const NOFILE_WARN: u64 = 65_536;
+/// With a lower limit, the node does not start (`LIMIT_MIN` in `node/src/os/descriptors.rs`).
+const NOFILE_FAIL: u64 = 512;
+
+type Judgement = (Outcome, String);
+
+fn pass(message: impl Into<String>) -> Judgement {
+    (Outcome::Pass, message.into())
+}
+
+fn warn(message: impl Into<String>) -> Judgement {
+    (Outcome::Warn, message.into())
+}
+
+fn fail(message: impl Into<String>) -> Judgement {
+    (Outcome::Fail, message.into())
+}
+
+pub(super) fn host(
+    host: &Host,
+    architectures: &[String],
+    allows_volatile: bool,
+    examined: &Examined,
+) -> Vec<Finding> {
+    let Examined { facts, probe, .. } = examined;
+    let checks = [
+        ("ssh", vec![login(host, facts)]),
+        ("arch", vec![arch(architectures, &facts.arch)]),
+        ("folders", folders(host, facts, probe)),
+        ("ports", ports(host, probe)),
+        ("disk", vec![disk(host, facts)]),
+        ("disk", deploy_disk(host, probe)),
+        ("storage", storage(host, examined, allows_volatile)),
+        ("fsync", syncs(host, facts, probe)),
+        ("nofile", vec![nofile(host, facts, probe)]),
+        ("clock", vec![clock(examined)]),
+        ("logind", logind(host, facts, probe)),
+        ("boot", vec![boot(host, facts, probe)]),
+    ];
+    let finding =
+        |check, (result, message)| Finding { node: host.name.clone(), check, result, message };
+    let of_check = |(check, judgements): (&'static str, Vec<Judgement>)| {
+        judgements.into_iter().map(move |judgement| finding(check, judgement))
+    };
+    checks.into_iter().flat_map(of_check).collect()
+}
+
+fn arch(architectures: &[String], arch: &str) -> Judgement {
+    if architectures.is_empty() || architectures.iter().any(|have| have == arch) {
+        return pass(arch);
+    }
+    fail(format!(
+        "the host has the architecture {arch}, but the program is built for {}: {}",
+        architectures.join(", "),
+        crate::artifacts::release::FOR_BOTH_PROCESSORS
+    ))
+}
+
+fn login(host: &Host, facts: &Facts) -> Judgement {
+    match &host.ssh.user {
+        Some(login) if login != "root" && facts.user == "root" => {
+            pass(format!("logged in as {login}, with sudo"))
+        }
+        _ => pass(format!("logged in as {}", facts.user)),
+    }
+}
+
+fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
+    let role = host.role();
+    let wanted = host.limits.nofile.unwrap_or(NOFILE_WARN);
+    if facts.service.offered == Boot::System {
+        return pass(format!("systemd sets the limit of open files for the {role}"));
+    }
+    let (limit, running) = (probe.nofile, probe.nofile_of_node.unwrap_or(u64::MAX));
+    if limit >= wanted {
+        // `paxosctl up` restarts the node with the limit `nofile`.
+        if running >= wanted || host.limits.nofile.is_some() {
+            return pass(limit.to_string());
+        }
+        return warn(format!(
+            "the running {role} may open only {running} files, but it needs {wanted}: it was started \
+             with a lower limit than a login has. Raise the limit for cron and systemd too, then \
+             restart the host"
+        ));
+    }
+    let is_short = host.limits.nofile.is_some() || limit < NOFILE_FAIL;
+    let judge = if is_short { fail } else { warn };
+    judge(format!(
+        "the limit of open files is {limit}, but the {role} needs {wanted}: raise the limit in \
+         /etc/security/limits.conf"
+    ))
+}
+
+fn clock(probe: &Examined) -> Judgement {
+    let (offset, doubt) = (probe.clock_offset_ms, probe.clock_doubt_ms);
+    let remedy = ": install chrony or systemd-timesyncd to synchronize the clock";
+    let (result, remedy) = match offset.abs() - doubt {
+        CLOCK_FAIL_MS.. => (Outcome::Fail, remedy),
+        CLOCK_WARN_MS.. => (Outcome::Warn, remedy),
+        _ => (Outcome::Pass, ""),
+    };
+    (result, format!("the clock differs from this machine by {offset:+} ms (±{doubt} ms){remedy}"))
+}
+
+fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
+    let role = host.role();
+    let user = &facts.user;
+    if !probe.kills_user_processes || matches!(facts.service.offered, Boot::System | Boot::User) {
+        return Vec::new();
+    }
+    vec![warn(format!(
+        "systemd stops the {role} when {user} logs out (KillUserProcesses=yes): run `loginctl \
+         enable-linger {}` to prevent this",
+        diagnosis::login_in_hints(host)
+    ))]
+}
+
+fn folders(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
+    let troubles = facts.troubles.iter().chain(probe.troubles.iter().take(2));
+    let diagnoses = troubles.map(|trouble| diagnosis::of(host, trouble));
+    let troubles = Vec::from_iter(diagnoses.map(|it| fail(format!("{}: {}", it.cause, it.remedy))));
+    if troubles.is_empty() {
+        let (deploy_dir, data_dir) = (host.deploy_dir.display(), host.data_dir.display());
+        return vec![pass(format!("{deploy_dir} and {data_dir}"))];
+    }
+    troubles
+}
+
+fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judgement> {
+    let role = host.role();
+    let remedy = diagnosis::CHOOSE_A_DISK;
+    let mut found = Vec::new();
+    for folder in examined.facts.volatile_folders(host) {
+        found.push(match allows_volatile {
+            true => warn(folder),
+            false => {
+                fail(format!("{folder}: {remedy}, or accept this with `--allow volatile-storage`"))
+            }
+        });
+    }
+    for (folder, path) in [(Folder::Data, &host.data_dir), (Folder::Deploy, &host.deploy_dir)] {
+        if path.starts_with("/var/tmp") {
+            let path = path.display();
+            found.push(warn(format!(
+                "the system may delete old files in {path}: use it only for tests"
+            )));
+        }
+        if examined.probe.mounted_by_hand.contains(&folder) {
+            found.push(warn(format!(
+                "the disk of {} is not in /etc/fstab, so the {role} may not start after a reboot: add \
+                 the disk there",
+                path.display()
+            )));
+        }
+    }
+    if examined.probe.is_data_copy_on_write {
+        found.push(warn(format!(
+            "{} is on a copy-on-write file system (btrfs, ZFS or bcachefs). If such disks are full, \
+             even deletions and reads stop: prefer ext4 or XFS, or always keep space free",
+            host.data_dir.display()
+        )));
+    }
+    found
+}
+
+fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
+    let role = host.role();
+    let is_wanted = host.supervisor != hosts::Supervisor::None;
+    if is_wanted && facts.service.offered == Boot::None && probe.is_refused_by_cron {
+        let account = if facts.user == "root" { NODE_ACCOUNT } else { &facts.user };
+        return fail(format!(
+            "nothing can start the {role} when this host starts, because cron refuses the account \
+             {account}: add it to /etc/cron.allow if this file exists, or remove it from \
+             /etc/cron.deny"
+        ));
+    }
+    if let Some(damage) = facts.damage(&host.name) {
+        return warn(damage.hint().to_string());
+    }
+    if !is_wanted {
+        return pass(format!(
+            "nothing starts the {role} at boot, because of supervisor = \"none\""
+        ));
+    }
+    let Facts { service, init, .. } = facts;
+    if service.offered != Boot::None {
+        return pass(format!("{} starts the {role} at boot and after a crash", service.offered));
+    }
+    let remedy = match init.as_str() {
+        "systemd" if host.supervisor.allows_systemd() => format!(
+            "run `loginctl enable-linger {}` on the host as root, or prepare the host with \
+             `paxosctl bootstrap -n {} --as root`",
+            diagnosis::login_in_hints(host),
+            host.name
+        ),
+        _ => "install cron, or run `paxosctl start` after each reboot".to_owned(),
+    };
+    warn(format!("nothing can start the {role} when this host starts: {remedy}"))
+}
+
+pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
+    let role = host.role();
+    let (mut held, mut fine) = (Vec::new(), Vec::new());
+    if probe.lacks_listen_address {
+        held.push(fail(format!(
+            "the host has no address {}: correct or remove `listen` in the inventory",
+            host.listen
+        )));
+    }
+    for ((key, port), (_, found)) in host.ports().into_iter().zip(&probe.ports) {
+        if port < probe.lowest_port {
+            held.push(fail(format!(
+                "only root may listen on port {port}: choose a {key} from {} in the inventory",
+                probe.lowest_port
+            )));
+        }
+        let holder = match found {
+            PortUse::Free => {
+                fine.push(format!("{port} is free"));
+                continue;
+            }
+            PortUse::Own => {
+                fine.push(format!("{port} is used by this {role}"));
+                continue;
+            }
+            PortUse::Process { pid, name } => format!("{:.20} (pid {pid})", harmless_text(name)),
+            PortUse::Unknown => "a process of another user".to_owned(),
+        };
+        held.push(fail(format!(
+            "port {port} is used by {holder}: stop that program, or choose another {key} in the inventory"
+        )));
+    }
+    if held.is_empty() { vec![pass(fine.join(", "))] } else { held }
+}
+
+fn disk(host: &Host, facts: &Facts) -> Judgement {
+    let data_dir = host.data_dir.display();
+    let Some(Disk { free_bytes: free, free_inodes: inodes }) = facts.data_disk else {
+        return warn(format!("cannot find out the free space of {data_dir}"));
+    };
+    let gib = free as f64 / (1_u64 << 30) as f64;
+    if inodes < INODES_FAIL {
+        fail(format!("only {inodes} inodes are left for {data_dir}: delete files on that disk"))
+    } else if free < DISK_FAIL_BYTES {
+        fail(format!("only {gib:.2} GiB are free for {data_dir}: delete files on that disk"))
+    } else if free < DISK_WARN_BYTES {
+        warn(format!("only {gib:.1} GiB are free for {data_dir}: delete files on that disk soon"))
+    } else {
+        let data_gib = ((free - DISK_WARN_BYTES) / DISK_PER_DATA) as f64 / (1_u64 << 30) as f64;
+        pass(format!("{gib:.1} GiB free for {data_dir}: room for {data_gib:.1} GiB of data"))
+    }
+}
+
+fn deploy_disk(host: &Host, probe: &Probe) -> Vec<Judgement> {
+    let Some(disk) = probe.deploy_disk.filter(|disk| disk.free_bytes < DEPLOY_FAIL_BYTES) else {
+        return Vec::new();
+    };
+    let (free, deploy_dir) = (mebibytes(disk.free_bytes), host.deploy_dir.display());
+    vec![fail(format!(
+        "only {free} are free for the programs in {deploy_dir}: delete files on that disk"
+    ))]
+}
+
+fn syncs(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
+    // These syncs reach no disk. The check `storage` reports this.
+    if matches!(facts.volatile_data_dir, Some(Volatile::InMemory | Volatile::NeverSynced)) {
+        return Vec::new();
+    }
+    let mut syncs = Vec::from_iter(probe.syncs_us.iter().map(|us| *us as f64 / 1e6));
+    // Nothing was measured if the folder is not writable. The check `folders` reports this already.
+    if syncs.is_empty() {
+        return Vec::new();
+    }
+    let p99 = |syncs: &mut [f64]| {
+        syncs.sort_by(f64::total_cmp);
+        syncs[(syncs.len() - 1) * 99 / 100]
+    };
+    // Use the fastest part of the measurements. A slow disk is slow in every part, but a busy
+    // machine with a fast disk is slow only in some parts.
+    let parts = syncs.chunks_mut(SYNCS / SAMPLES).map(p99);
+    let p99_ms = parts.min_by(f64::total_cmp).unwrap_or_default() * 1_000.0;
+    syncs.sort_by(f64::total_cmp);
+    let median_ms = syncs[syncs.len() / 2] * 1_000.0;
+    let figures = format!("p99 {p99_ms:.2} ms, median {median_ms:.2} ms of {} syncs", syncs.len());
+    let data_dir = host.data_dir.display();
+    vec![if p99_ms >= SYNC_FAIL_MS {
+        fail(format!(
+            "{figures}: the disk is too slow, because every write waits for a sync. Put {data_dir} \
+             on a faster disk"
+        ))
+    } else if p99_ms >= SYNC_WARN_MS {
+        warn(format!("{figures}: writes will be slow. A separate disk for {data_dir} helps"))
+    } else {
+        pass(figures)
+    }]
+}
+
+/// Compares the hosts. Reports two hosts that are the same machine, cloned machines, and clocks
+/// that differ.
+pub(super) fn together(probes: &[(Arc<Host>, Examined)]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut say = |host: &Host, check, result, message| {
+        findings.push(Finding { node: host.name.clone(), check, result, message });
+    };
+    let machines = Vec::from_iter(probes.iter().map(|(_, examined)| &examined.facts.machine));
+    let hosts = probes.iter().map(|(host, _)| &**host);
+    if let Some((host, why)) =
+        machine::find_conflict(&hosts.zip(machines.clone()).collect::<Vec<_>>())
+    {
+        let message = format!("{why}: correct the address of this host in the inventory");
+        say(host, "machine", Outcome::Fail, message);
+    }
+    for (position, (host, probe)) in probes.iter().enumerate() {
+        let id = &probe.probe.machine_id;
+        // Cloned machines have the same machine id, but are different machines.
+        let is_clone = |before: &usize| {
+            probes[*before].1.probe.machine_id == *id
+                && !machine::is_same(machines[*before], machines[position])
+        };
+        if let Some(first) = (0..position).find(is_clone).filter(|_| !id.is_empty()) {
+            let message = format!(
+                "this host has the same machine id as {}: one machine is a copy of the other. This \
+                 harms no node, but DHCP may give both machines the same address: run \
+                 `rm /etc/machine-id; systemd-machine-id-setup` on this host",
+                probes[first].0.name
+            );
+            say(host, "machine-id", Outcome::Warn, message);
+        }
+    }
+    let earliest = probes.iter().min_by_key(|(_, probe)| probe.clock_offset_ms);
+    let latest = probes.iter().max_by_key(|(_, probe)| probe.clock_offset_ms);
+    if let (Some((early, a)), Some((late, b))) = (earliest, latest) {
+        let apart = b.clock_offset_ms - a.clock_offset_ms - a.clock_doubt_ms - b.clock_doubt_ms;
+        if apart >= CLOCK_WARN_MS {
+            let message = format!(
+                "the clock is {apart} ms ahead of {}: keys may expire too early or too late after \
+                 a change of leader",
+                early.name
+            );
+            say(late, "clocks", Outcome::Warn, message);
+        }
+    }
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use paxos_host::protocol::{Cause, Machine, Trouble};
+
+    use super::*;
+
+    fn host() -> hosts::Host {
+        let text = "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\naddress = \"10.0.0.1\"\n";
+        let folder = std::path::Path::new("/tmp");
+        hosts::parse(text, "t", folder).unwrap().hosts[0].clone()
+    }
+
+    fn sound() -> Examined {
+        let mut facts =
+            Facts { arch: "x86_64".to_owned(), user: "ops".to_owned(), ..Facts::default() };
+        facts.data_disk = Some(Disk { free_bytes: 100 << 30, free_inodes: 1_000_000 });
+        facts.service.offered = Boot::Cron;
+        let ports = vec![(6379, PortUse::Free), (7380, PortUse::Own)];
+        let probe =
+            Probe { ports, nofile: 1 << 20, syncs_us: vec![100; SYNCS], ..Probe::default() };
+        Examined { facts, probe, clock_offset_ms: 0, clock_doubt_ms: 0 }
+    }
+
+    /// Checks all findings that do not pass, for a sound host after `change`.
+    #[track_caller]
+    fn check(change: impl FnOnce(&mut Examined), expect: &[(&str, Outcome, &str)]) {
+        let mut examined = sound();
+        change(&mut examined);
+        let findings = super::host(&host(), &["x86_64".to_owned()], false, &examined);
+        let odd: Vec<&Finding> =
+            findings.iter().filter(|finding| finding.result != Outcome::Pass).collect();
+        assert_eq!(odd.len(), expect.len(), "{odd:?}");
+        for (finding, (check, result, word)) in odd.iter().zip(expect) {
+            assert_eq!((finding.check, finding.result), (*check, *result), "{finding:?}");
+            assert!(finding.message.contains(word), "{finding:?}");
+        }
+    }
+
+    #[test]
+    fn healthy_host_passes_and_each_problem_has_a_remedy() {
+        use Outcome::{Fail, Warn};
+        check(|_| (), &[]);
+        check(|it| it.facts.arch = "aarch64".to_owned(), &[("arch", Fail, "make dist")]);
+        let held = |name: &str| PortUse::Process { pid: 812, name: name.to_owned() };
+        check(|it| it.probe.ports[0].1 = held("redis"), &[("ports", Fail, "redis (pid 812)")]);
+        check(|it| it.probe.ports[1].1 = held("etcd"), &[("ports", Fail, "peer_port")]);
+        check(|it| it.probe.ports[0].1 = PortUse::Unknown, &[("ports", Fail, "another user")]);
+        check(|it| it.probe.lowest_port = 6380, &[("ports", Fail, "client_port from 6380")]);
+        check(|it| it.probe.lacks_listen_address = true, &[("ports", Fail, "`listen`")]);
+        let disk = |free_bytes, free_inodes| Some(Disk { free_bytes, free_inodes });
+        check(|it| it.facts.data_disk = disk(1 << 30, 9_999), &[("disk", Warn, "that disk soon")]);
+        check(|it| it.facts.data_disk = disk(9 << 30, 5), &[("disk", Fail, "5 inodes")]);
+        check(|it| it.probe.nofile = 1024, &[("nofile", Warn, "1024")]);
+        check(|it| it.probe.nofile = 256, &[("nofile", Fail, "256")]);
+        check(|it| it.probe.nofile_of_node = Some(1 << 20), &[]);
+        check(|it| it.probe.nofile_of_node = Some(4096), &[("nofile", Warn, "open only 4096")]);
+        check(|it| it.facts.service.offered = Boot::None, &[("boot", Warn, "install cron")]);
+        check(|it| it.facts.service.has_lost_boot_entry = true, &[("boot", Warn, "up -n n1")]);
+        check(|it| it.probe.syncs_us.fill(20_000), &[("fsync", Warn, "p99 20.00 ms")]);
+        check(|it| it.probe.syncs_us.fill(500_000), &[("fsync", Fail, "faster disk")]);
+        // Half of the syncs are slow, as on a busy machine. The other half is fast, so the check
+        // must not report a slow disk.
+        check(|it| it.probe.syncs_us[..SYNCS / 2].fill(500_000), &[]);
+        check(|it| it.probe.kills_user_processes = true, &[("logind", Warn, "linger ACCOUNT")]);
+        for (cause, words) in [
+            (Cause::Unwritable, "`paxosctl bootstrap -n n1 --as root`"),
+            (Cause::NoSpace, "delete files on that disk"),
+            (Cause::Quota, "raise the disk quota"),
+            (Cause::NotAFolder, "/opt is a file"),
+            (Cause::NoExec, "`mount -o remount,exec /opt`"),
+            (Cause::ReadOnly, "option `ro`"),
+        ] {
+            let trouble = || Trouble { folder: Folder::Deploy, place: "/opt".to_owned(), cause };
+            check(|it| it.facts.troubles.push(trouble()), &[("folders", Fail, words)]);
+            check(|it| it.probe.troubles.push(trouble()), &[("folders", Fail, words)]);
+        }
+    }
+
+    #[test]
+    fn host_whose_node_would_not_return_after_a_reboot_does_not_pass() {
+        use Outcome::{Fail, Warn};
+        let in_memory = |it: &mut Examined| it.facts.volatile_data_dir = Some(Volatile::InMemory);
+        check(in_memory, &[("storage", Fail, "data_dir /var/lib/paxos is in memory")]);
+        let temporary = Some(Volatile::Temporary);
+        check(|it| it.facts.volatile_deploy_dir = temporary, &[("storage", Fail, "/opt/paxos is")]);
+        check(|it| it.probe.mounted_by_hand = vec![Folder::Data], &[("storage", Warn, "fstab")]);
+        let small = Some(Disk { free_bytes: 1 << 20, free_inodes: 9_999 });
+        check(|it| it.probe.deploy_disk = small, &[("disk", Fail, "programs in /opt/paxos")]);
+        for (offered, expect) in [
+            (Boot::None, &[("boot", Fail, "account ops: add it to /etc/cron.allow")][..]),
+            (Boot::User, &[]),
+        ] {
+            let refused = |it: &mut Examined| {
+                it.probe.is_refused_by_cron = true;
+                it.facts.service.offered = offered;
+            };
+            check(refused, expect);
+        }
+    }
+
+    #[test]
+    fn cloned_machines_and_different_clocks_are_found() {
+        let hosts: Vec<Arc<Host>> =
+            (1..=3).map(|id| Arc::new(Host { name: format!("n{id}"), id, ..host() })).collect();
+        let probes = |known: [(&str, &str, i64); 3]| -> Vec<(Arc<Host>, Examined)> {
+            let probe = |(machine, machine_id, offset): (&str, &str, i64)| {
+                let mut examined = Examined { clock_offset_ms: offset, ..sound() };
+                let [boot_id, network, mounts] = [machine, "net", "mnt"].map(str::to_owned);
+                examined.facts.machine = Machine { boot_id, network, mounts, ..Machine::default() };
+                examined.probe.machine_id = machine_id.to_owned();
+                examined
+            };
+            hosts.iter().cloned().zip(known.map(probe)).collect()
+        };
+        let findings = together(&probes([("b1", "aa", 0), ("b2", "aa", 20), ("b3", "bb", 900)]));
+        assert_eq!(findings.len(), 2, "{findings:?}");
+        assert!(findings[0].message.contains("same machine id as n1"));
+        assert!(findings[1].message.contains("900 ms ahead of n1"));
+
+        let findings = together(&probes([("b1", "aa", 0), ("b2", "bb", 0), ("b2", "bb", 0)]));
+        assert_eq!(findings.len(), 1, "{findings:?}");
+        assert_eq!((findings[0].node.as_str(), findings[0].result), ("n3", Outcome::Fail));
+    }
+}

@@ -1,0 +1,388 @@
+//! Finds firewalls. Each host tries the ports of all other hosts, and this machine tries the ports
+//! for clients and for HTTP, on the routes that other commands take. No port is opened for this, so it
+//! works with and without running nodes.
+//!
+//! A port is blocked if a connection gets no answer. A refused connection shows a firewall only
+//! while a program listens on the port, because a closed port gives the same answer.
+
+use std::net::SocketAddr;
+
+use futures_util::future::join_all;
+use hosts::{ConfigChoice, Host, Inventory, endpoint};
+use paxos_host::network::connect_all;
+use paxos_host::protocol::{Connect, Connection, Target};
+
+use super::{Finding, Outcome, SAMPLES};
+use crate::error::Result;
+use crate::reach::fleet::{Fleet, Member};
+use crate::reach::route::{Port, Routes};
+
+const RTT_WARN_MS: f64 = 20.0;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Answer {
+    Open,
+    Closed,
+    Blocked,
+}
+
+/// The result of connecting to one port.
+#[derive(Clone, Debug)]
+struct Attempt {
+    /// The name of a host.
+    from: String,
+    /// The id of the host that has the port.
+    to: u32,
+    port: u16,
+    answer: Answer,
+    took_ms: Option<f64>,
+}
+
+/// The result of connecting to one port from this machine.
+#[derive(Clone, Debug)]
+struct OwnAttempt {
+    to: u32,
+    port: Port,
+    /// The `host:port` of the route.
+    address: String,
+    answer: Answer,
+    /// The answer at `advertise`, which may be another address.
+    advertised: Answer,
+}
+
+#[derive(Debug, Default)]
+struct Network {
+    attempts: Vec<Attempt>,
+    /// The id of the host and the port, for each port on which a program listens.
+    listeners: Vec<(u32, u16)>,
+    from_here: Vec<OwnAttempt>,
+    /// One warning for each host that could not try the ports of the others.
+    untried: Vec<Finding>,
+}
+
+pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> {
+    let targets = targets(inventory, fleet);
+    let from_here =
+        join_all([Port::Client, Port::Http].map(|port| try_from_here(inventory, fleet, port)));
+    let (mut network, from_here) = tokio::join!(try_from_hosts(&targets, fleet), from_here);
+    network.from_here = from_here.concat();
+    let mut findings = network.untried.clone();
+    let is_wan = inventory.cluster.config == ConfigChoice::Preset("wan".to_owned());
+    findings.extend(network.round_trips(&targets, is_wan));
+    for host in targets {
+        findings.extend(network.peer_port(host));
+        findings.extend(network.public_ports(host));
+    }
+    findings
+}
+
+/// Returns the findings of `check` that keep the nodes from reaching each other.
+pub(crate) async fn blocked_peer_ports(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> {
+    let targets = targets(inventory, fleet);
+    let network = try_from_hosts(&targets, fleet).await;
+    targets.into_iter().filter_map(|host| network.peer_port(host)).collect()
+}
+
+/// Returns true if none of the `addresses` accepts a connection from this machine, and at least one
+/// does not even refuse it.
+pub async fn are_blocked(addresses: Vec<String>) -> bool {
+    let targets = addresses.into_iter().map(|address| target(address, 1)).collect();
+    let connections = connect_from_here(targets).await;
+    let answers = Vec::from_iter(connections.iter().map(Answer::of));
+    answers.contains(&Answer::Blocked) && !answers.contains(&Answer::Open)
+}
+
+pub(crate) async fn connect_from_here(targets: Vec<Target>) -> Vec<Connection> {
+    let connected = tokio::task::spawn_blocking(move || connect_all(&targets)).await;
+    connected.expect("an attempt to connect does not panic")
+}
+
+pub(super) fn target(address: String, attempts: usize) -> Target {
+    Target { address, attempts, reads_status: false }
+}
+
+/// Returns the hosts whose ports are tried. A host that ssh does not reach is left out, because it
+/// may be switched off.
+fn targets<'a>(inventory: &'a Inventory, fleet: &Fleet) -> Vec<&'a Host> {
+    let has_failed =
+        |host: &Host| fleet.unasked.iter().any(|error| error.host.as_deref() == Some(&host.name));
+    inventory.hosts.iter().filter(|host| !has_failed(host)).collect()
+}
+
+async fn try_from_hosts(targets: &[&Host], fleet: &Fleet) -> Network {
+    let mut network = Network::default();
+    for (member, outcome) in
+        fleet.each(|_| true, async |member| try_from(&member, targets).await).await
+    {
+        match outcome {
+            Ok(found) => {
+                network.attempts.extend(found.attempts);
+                network.listeners.extend(found.listeners);
+            }
+            Err(error) => {
+                let why = error.causes.join("; ");
+                let message = format!("the connections to the other hosts were not checked: {why}");
+                network.untried.push(finding(&member.host.name, Outcome::Warn, message));
+            }
+        }
+    }
+    network
+}
+
+async fn try_from(member: &Member, hosts: &[&Host]) -> Result<Network> {
+    let own = &member.host;
+    let others = || hosts.iter().copied().filter(|other| other.id != own.id);
+    let peers = Vec::from_iter(others().map(|host| (host, host.peer_port)));
+    let public = Vec::from_iter(
+        others().flat_map(|host| [(host, host.client_port), (host, host.http_port)]),
+    );
+    let mut network = Network::default();
+    // The peer ports have a round of their own, because their times are measured.
+    for (ports, attempts) in [(peers, SAMPLES), (public, 1)] {
+        let targets = ports
+            .iter()
+            .map(|(host, port)| target(endpoint(&host.advertise, *port), attempts))
+            .collect();
+        let reach = member.ask("try the ports of the other hosts", Connect(targets)).await?;
+        for ((host, port), connection) in ports.into_iter().zip(&reach.connections) {
+            network.attempts.push(Attempt::new(&own.name, host, port, connection));
+        }
+        let listens = |port: &u16| reach.listeners.contains(&SocketAddr::new(own.listen, *port));
+        let ports = own.ports().into_iter().map(|(_, port)| port).filter(listens);
+        network.listeners = ports.map(|port| (own.id, port)).collect();
+    }
+    Ok(network)
+}
+
+async fn try_from_here(inventory: &Inventory, fleet: &Fleet, port: Port) -> Vec<OwnAttempt> {
+    let routes = Routes::find(inventory, port).await;
+    let attempt = async |host: &Host| {
+        let address = routes.to(host);
+        let mut addresses = vec![address.clone(), port.advertised(host)];
+        addresses.dedup();
+        let tried =
+            connect_from_here(addresses.into_iter().map(|it| target(it, 1)).collect()).await;
+        let answer = Answer::of(&tried[0]);
+        let advertised = tried.get(1).map_or(answer, Answer::of);
+        OwnAttempt { to: host.id, port, address, answer, advertised }
+    };
+    let hosts = fleet.members.iter().map(|member| &*member.host);
+    join_all(hosts.map(&attempt)).await
+}
+
+impl Answer {
+    fn of(connection: &Connection) -> Answer {
+        match connection {
+            Connection::Accepted { .. } => Answer::Open,
+            Connection::Refused { .. } => Answer::Closed,
+            Connection::Blocked => Answer::Blocked,
+        }
+    }
+}
+
+impl Attempt {
+    fn new(from: &str, to: &Host, port: u16, connection: &Connection) -> Attempt {
+        let took_ms = match connection {
+            Connection::Accepted { took_us, .. } | Connection::Refused { took_us } => {
+                Some(*took_us as f64 / 1_000.0)
+            }
+            Connection::Blocked => None,
+        };
+        Attempt { from: from.to_owned(), to: to.id, port, answer: Answer::of(connection), took_ms }
+    }
+}
+
+/// Returns whether the node serves only programs on its own host.
+fn is_private(host: &Host) -> bool {
+    host.is_loopback() || host.listen.is_loopback()
+}
+
+fn finding(node: &str, result: Outcome, message: String) -> Finding {
+    Finding { node: node.to_owned(), check: "reach", result, message }
+}
+
+/// Names the hosts of `attempts`. If there are no `others`, the text is the same for each target.
+fn sources(attempts: &[&Attempt], others: &[&Attempt]) -> String {
+    if attempts.len() > 1 && others.is_empty() {
+        return "the other hosts".to_owned();
+    }
+    attempts.iter().map(|attempt| &*attempt.from).collect::<Vec<_>>().join(", ")
+}
+
+impl Network {
+    fn has_reached(&self, host: &Host, port: u16, answer: Answer) -> bool {
+        match answer {
+            Answer::Open => true,
+            Answer::Closed => !self.listeners.contains(&(host.id, port)),
+            Answer::Blocked => false,
+        }
+    }
+
+    /// Returns the attempts of hosts that have reached this port, and those that were blocked.
+    fn divide(&self, host: &Host, port: u16) -> (Vec<&Attempt>, Vec<&Attempt>) {
+        let attempts = self.attempts.iter().filter(|it| it.to == host.id && it.port == port);
+        attempts.partition(|attempt| self.has_reached(host, port, attempt.answer))
+    }
+
+    /// Only the longest round trip can be a warning, because the remedy is the same for all.
+    fn round_trips(&self, hosts: &[&Host], is_wan: bool) -> Vec<Finding> {
+        let mut trips = Vec::new();
+        for host in hosts {
+            for attempt in self.divide(host, host.peer_port).0 {
+                let Some(ms) = attempt.took_ms else { continue };
+                let message = format!("{} answers in {ms:.1} ms", host.name);
+                trips.push((ms, finding(&attempt.from, Outcome::Pass, message)));
+            }
+        }
+        let longest = trips.iter_mut().max_by(|one, other| one.0.total_cmp(&other.0));
+        if let Some((_, finding)) = longest.filter(|(ms, _)| *ms >= RTT_WARN_MS && !is_wan) {
+            finding.result = Outcome::Warn;
+            finding.message +=
+                ": for hosts this far apart, write config = \"wan\" in the inventory";
+        }
+        trips.into_iter().map(|(_, finding)| finding).collect()
+    }
+
+    fn peer_port(&self, host: &Host) -> Option<Finding> {
+        let (reached, blocked) = self.divide(host, host.peer_port);
+        let message = format!(
+            "the peer port {} cannot be reached from {}: open it in the firewall between the hosts",
+            host.peer_port,
+            sources(&blocked, &reached)
+        );
+        (!blocked.is_empty()).then(|| finding(&host.name, Outcome::Fail, message))
+    }
+
+    /// Judges the ports for clients and for HTTP. A blocked port is only a warning, because the
+    /// firewall may admit the clients from other machines.
+    fn public_ports(&self, host: &Host) -> Vec<Finding> {
+        let attempts = self.from_here.iter().filter(|own| own.to == host.id && !is_private(host));
+        attempts.map(|own| self.public_port(host, own)).collect()
+    }
+
+    fn public_port(&self, host: &Host, own: &OwnAttempt) -> Finding {
+        let (name, users) = match own.port {
+            Port::Client => ("client", "`call`, `bench`, `import` and Redis clients"),
+            Port::Http => ("HTTP", "browsers and `monitor up`"),
+        };
+        let (port, address) = (own.port.number(host), &own.address);
+        let say =
+            |result, text| finding(&host.name, result, format!("the {name} port {port} {text}"));
+        if !self.has_reached(host, port, own.answer) {
+            let (reached, blocked) = self.divide(host, port);
+            let hosts = if blocked.is_empty() {
+                String::new()
+            } else {
+                sources(&blocked, &reached) + " and "
+            };
+            let text = format!(
+                "cannot be reached from {hosts}this machine (at {address}): if {users} must work \
+                 here, {}",
+                remedy(host, own)
+            );
+            return say(Outcome::Warn, text);
+        }
+        if own.port == Port::Client && !self.has_reached(host, port, own.advertised) {
+            let text = "answers this machine at `address`, but not at `advertise`. `paxosctl` and plain \
+                        Redis clients work here. Run Sentinel and Cluster clients in the network of the \
+                        hosts, because nodes send them to `advertise`";
+            return say(Outcome::Warn, text.to_owned());
+        }
+        say(Outcome::Pass, format!("answers this machine at {address}"))
+    }
+}
+
+/// Says how this machine gets to a port that it cannot reach.
+fn remedy(host: &Host, own: &OwnAttempt) -> &'static str {
+    let is_public = own.address != own.port.advertised(host);
+    if is_public && own.answer == Answer::Closed && !host.listen.is_unspecified() {
+        "remove `listen` from the inventory. The node then listens on all addresses, also the public one"
+    } else if !is_public && (host.address != host.advertise || !host.ssh.jump.is_empty()) {
+        "connect this machine to the network of the hosts, and open the port in the firewall"
+    } else {
+        "open it in the firewall"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn host(id: u32) -> Host {
+        let text = format!(
+            "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n{id}\"\nid = {id}\n\
+             address = \"10.0.0.{id}\"\n"
+        );
+        hosts::parse(&text, "t", std::path::Path::new("/tmp")).unwrap().hosts[0].clone()
+    }
+
+    /// Returns the warnings and failures about `n1`. `other` is an attempt of n2 with the port of `n1`.
+    /// `here` is the answer of its client port to this machine.
+    fn problems(
+        n1: &Host,
+        listens: bool,
+        other: (u16, Connection),
+        here: Option<Answer>,
+    ) -> String {
+        let (port, connection) = other;
+        let mut network = Network::default();
+        network.listeners.extend(listens.then_some((1, port)));
+        network.attempts.push(Attempt::new("n2", n1, port, &connection));
+        let (port, address) = (Port::Client, n1.client_endpoint());
+        let own = |answer| OwnAttempt { to: 1, port, address, answer, advertised: answer };
+        network.from_here.extend(here.map(own));
+        let mut all = [network.round_trips(&[n1], false), network.public_ports(n1)].concat();
+        all.extend(network.peer_port(n1).into_iter().chain(network.untried));
+        let odd = all.iter().filter(|finding| finding.result != Outcome::Pass);
+        odd.map(|finding| format!("{:?} {}", finding.result, finding.message)).collect()
+    }
+
+    #[test]
+    fn blocked_port_is_told_from_a_closed_one() {
+        use Answer::{Blocked, Closed, Open};
+        let (peer, client) = ("Fail the peer port 7380", "Warn the client port 6379");
+        let open = |took_us| Connection::Accepted { took_us, answer: String::new() };
+        let (closed, blocked) = (|| Connection::Refused { took_us: 400 }, || Connection::Blocked);
+        for (listens, other, here, expected, from) in [
+            (false, (7380, closed()), Some(Closed), "", ""),
+            (true, (7380, open(400)), None, "", ""),
+            (true, (7380, closed()), None, peer, "from n2:"),
+            (false, (7380, blocked()), None, peer, "from n2:"),
+            (false, (7380, open(80_000)), None, "Warn n1 answers in 80.0 ms", "wan"),
+            (false, (6379, blocked()), Some(Blocked), client, "from n2 and this machine"),
+            (true, (6379, open(1)), Some(Closed), client, "from this machine"),
+            (true, (6379, blocked()), Some(Open), "", ""),
+        ] {
+            let said = problems(&host(1), listens, other.clone(), here);
+            assert_eq!(said.is_empty(), expected.is_empty(), "{other:?}: {said}");
+            assert!(said.starts_with(expected) && said.contains(from), "{other:?}: {said}");
+        }
+    }
+
+    #[test]
+    fn remedy_depends_on_the_route_of_this_machine() {
+        use Answer::{Blocked, Closed, Open};
+        let cloud = Host { address: "192.0.2.1".to_owned(), ..host(1) };
+        let narrow = Host { listen: [10, 0, 0, 1].into(), ..cloud.clone() };
+        let network = Network { listeners: vec![(1, 6379)], ..Network::default() };
+        for (host, address, answer, words) in [
+            (&cloud, "192.0.2.1:6379", Open, "Run Sentinel and Cluster clients in"),
+            (&cloud, "192.0.2.1:6379", Closed, "open it in the firewall"),
+            (&narrow, "192.0.2.1:6379", Closed, "remove `listen`"),
+            (&cloud, "10.0.0.1:6379", Blocked, "connect this machine to the network"),
+        ] {
+            let address = address.to_owned();
+            let own =
+                OwnAttempt { to: 1, port: Port::Client, address, answer, advertised: Blocked };
+            let Finding { result, message, .. } = network.public_port(host, &own);
+            assert!(result == Outcome::Warn && message.contains(words), "{message}");
+        }
+    }
+
+    #[test]
+    fn node_for_local_clients_gets_no_warning() {
+        let n1 = Host { listen: [127, 0, 0, 1].into(), ..host(1) };
+        let refused = (6379, Connection::Refused { took_us: 1 });
+        assert_eq!(problems(&n1, true, refused, Some(Answer::Closed)), "");
+    }
+}

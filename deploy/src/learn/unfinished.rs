@@ -1,0 +1,116 @@
+//! Finds a command that has begun but has not finished. After such a command, the state of the nodes
+//! suggests a wrong next step: `up` would undo a rollback, `start` cannot finish an installation or a
+//! restore, and `member add` would keep the member that is being replaced. Only the audit log of a host
+//! shows which command has run.
+//!
+//! An attacker may control the host. So the hints contain no word of its audit log.
+
+use crate::error::Result;
+use crate::layout::{self, is_of_restore};
+use crate::learn::facts;
+use crate::reach::audit::{self, Entry};
+use crate::reach::fleet::Member;
+
+/// Number of commands that are read from the end of the audit log.
+const COMMANDS: usize = 50;
+
+/// Returns the hint for an interrupted `rollback`. Call this function only if the nodes run
+/// different releases.
+pub async fn rollback(member: &Member) -> Result<Option<String>> {
+    let hint = "a `rollback` has begun, but has not finished. If it no longer runs, `paxosctl \
+                rollback` finishes it. If you had selected nodes, select them again";
+    let entries = audit::read(member, COMMANDS).await?;
+    Ok(last_unfinished(&entries, "rollback").map(|_| hint.to_owned()))
+}
+
+/// Returns the hint for an interrupted `member replace`. Call this function only if the role of this
+/// node differs from the inventory.
+pub async fn replacement(member: &Member) -> Result<Option<String>> {
+    let entries = audit::read(member, COMMANDS).await?;
+    let last = entries.iter().rfind(|entry| is(entry, "member") && !is(entry, "member lead"));
+    let Some(last) = last.filter(|last| last.result != audit::OK) else { return Ok(None) };
+    let commands = [("member replace", "OLD NEW"), ("member rebuild", "NODE")];
+    Ok(commands.iter().find(|(command, _)| is(last, command)).map(|(command, arguments)| {
+        format!(
+            "a `{command}` has begun, but has not finished. If it no longer runs, the same \
+             `paxosctl {command} {arguments}` finishes it. Do this before any other step"
+        )
+    }))
+}
+
+/// Returns the hint for an interrupted `up`, if it has not started the node of this host yet.
+pub async fn up(member: &Member) -> Result<Option<String>> {
+    let hint = "an `up` has begun, but has not finished. If it no longer runs, `paxosctl up` \
+                finishes it";
+    let entries = audit::read(member, COMMANDS).await?;
+    let last = entries.iter().rfind(|entry| !is(entry, "user"));
+    if !last.is_some_and(|last| is(last, "up") && last.result != audit::OK) {
+        return Ok(None);
+    }
+    let found = facts::read(member).await?;
+    let waits = found.service.is_stopped || !found.files.contains_key(layout::MEMBERS);
+    Ok(waits.then(|| hint.to_owned()))
+}
+
+/// Returns the hint for an interrupted `restore` or `recover`, if the node of this host waits for it.
+pub async fn restore(member: &Member) -> Result<Option<String>> {
+    let entries = audit::read(member, COMMANDS).await?;
+    let Some(entry) = last_unfinished(&entries, "restore") else { return Ok(None) };
+    // The node may have started although the command has failed. Then it has newer data than the
+    // backup, and must not be restored again.
+    let found = facts::read(member).await?;
+    let has_backup = found.backup.as_deref().is_some_and(is_of_restore);
+    let option = if is(entry, "restore --set-aside") { " --set-aside" } else { "" };
+    Ok((has_backup || !found.files.contains_key("members.toml")).then(|| {
+        format!(
+            "a `restore` or `recover` has begun, but has not finished. If it no longer runs, \
+             `paxosctl restore{option} FILE` finishes it. FILE is the same backup as before, or the \
+             file that `recover` has written"
+        )
+    }))
+}
+
+/// Returns whether the command of the entry begins with these whole words.
+fn is(entry: &Entry, words: &str) -> bool {
+    entry.what.strip_prefix(words).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
+}
+
+/// Returns the last command that has chosen the release or the data of the nodes, if it is `verb`
+/// and has not succeeded.
+fn last_unfinished<'a>(entries: &'a [Entry], verb: &str) -> Option<&'a Entry> {
+    let chooses = |entry: &&Entry| match entry.result.as_str() {
+        audit::OK => ["up", "rollback", "restore", "destroy"].iter().any(|verb| is(entry, verb)),
+        // A failed `up` counts after a rollback, because it may have installed a release.
+        _ => is(entry, verb) || verb == "rollback" && is(entry, "up"),
+    };
+    entries.iter().rfind(chooses).filter(|last| is(last, verb) && last.result != audit::OK)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn unfinished(verb: &str, log: &[(&str, &str)]) -> Option<String> {
+        let entry = |(what, result): &(&str, &str)| Entry {
+            id: String::new(),
+            time: String::new(),
+            who: String::new(),
+            cluster: String::new(),
+            what: (*what).to_owned(),
+            result: (*result).to_owned(),
+            duration_ms: 0,
+        };
+        let entries: Vec<Entry> = log.iter().map(entry).collect();
+        last_unfinished(&entries, verb).map(|entry| entry.what.clone())
+    }
+
+    #[test]
+    fn rollback_is_unfinished_until_a_later_command_chooses_the_release() {
+        let killed = ("rollback -l zone=a", audit::RUNNING);
+        let after = |later| unfinished("rollback", &[("up", "ok"), killed, later]);
+        assert_eq!(after(("restart -n n1", "ok")).as_deref(), Some(killed.0));
+        for later in [("rollback", "ok"), ("up -n n1", "ok"), ("up", "Partly -: stopped")] {
+            assert_eq!(after(later), None, "{later:?}");
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Requests to the admin sockets of nodes. Changes go to the leader. The leader may change, and
+//! answers may get lost, so a change is requested again until the state of the cluster shows it.
+
+use std::time::{Duration, Instant};
+
+use api::format::harmless_text;
+use api::status::{Configuration, NodeStatus};
+use config::Members;
+use paxos_host::protocol::{AskNode, Output};
+use serde_json::Value;
+
+use crate::error::{Kind, Result};
+use crate::learn::cluster_state;
+use crate::reach::fleet::{Fleet, Member};
+use crate::reach::ssh::excerpt;
+
+/// Time limit for an answer. It is longer than the node's own limit of ten seconds, so that the
+/// node can still report its error.
+pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+/// Maximum time for which a refused request is repeated.
+const REFUSED_FOR: Duration = Duration::from_secs(10);
+/// Maximum time to wait for a leader. An election usually takes less than a second.
+const LEADERLESS_FOR: Duration = Duration::from_secs(20);
+/// Exit code of `paxos-node admin` if the node has refused the request, and a retry would not help.
+const EXIT_REFUSED: i32 = 3;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    pub said: String,
+    /// True if the node would refuse the same request again.
+    pub is_final: bool,
+}
+
+impl Refusal {
+    /// Reads the output of `paxos-node admin`. Returns `None` if the request has succeeded.
+    pub(crate) fn of(output: &Output) -> Option<Refusal> {
+        if output.status == 0 {
+            return None;
+        }
+        let said = excerpt(&output.stderr, 8).replace('\n', " ");
+        let said = said.strip_prefix("error: ").unwrap_or(&said).to_owned();
+        Some(Refusal { said, is_final: output.status == EXIT_REFUSED })
+    }
+}
+
+/// Sends a command to a node's admin socket. Returns `Ok(Err(refusal))` if the node refuses it.
+pub async fn request(member: &Member, words: &[&str]) -> Result<Result<Value, Refusal>> {
+    request_with(member, words, &[]).await
+}
+
+/// Like [`request`], with options of this program. `words` may contain names and addresses from
+/// another host, so none of them may be an option.
+async fn request_with(
+    member: &Member,
+    words: &[&str],
+    options: &[String],
+) -> Result<Result<Value, Refusal>> {
+    let doing = format!("send `{}` to the node", words[..words.len().min(2)].join(" "));
+    if let Some(word) = words.iter().find(|word| word.starts_with('-') && **word != "-") {
+        let cause =
+            format!("a host has sent the name or address {word:?}, which would be an option");
+        return Err(member.session.error(Kind::Guard, &doing).because(cause));
+    }
+    let words = words.iter().copied().chain(options.iter().map(String::as_str));
+    let arguments = ["admin"].into_iter().chain(words).map(str::to_owned).collect();
+    let request = AskNode { arguments, seconds: ANSWER_WITHIN.as_secs() };
+    let output = member.ask(&doing, request).await?;
+    if let Some(refusal) = Refusal::of(&output) {
+        return Ok(Err(refusal));
+    }
+    // `Member::parse` would cut the list of members, which is one long text.
+    let answer = serde_json::from_str(&output.stdout).map(Ok);
+    answer.map_err(|cause| member.session.error(Kind::Remote, &doing).because(cause))
+}
+
+pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeStatus)> {
+    let began = Instant::now();
+    loop {
+        let now = cluster_state::read(fleet).await;
+        if let Some((leader, status)) = now.leader() {
+            return Ok((leader.clone(), status.clone()));
+        }
+        if began.elapsed() > LEADERLESS_FOR {
+            return Err(now.no_leader(doing));
+        }
+        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
+    }
+}
+
+/// Sends the command `words` with `options` to the leader until `is_done` accepts the leader's
+/// configuration. If the leader accepts the command, it must show the change within `shown_within`.
+pub async fn change(
+    fleet: &Fleet,
+    shown_within: Duration,
+    doing: &str,
+    is_done: impl Fn(&Configuration) -> bool,
+    words: &[&str],
+    options: &[String],
+) -> Result<NodeStatus> {
+    let mut refusal: Option<(Instant, Refusal)> = None;
+    let mut first_accepted: Option<Instant> = None;
+    loop {
+        let (leader, status) = await_leader(fleet, doing).await?;
+        if is_done(&status.configuration) && !status.configuration.change_under_way {
+            return Ok(status);
+        }
+        // This check comes after `is_done`, because an earlier request may have succeeded although
+        // its answer was lost. The leader then refuses the repeated request.
+        let is_lasting = |(since, refusal): &&(Instant, Refusal)| {
+            refusal.is_final || since.elapsed() > REFUSED_FOR
+        };
+        if let Some((_, refusal)) = refusal.as_ref().filter(is_lasting) {
+            return Err(leader
+                .session
+                .error(Kind::Guard, doing)
+                .because(format!("the leader refuses this change: {}", refusal.said))
+                .hint("`paxosctl status -o wide` shows the current state"));
+        }
+        if first_accepted.is_some_and(|at| at.elapsed() > shown_within) {
+            return Err(leader
+                .session
+                .error(Kind::Unknown, doing)
+                .because("the leader has accepted this change, but does not show it")
+                .hint("`paxosctl status -o wide` shows the current state"));
+        }
+        let Err(said) = request_with(&leader, words, options).await? else {
+            first_accepted.get_or_insert_with(Instant::now);
+            refusal = None;
+            continue;
+        };
+        // Try again, because the cause of the refusal may be temporary, such as a concurrent change
+        // or a new leader.
+        let since = refusal.map_or_else(Instant::now, |(since, _)| since);
+        refusal = Some((since, said));
+        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
+    }
+}
+
+pub async fn members(leader: &Member) -> Result<Members> {
+    let doing = "read the membership from the leader";
+    let error = || leader.session.error(Kind::Remote, doing);
+    let answer = request(leader, &["member", "export"]).await?;
+    let answer = answer.map_err(|refusal| error().because(refusal.said))?;
+    let text = answer["members_toml"].as_str().unwrap_or_default();
+    // The error quotes parts of the answer, and an attacker may control the host.
+    let members = Members::parse_later(text, "members.toml");
+    members.map_err(|problems| error().because(harmless_text(&problems.to_string())))
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+pub struct Transfer {
+    pub from: String,
+    pub to: String,
+    /// Duration of the transfer in ms, as the former leader measured it. `None` if no leader
+    /// reported it.
+    pub took_ms: Option<u64>,
+}
+
+/// Transfers leadership to the node `to`. If `to` is `None`, the leader chooses the next leader.
+/// The call does nothing if `to` leads already, or if the node `not`, which should not lead, is not
+/// the leader.
+pub async fn transfer_leadership(
+    fleet: &Fleet,
+    to: Option<u32>,
+    not: Option<u32>,
+) -> Result<Transfer> {
+    let doing = "transfer leadership";
+    let began = Instant::now();
+    let mut first: Option<String> = None;
+    loop {
+        let (leader, status) = await_leader(fleet, doing).await?;
+        let name = status.configuration.name_of(status.id);
+        let from = first.get_or_insert_with(|| name.clone()).clone();
+        let is_done = match (to, not) {
+            (Some(to), _) => status.id == to,
+            (None, Some(not)) => status.id != not,
+            (None, None) => from != name,
+        };
+        if is_done {
+            return Ok(Transfer { from, to: name, took_ms: None });
+        }
+        let id = to.map(|to| to.to_string());
+        let words: Vec<&str> = ["transfer"].into_iter().chain(id.as_deref()).collect();
+        let refusal = match request(&leader, &words).await? {
+            Ok(answer) => {
+                let leads = answer["leader"].as_u64().and_then(|id| id.try_into().ok());
+                if to.is_none_or(|to| leads == Some(to)) {
+                    let to = leads.map(|id| status.configuration.name_of(id));
+                    let took_ms = answer["took_us"].as_u64().map(|us| us.div_ceil(1_000));
+                    return Ok(Transfer { from, to: to.unwrap_or_default(), took_ms });
+                }
+                Refusal {
+                    said: "the wanted node has not become the leader".into(),
+                    is_final: false,
+                }
+            }
+            Err(refusal) => refusal,
+        };
+        if refusal.is_final || began.elapsed() > REFUSED_FOR {
+            let error = leader.session.error(Kind::Guard, doing).because(refusal.said);
+            return Err(error
+                .hint("the same node still leads; `paxosctl status -o wide` shows the members"));
+        }
+        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
+    }
+}

@@ -1,0 +1,188 @@
+//! Creates backups: a node writes a snapshot, and this module copies it to this machine.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use api::backup::BackupFacts;
+use api::status::NodeStatus;
+use paxos_host::protocol::Downloaded;
+use tokio::io::AsyncWrite;
+
+use crate::error::{Kind, Result};
+use crate::learn::facts::{self, AllFacts, Facts};
+use crate::learn::{cluster_state, crashes};
+use crate::manage::admin;
+use crate::progress::Progress;
+use crate::reach::diagnosis;
+use crate::reach::fleet::{Fleet, Member};
+
+/// Pause between two requests for the progress of a snapshot. It doubles up to `PAUSE_MAX`, because
+/// the node writes each request into its trace.
+const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Maximum time until a new leader serves requests.
+const READY_WITHIN: Duration = Duration::from_secs(10);
+const STALLED_AFTER: Duration = Duration::from_secs(60);
+
+/// Maximum time for a snapshot, even if the node reports progress.
+const WRITTEN_WITHIN: Duration = Duration::from_secs(3600);
+/// Maximum number of attempts to copy a snapshot. An attempt fails if the node has just replaced
+/// the snapshot with a newer one.
+const ATTEMPTS: usize = 3;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Copied {
+    pub node: String,
+    pub facts: BackupFacts,
+    pub digest: String,
+}
+
+/// Writes a backup to `out`, with every write that was acknowledged before the call. The snapshot
+/// comes from a follower if possible, so that the leader has less work.
+pub async fn take(
+    inventory: &hosts::Inventory,
+    fleet: &Fleet,
+    out: &mut (dyn AsyncWrite + Unpin + Send),
+    progress: &Progress,
+) -> Result<Copied> {
+    let doing = "copy a snapshot of the cluster";
+    let (found, _) = facts::survey(fleet).await;
+    let mut warnings = Vec::new();
+    for member in &fleet.members {
+        for trouble in found.get(&member.host.id).iter().flat_map(|facts| &facts.troubles) {
+            warnings.push(diagnosis::of(&member.host, trouble).to_string());
+        }
+    }
+    progress.warn(warnings);
+    let now = cluster_state::read(fleet).await;
+    let Some((leader, status)) = now.leader() else {
+        let error = now.no_leader(doing);
+        return Err(match crashes::advice(inventory, &found) {
+            Some(advice) => error.hint(advice.text),
+            None => error,
+        });
+    };
+    let below = acknowledged_below(leader, doing).await?;
+    let mut followers: Vec<_> = now
+        .hosts
+        .iter()
+        .filter_map(|(member, report)| Some((member, report.status()?)))
+        .filter(|(_, other)| other.id != status.id && other.leader == Some(status.id))
+        .collect();
+    followers.sort_by_key(|(_, other)| other.applied_slot);
+    let sources = followers.into_iter().rev().map(|(member, _)| member).chain([leader]);
+    // If the files of all nodes were changed, use the leader anyway: a doubtful backup is better
+    // than none.
+    let source = first_unchanged(sources, &found, progress).unwrap_or(leader);
+    let mut attempt = 1;
+    loop {
+        let covered = snapshot(source, below, progress).await?;
+        let arguments = vec!["backup".to_owned(), "send".to_owned(), covered.to_string()];
+        let show = progress.transfer(&source.host.name, "copy");
+        let has_data = AtomicBool::new(false);
+        let on_received = |done, all| {
+            has_data.store(true, Ordering::Relaxed);
+            show(done, all);
+        };
+        let received = source.session.download(doing, arguments, out, &on_received).await;
+        // Do not try again if `out` already has data, because the data would then be there twice.
+        // `out` may be a pipe, so this function cannot remove the data.
+        let may_retry = attempt < ATTEMPTS && !has_data.load(Ordering::Relaxed);
+        match received {
+            Err(error) if error.kind == Kind::Remote && may_retry => {
+                progress.step(&source.host.name, format!("trying again after this error: {error}"));
+                attempt += 1;
+            }
+            received => return copied(doing, source, received?),
+        }
+    }
+}
+
+/// Returns the first host whose node is unchanged since `up` has installed it. Warns of each host
+/// that it skips.
+fn first_unchanged<'a>(
+    members: impl Iterator<Item = &'a Member>,
+    found: &AllFacts,
+    progress: &Progress,
+) -> Option<&'a Member> {
+    for member in members {
+        let part = found.get(&member.host.id).and_then(Facts::changed_part);
+        let Some(part) = part else { return Some(member) };
+        let text =
+            format!("warning: the node {part} was changed or deleted after its installation");
+        progress.step(&member.host.name, text);
+    }
+    None
+}
+
+/// Returns the description of a copied snapshot.
+pub(crate) fn copied(
+    doing: &str,
+    source: &Member,
+    Downloaded { head, digest }: Downloaded,
+) -> Result<Copied> {
+    Ok(Copied { node: source.host.name.clone(), facts: source.parse(doing, &head)?, digest })
+}
+
+/// Returns the first log slot that is not chosen yet. All acknowledged writes are in lower slots. A
+/// new leader does not know yet which entries are chosen, so first wait until it serves requests.
+async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
+    let error = |kind| leader.session.error(kind, doing);
+    let began = Instant::now();
+    while began.elapsed() < READY_WITHIN {
+        // Ask the admin socket, because the status page may show an older state.
+        let answer = admin::request(leader, &["status"]).await?;
+        let answer = answer.map_err(|refusal| error(Kind::Remote).because(refusal.said))?;
+        let status: NodeStatus = leader.parse(doing, &answer.to_string())?;
+        if status.leader == Some(status.id) && status.is_ready_to_serve {
+            return Ok(status.first_unchosen);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Err(error(Kind::Unavailable)
+        .because("this node led the cluster, but does not serve requests now")
+        .hint(
+            "run the command again when the cluster has a leader; `paxosctl status` shows which \
+             node leads",
+        ))
+}
+
+/// Asks a node for a snapshot of all slots before `below`, and waits until it is complete. Returns
+/// the first slot after the snapshot, which may be higher than `below`.
+async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u64> {
+    let error = || source.session.error(Kind::Remote, "write a snapshot");
+    let name = &source.host.name;
+    let mut before = None;
+    let mut pause = PAUSE;
+    let (began, mut moved) = (Instant::now(), Instant::now());
+    loop {
+        let (now, said) = match admin::request(source, &["snapshot", &below.to_string()]).await? {
+            Ok(answer) => {
+                let covered = answer["below"].as_u64().unwrap_or(0);
+                if covered >= below {
+                    return Ok(covered);
+                }
+                let percent = answer["percent"].as_u64().unwrap_or(0);
+                progress.tick(name, format!("write a snapshot {percent} %"));
+                (percent, "the node has not finished the snapshot; its disk may be full".to_owned())
+            }
+            Err(refusal) if refusal.is_final => {
+                return Err(error()
+                    .because(refusal.said)
+                    .hint("`paxosctl logs` shows the trace of the node"));
+            }
+            Err(refusal) => (0, refusal.said),
+        };
+        if before.replace(now) != Some(now) && began.elapsed() < WRITTEN_WITHIN {
+            moved = Instant::now();
+        }
+        if moved.elapsed() > STALLED_AFTER {
+            return Err(error()
+                .because(said)
+                .because(format!("there was no progress for {STALLED_AFTER:?}"))
+                .hint(format!("`paxosctl logs -n {name}` shows the reason")));
+        }
+        tokio::time::sleep(pause).await;
+        pause = (2 * pause).min(PAUSE_MAX);
+    }
+}

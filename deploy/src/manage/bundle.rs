@@ -1,0 +1,67 @@
+//! Collects information that helps to find the cause of a problem. A bundle can be sent to other
+//! people. So it contains no data of clients, no private keys, and no passwords or their digests.
+
+use paxos_host::bundle::ITEMS;
+use paxos_host::protocol::{Output, ReadItem};
+
+use crate::artifacts::certificates::hide_private_keys;
+use crate::reach::fleet::{Fleet, Member};
+
+/// Maximum length of all items of one host together. A hostile host ignores the limit of an item.
+const HOST_BYTES_MAX: usize = 32 << 20;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item {
+    /// Path in the bundle, for example `n1/status.json`.
+    pub name: String,
+    pub text: String,
+    /// Why the item is missing or incomplete. `None` if the item is complete.
+    pub problem: Option<String>,
+}
+
+impl Item {
+    /// Keeps the output of a command only if it fits into `bytes_left`, and subtracts its length.
+    fn within(bytes_left: &mut usize, name: String, output: Output) -> Item {
+        let Some(left) = bytes_left.checked_sub(output.stdout.len() + output.stderr.len()) else {
+            let problem = format!("the host sent more than {} MiB in all", HOST_BYTES_MAX >> 20);
+            return Item { name, text: String::new(), problem: Some(problem) };
+        };
+        *bytes_left = left;
+        let failure = || format!("exit status {}: {}", output.status, output.stderr.trim());
+        Item { name, problem: (output.status != 0).then(failure), text: output.stdout }
+    }
+}
+
+pub async fn collect(fleet: &Fleet) -> Vec<Item> {
+    let (hosts, _) = fleet.gather(async |member| Ok(collect_one(&member).await)).await;
+    hosts.into_iter().flat_map(|(_, items)| items).collect()
+}
+
+async fn collect_one(member: &Member) -> Vec<Item> {
+    let (mut items, mut bytes_left) = (Vec::new(), HOST_BYTES_MAX);
+    for (file, _) in ITEMS {
+        let name = format!("{}/{file}", member.host.name);
+        items.push(match member.ask("read this item", ReadItem(file.to_owned())).await {
+            Ok(mut output) => {
+                output.stdout = hide_private_keys(&output.stdout);
+                Item::within(&mut bytes_left, name, output)
+            }
+            Err(error) => Item { name, text: String::new(), problem: Some(error.to_string()) },
+        });
+    }
+    items
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn items_of_one_host_have_a_common_limit() {
+        let output = Output { status: 0, stdout: "abc".to_owned(), stderr: "de".to_owned() };
+        let mut bytes_left = 9;
+        let items = [(); 2].map(|()| Item::within(&mut bytes_left, String::new(), output.clone()));
+        assert_eq!((&*items[0].text, &items[0].problem), ("abc", &None));
+        assert!(items[1].text.is_empty() && items[1].problem.is_some());
+    }
+}

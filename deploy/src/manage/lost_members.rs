@@ -1,0 +1,413 @@
+//! Finds out whether members of a former cluster still run, although the operator considers them
+//! lost. Otherwise, `recover` and `restore` could start a second cluster.
+//!
+//! A network failure may hide running members from this machine, so all connected hosts try to
+//! reach them too. The answer from the HTTP port of a member shows whether a node of the former
+//! cluster runs there.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::backup::CheckedBackup;
+use api::status::NodeStatus;
+use hosts::{Host, Inventory};
+use paxos_host::protocol::{Connect, Connection, Target};
+
+use crate::error::{Error, Kind, Result};
+use crate::learn::facts::{AllFacts, Facts};
+use crate::learn::preflight::connect_from_here;
+use crate::plan::newest_configuration;
+use crate::reach::fleet::{Fleet, Member};
+
+/// Hosts name the addresses of former members, and each address costs a thread on all hosts.
+const ADDRESSES_MAX: usize = 100;
+
+/// A member of the former cluster that the operator considers lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LostMember {
+    pub name: String,
+    /// Address of the member's HTTP pages, as host:port.
+    pub http: String,
+    /// The member's addresses for peers and for clients, each as host:port.
+    pub others: Vec<String>,
+}
+
+impl LostMember {
+    pub(crate) fn new(name: &str, http: &str, others: [&str; 2]) -> LostMember {
+        let others = others.map(str::to_owned).to_vec();
+        LostMember { name: name.to_owned(), http: http.to_owned(), others }
+    }
+
+    fn addresses(&self) -> impl Iterator<Item = &String> {
+        self.others.iter().chain([&self.http])
+    }
+}
+
+/// Data that identifies nodes of the former cluster. An address alone does not, because another
+/// program may use it now.
+#[derive(Clone, Debug, Default)]
+pub struct FormerCluster {
+    /// The cluster uuid and the node id of each formatted data folder.
+    disks: BTreeSet<(String, u32)>,
+    /// The peer addresses of the hosts in the inventory.
+    peers: BTreeSet<String>,
+    /// The cluster uuid in the backup that is restored.
+    in_backup: Option<String>,
+}
+
+impl FormerCluster {
+    pub fn of(inventory: &Inventory, facts: &AllFacts) -> FormerCluster {
+        let disks = facts.values().filter_map(Facts::identity);
+        FormerCluster {
+            disks: disks.map(|disk| (disk.cluster_uuid.clone(), disk.id)).collect(),
+            peers: inventory.hosts.iter().map(Host::peer_endpoint).collect(),
+            in_backup: None,
+        }
+    }
+
+    /// Returns whether `status` comes from a former member whose host is not in the inventory.
+    fn has(&self, status: &NodeStatus) -> bool {
+        let is_inside = self.disks.contains(&(status.cluster_uuid.clone(), status.id));
+        let has_same_uuid = self.disks.iter().any(|(uuid, _)| *uuid == status.cluster_uuid);
+        // After an interrupted `restore`, the hosts may have another cluster uuid. So compare the
+        // addresses too: a node that lists a host of the inventory as another member belongs to the
+        // former cluster.
+        let mut others = status.configuration.members.iter().filter(|other| other.id != status.id);
+        let is_in_backup = self.in_backup.as_ref() == Some(&status.cluster_uuid);
+        !is_inside
+            && (has_same_uuid
+                || is_in_backup
+                || others.any(|other| self.peers.contains(&other.peer)))
+    }
+
+    fn recognise(&self, answer: &str) -> Program {
+        let code = |answer: &str| answer.strip_prefix("HTTP/1.")?.get(2..5)?.parse::<u16>().ok();
+        match code(answer) {
+            None if answer.is_empty() || answer.starts_with("HTTP") => Program::Unknown,
+            None => Program::Other,
+            // A node sends its status page with this content type.
+            Some(200) if answer.to_ascii_lowercase().contains("application/json") => {
+                let page = answer.find('{').map(|at| serde_json::from_str(&answer[at..]));
+                match page {
+                    Some(Ok(status)) if self.has(&status) => Program::Member,
+                    Some(Ok(_)) => Program::Other,
+                    _ => Program::Unknown,
+                }
+            }
+            // The node is still reading its journal, or it does not allow this machine to read the
+            // page.
+            Some(403 | 500..) => Program::Unknown,
+            Some(_) => Program::Other,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Program {
+    Member,
+    /// Another program uses the port, so the member does not run.
+    Other,
+    Unknown,
+}
+
+/// The result of an attempt to connect. A timeout gives no report, because a dead host and a
+/// network failure look the same.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Report {
+    by: String,
+    address: String,
+    /// The page `/status`, or an empty text for ports without pages. `None` if the connection was
+    /// refused, so no program listens at the address.
+    answer: Option<String>,
+}
+
+/// Returns the former members whose data is on no host of the inventory. Takes the list of members
+/// from a running node, or else from the inventories that `up` has saved on the hosts.
+pub fn without_data(facts: &AllFacts) -> Vec<LostMember> {
+    let has_data = |id| facts.values().any(|facts| facts.identity().is_some_and(|i| i.id == id));
+    match newest_configuration(facts) {
+        Some(live) => {
+            let lost = live.members.iter().filter(|member| !has_data(member.id));
+            lost.map(|m| LostMember::new(&m.name, &m.http, [&m.peer, &m.client])).collect()
+        }
+        None => former_hosts(facts, |host| !has_data(host.id)),
+    }
+}
+
+/// Returns the members of the former cluster whose hosts are not in the inventory.
+pub fn outside(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
+    let found: BTreeSet<u32> = facts.values().filter_map(|f| Some(f.identity()?.id)).collect();
+    let addresses: Vec<String> = inventory.hosts.iter().map(Host::peer_endpoint).collect();
+    let is_inside =
+        |host: &Host| found.contains(&host.id) || addresses.contains(&host.peer_endpoint());
+    former_hosts(facts, |host| !is_inside(host))
+}
+
+/// Returns the hosts that `which` accepts, from the inventories that `up` has saved on the hosts.
+/// The copy on the host of a removed node may be outdated, so it is ignored.
+fn former_hosts(facts: &AllFacts, which: impl Fn(&Host) -> bool) -> Vec<LostMember> {
+    let copies = facts.values().filter(|facts| !facts.is_removed);
+    let known = copies.flat_map(|facts| hosts::hosts_of_copy(&facts.former_inventory));
+    let lost = known.filter(which).map(|host| {
+        let others = [&*host.peer_endpoint(), &host.client_endpoint()];
+        (host.id, LostMember::new(&host.name, &host.http_endpoint(), others))
+    });
+    lost.collect::<BTreeMap<u32, LostMember>>().into_values().collect()
+}
+
+/// Tries to reach the members `lost` from all connected hosts and from this machine. Returns an
+/// error if a member runs. Also returns an error if an unknown program uses the address of a
+/// member, unless the operator has named this member in `stopped`. Otherwise, returns the names of
+/// the members that may still run.
+pub async fn refuse_living(
+    fleet: &Fleet,
+    lost: &[LostMember],
+    former: &FormerCluster,
+    stopped: &[String],
+    doing: &str,
+    hint: &str,
+) -> Result<Vec<String>> {
+    let pages = lost.iter().map(|member| (member.http.clone(), true));
+    let others = lost.iter().flat_map(|member| member.others.iter().cloned());
+    let addresses: BTreeMap<String, bool> =
+        others.map(|address| (address, false)).chain(pages).collect();
+    if addresses.is_empty() {
+        return Ok(Vec::new());
+    }
+    if addresses.len() > ADDRESSES_MAX {
+        return Err(Error::new(Kind::Guard, doing)
+            .because(format!("the hosts name {} addresses of former members", addresses.len()))
+            .because("no cluster is that large, so an attacker may have changed a host")
+            .hint("check inventory.toml on each host, and leave this host out of the inventory"));
+    }
+    let target = |(address, reads_status)| Target { address, attempts: 1, reads_status };
+    let targets: Vec<Target> = addresses.into_iter().map(target).collect();
+    let ask = async |member: Member| {
+        member.ask("look for nodes that still run", Connect(targets.clone())).await
+    };
+    let (asked, from_here) =
+        tokio::join!(fleet.all(|_| true, ask), connect_from_here(targets.clone()));
+    let asked = asked?;
+    let mut reports = to_reports("this machine", &targets, &from_here);
+    for (member, reach) in &asked {
+        reports.extend(to_reports(&member.host.name, &targets, &reach.connections));
+    }
+    let machines = asked.len() + 1;
+    judge(lost, &reports, machines, former, stopped).map_err(|(name, report, program)| {
+        let Report { by, address, .. } = report;
+        let error = Error::new(Kind::Guard, doing).on(name);
+        if program == Program::Member {
+            let cause = format!("this member is not lost: {by} reaches it at {address}");
+            return error.because(cause).hint(hint);
+        }
+        error.because(format!("{by} reaches an unknown program at {address}")).hint(format!(
+            "this program may be the node {name}. If you are sure that {name} is stopped, run the \
+             command again with `--stopped {name}`"
+        ))
+    })
+}
+
+/// Like [`refuse_living`], for the members that a backup names. Blank hosts know no other members.
+pub async fn refuse_living_source(
+    fleet: &Fleet,
+    backup: &CheckedBackup,
+    former: &FormerCluster,
+    stopped: &[String],
+) -> Result<Vec<String>> {
+    let in_backup = Some(backup.facts.cluster_uuid.clone());
+    let former = FormerCluster { in_backup, ..former.clone() };
+    let outside = backup.members.iter().filter(|member| !former.peers.contains(&member.peer));
+    let lost = Vec::from_iter(
+        outside.map(|it| LostMember::new(&it.name, &it.http, [&it.peer, &it.client])),
+    );
+    let doing = "cannot restore a backup of a cluster that still seems to run";
+    let hint = "to replace the cluster of the backup, stop it first";
+    let drill = "to start a copy beside the cluster of the backup, add `--drill`";
+    match refuse_living(fleet, &lost, &former, stopped, doing, hint).await {
+        Err(error) if error.kind == Kind::Guard => Err(error.and_hint(drill)),
+        outcome => outcome,
+    }
+}
+
+/// Returns the names of the members that may still run, or the report that shows a running member
+/// or an unknown program. `machines` is the number of machines that have tried to connect.
+///
+/// The reports of each machine are judged separately, because an address can lead to different
+/// hosts in different networks. A member is certainly down only if every machine finds that the
+/// host refuses all connections, or that another program uses the port. One refusal is not enough,
+/// because a firewall may refuse connections in place of the host.
+fn judge<'a>(
+    lost: &'a [LostMember],
+    reports: &'a [Report],
+    machines: usize,
+    former: &FormerCluster,
+    stopped: &[String],
+) -> Result<Vec<String>, (&'a str, &'a Report, Program)> {
+    let mut unknown = Vec::new();
+    let mut unclear = None;
+    for member in lost {
+        let is_stopped = stopped.contains(&member.name);
+        let mut by_machine: BTreeMap<&str, Vec<&Report>> = BTreeMap::new();
+        for report in reports.iter().filter(|r| member.addresses().any(|a| *a == r.address)) {
+            by_machine.entry(&report.by).or_default().push(report);
+        }
+        let mut certain = 0;
+        for reports in by_machine.into_values() {
+            let accepted = reports.iter().find(|report| report.answer.is_some());
+            let page = reports.iter().find(|report| report.address == member.http);
+            let page = page.and_then(|page| Some((*page, former.recognise(page.answer.as_ref()?))));
+            match (page, accepted) {
+                (Some((report, Program::Member)), _) => {
+                    return Err((&member.name, report, Program::Member));
+                }
+                (Some((_, Program::Other)), _) => certain += 1,
+                (_, Some(report)) if !is_stopped => {
+                    unclear.get_or_insert((&*member.name, *report, Program::Unknown));
+                }
+                (_, Some(_)) => {}
+                (_, None) => certain += usize::from(reports.len() == member.addresses().count()),
+            }
+        }
+        if certain < machines && !is_stopped {
+            unknown.push(member.name.clone());
+        }
+    }
+    unclear.map_or(Ok(unknown), Err)
+}
+
+fn to_reports(by: &str, targets: &[Target], connections: &[Connection]) -> Vec<Report> {
+    let report = |(target, connection): (&Target, &Connection)| {
+        let answer = match connection {
+            Connection::Accepted { answer, .. } => Some(answer.clone()),
+            Connection::Refused { .. } => None,
+            Connection::Blocked => return None,
+        };
+        Some(Report { by: by.to_owned(), address: target.address.clone(), answer })
+    };
+    targets.iter().zip(connections).filter_map(report).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+
+    use api::status::{Configuration, Member, MemberRole};
+
+    use super::*;
+
+    fn lost(name: &str, http: &str, peer: &str) -> LostMember {
+        let others = Vec::from_iter((!peer.is_empty()).then(|| peer.to_owned()));
+        LostMember { name: name.to_owned(), http: http.to_owned(), others }
+    }
+
+    fn former() -> FormerCluster {
+        let disks = [("c0".to_owned(), 4), ("c0".to_owned(), 5)].into();
+        FormerCluster { disks, peers: ["10.0.0.4:7380".to_owned()].into(), ..Default::default() }
+    }
+
+    fn status(uuid: &str, id: u32) -> NodeStatus {
+        NodeStatus { cluster_uuid: uuid.to_owned(), id, ..NodeStatus::default() }
+    }
+
+    /// The answer of a node with this status, as it arrives.
+    fn page(status: &NodeStatus) -> String {
+        let status = serde_json::to_string(status).unwrap();
+        format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\n\r\n{status}")
+    }
+
+    /// `answer` is `None` for a refused connection.
+    fn report(by: &str, address: &str, answer: Option<&str>) -> Report {
+        Report { by: by.to_owned(), address: address.to_owned(), answer: answer.map(str::to_owned) }
+    }
+
+    #[tokio::test]
+    async fn forged_list_of_members_is_not_probed() {
+        let fleet =
+            crate::reach::fleet::connect(&[], 1, |_| unreachable!("there is no host")).await;
+        let members: Vec<_> =
+            (1..=150).map(|n| lost("n1", &format!("127.0.1.{n}:1"), "")).collect();
+        let refused = refuse_living(&fleet, &members, &former(), &[], "cannot", "").await;
+        assert!(refused.unwrap_err().causes[0].contains("150 addresses"));
+    }
+
+    #[test]
+    fn silence_shows_nothing_about_a_member() {
+        let members = [lost("n1", "a:1", "a:2"), lost("n2", "b:1", "b:2")];
+        let judge = |reports: &[Report], stopped: &[String]| {
+            let judged = judge(&members, reports, 2, &former(), stopped);
+            judged.map_err(|(name, _, program)| (name.to_owned(), program))
+        };
+        let mut reports = ["a:1", "a:2", "b:1"].map(|address| report("n4", address, None)).to_vec();
+        reports.extend(["a:1", "a:2"].map(|address| report("n5", address, None)));
+        assert_eq!(judge(&reports, &[]).unwrap(), ["n2"]);
+        assert_eq!(judge(&reports[1..], &[]).unwrap(), ["n1", "n2"]);
+        // A program accepts connections at an address of n2. It may be n2 or another program.
+        reports.push(report("n5", "b:2", Some("")));
+        assert_eq!(judge(&reports, &[]).unwrap_err(), ("n2".to_owned(), Program::Unknown));
+        let stopped = &["n2".to_owned()];
+        assert!(judge(&reports, stopped).unwrap().is_empty());
+        // The operator says that n2 does not run, but it does.
+        reports.push(report("n5", "b:1", Some(&page(&status("c0", 2)))));
+        assert_eq!(judge(&reports, stopped).unwrap_err(), ("n2".to_owned(), Program::Member));
+    }
+
+    /// Another program may use the address of a lost member. This must not stop `recover` and
+    /// `restore`.
+    #[test]
+    fn other_programs_are_no_members() {
+        let recognised = |answer: &str| former().recognise(answer);
+        assert_eq!(recognised(&page(&status("c0", 1))), Program::Member);
+        assert_eq!(recognised(&page(&status("d1", 1))), Program::Other);
+        // This node runs on a host of the inventory, so it is not the lost member.
+        assert_eq!(recognised(&page(&status("c0", 5))), Program::Other);
+        for other in ["SSH-2.0-OpenSSH_9.6", "-ERR unknown command", "HTTP/1.1 404 Not Found"] {
+            assert_eq!(recognised(other), Program::Other, "{other}");
+        }
+        let half = &page(&status("c0", 1))[..90];
+        for unknown in ["", "HTTP/1", "HTTP/1.1 403 Forbidden", "HTTP/1.1 503 no status yet", half]
+        {
+            assert_eq!(recognised(unknown), Program::Unknown, "{unknown}");
+        }
+        // The hosts have a new cluster uuid after an interrupted `restore`. But this node lists the
+        // address of such a host as a member, so it belongs to the former cluster.
+        let [name, client, http] = ["n4", "", ""].map(str::to_owned);
+        let peer = "10.0.0.4:7380".to_owned();
+        let member = Member { id: 4, name, role: MemberRole::Voter, peer, client, http };
+        let configuration = Configuration { members: vec![member], ..Configuration::default() };
+        let other_uuid = NodeStatus { configuration, ..status("d1", 1) };
+        assert_eq!(recognised(&page(&other_uuid)), Program::Member);
+    }
+
+    #[test]
+    fn cluster_of_a_backup_is_recognised_by_its_uuid() {
+        let former = FormerCluster { in_backup: Some("b7".to_owned()), ..Default::default() };
+        assert_eq!(former.recognise(&page(&status("b7", 1))), Program::Member);
+        assert_eq!(former.recognise(&page(&status("d1", 1))), Program::Other);
+    }
+
+    #[tokio::test]
+    async fn open_and_closed_ports_are_told_apart() {
+        let open = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (open_at, closed) = (open.local_addr().unwrap().to_string(), "127.0.0.1:1".to_owned());
+        let page = format!("HTTP/1.1 404 Not Found {}", "long ".repeat(1_000));
+        let answer = page.clone();
+        std::thread::spawn(move || {
+            for stream in open.incoming() {
+                let mut stream = stream.unwrap();
+                let mut request = [0; 24];
+                stream.read_exact(&mut request).unwrap();
+                assert_eq!(&request, b"GET /status HTTP/1.0\r\n\r\n");
+                stream.write_all(answer.as_bytes()).unwrap();
+            }
+        });
+        let targets = [(open_at, true), (closed, false)].map(|(address, reads_status)| Target {
+            address,
+            attempts: 1,
+            reads_status,
+        });
+        let reports = to_reports("n1", &targets, &connect_from_here(targets.to_vec()).await);
+        let answers = Vec::from_iter(reports.into_iter().map(|report| report.answer));
+        assert_eq!(answers, [Some(page), None]);
+        assert_eq!(to_reports("n1", &targets, &[Connection::Blocked]), []);
+    }
+}

@@ -1,0 +1,184 @@
+//! Combines the disks of stopped nodes into one backup. The module `survivor` of the node explains
+//! the rules.
+
+use std::path::Path;
+
+use api::backup::{Merged, Survey, SurveyedMember};
+use paxos_host::protocol::{ClearRecovery, Place};
+use tokio::io::AsyncWrite;
+
+use crate::artifacts::backup_file::BackupFile;
+use crate::error::{Error, Kind, Result};
+use crate::layout;
+use crate::local_file;
+use crate::manage::backup::{Copied, copied};
+use crate::manage::lost_members::LostMember;
+use crate::progress::Progress;
+use crate::reach::fleet::{Fleet, Member};
+
+const READ_SECONDS_MAX: u64 = 3600;
+
+/// Returns the arguments for the command `backup` of the node's program.
+fn backup(words: &[&str]) -> Vec<String> {
+    ["backup"].iter().chain(words).map(|word| (*word).to_owned()).collect()
+}
+
+/// Reads the disks of the nodes `ids`. An outvoted node gives an error, unless it is in `trusted`.
+pub async fn survey(fleet: &Fleet, ids: &[u32], trusted: &[u32]) -> Vec<(Member, Result<Survey>)> {
+    let read = async |member: Member| {
+        let mut arguments = backup(&["survey"]);
+        if trusted.contains(&member.host.id) {
+            arguments.push("--even-if-outvoted".to_owned());
+        }
+        member.ask_node("read the data of the stopped node", arguments, READ_SECONDS_MAX).await
+    };
+    fleet.each(|host| ids.contains(&host.id), read).await
+}
+
+/// Returns the members whose disks are lost. It is an error if a majority of the voters still has
+/// its data, because the cluster can then continue. A voter with a damaged disk does not count for
+/// this majority, because its node may refuse to start. Neither do the nodes `refusing`, which have
+/// already refused their data: the files of a fenced node are whole.
+pub fn lost(found: &[(u32, &Survey)], refusing: &[u32]) -> Result<Vec<LostMember>> {
+    let newest = found.iter().max_by_key(|(_, survey)| survey.configuration);
+    let (_, newest) = newest.expect("at least one disk was read");
+    let disk = |id: u32| found.iter().find(|(other, _)| *other == id).map(|(_, survey)| *survey);
+    let is_whole = |member: &&SurveyedMember| {
+        !refusing.contains(&member.id) && disk(member.id).is_some_and(|d| d.damage.is_none())
+    };
+    let voters: Vec<&SurveyedMember> = newest.members.iter().filter(|m| m.votes).collect();
+    let left: Vec<&str> =
+        voters.iter().copied().filter(is_whole).map(|member| member.name.as_str()).collect();
+    if 2 * left.len() > voters.len() {
+        return Err(Error::new(Kind::Guard, "cannot recover the cluster")
+            .because(format!(
+                "{} of {} voters still have their data. This is a majority, so nothing is lost",
+                left.len(),
+                voters.len()
+            ))
+            .hint(format!(
+                "`paxosctl start -n {}` starts these voters; `paxosctl member replace` replaces the \
+                 voters that have lost their data. If the voters stop because their data differs, \
+                 `paxosctl recover --from NODE` keeps the data of one node",
+                left.join(",")
+            )));
+    }
+    let lost = newest.members.iter().filter(|member| disk(member.id).is_none());
+    Ok(lost.map(|m| LostMember::new(&m.name, &m.http, [&m.peer, &m.client])).collect())
+}
+
+/// Combines the data of the stopped nodes into a backup. The host with the newest snapshot does the
+/// work. It gets the log entries of the other nodes through the folder `local` on this machine.
+pub async fn merge(
+    found: &[(Member, Survey)],
+    local: &Path,
+    out: &mut (dyn AsyncWrite + Unpin + Send),
+    progress: &Progress,
+) -> Result<(Copied, Merged)> {
+    let newest = found.iter().max_by_key(|(_, survey)| (survey.snapshot_below, survey.last_slot));
+    let (base, survey) = newest.expect("the caller has found at least one disk with data");
+    base.ask("create a temporary folder", ClearRecovery { keeps_folder: true }).await?;
+    let merged = merge_on((base, survey), found, local, out, progress).await;
+    // The folder holds the data of clients, so remove it after an error too.
+    if let Err(error) =
+        base.ask("remove the temporary folder", ClearRecovery { keeps_folder: false }).await
+    {
+        let folder = base.host.data_dir.join(layout::RECOVERY).display().to_string();
+        let text = format!("delete {folder} yourself, because it holds data of clients: {error}");
+        progress.step(&base.host.name, text);
+    }
+    merged
+}
+
+async fn merge_on(
+    (base, survey): (&Member, &Survey),
+    found: &[(Member, Survey)],
+    local: &Path,
+    out: &mut (dyn AsyncWrite + Unpin + Send),
+    progress: &Progress,
+) -> Result<(Copied, Merged)> {
+    let path = |name: &str| base.host.data_dir.join(name).display().to_string();
+    let result = path(&format!("{}/snapshots", layout::RECOVERY));
+    let mut arguments = backup(&["merge", "--into", &result]);
+    for (member, _) in found.iter().filter(|(member, _)| member.host.id != base.host.id) {
+        copy_log((member, base), survey.snapshot_below, local, progress).await?;
+        arguments.push(path(&layout::recovered_log(member.host.id)));
+    }
+    let doing = "combine the data of the disks";
+    progress.step(&base.host.name, doing);
+    let merged: Merged = base.ask_node(doing, arguments, READ_SECONDS_MAX).await?;
+    let doing = "copy the recovered data";
+    let arguments = backup(&["send", &merged.below.to_string(), "--dir", &result]);
+    let on_received = progress.transfer(&base.host.name, "copy");
+    let received = base.session.download(doing, arguments, out, &on_received).await?;
+    Ok((copied(doing, base, received)?, merged))
+}
+
+/// Copies the log of a stopped node, beginning with the slot `from`, to another host.
+async fn copy_log(
+    (member, to): (&Member, &Member),
+    from: u64,
+    local: &Path,
+    progress: &Progress,
+) -> Result<()> {
+    let name = &member.host.name;
+    let temporary = local.join(format!("{name}.log"));
+    let (temporary, mut file) = local_file::create_private(&temporary).map_err(|cause| {
+        Error::usage(format!("cannot write a temporary file in {}", local.display())).because(cause)
+    })?;
+    let arguments = backup(&["log", &from.to_string()]);
+    let on_received = progress.transfer(name, "read the log");
+    let doing = "copy the log entries";
+    member.session.download(doing, arguments, &mut file, &on_received).await?;
+    let log = BackupFile::open(temporary.path())?;
+    let on_sent = progress.transfer(&to.host.name, "copy the log");
+    let place = Place::RecoveredLog { id: member.host.id };
+    to.session.upload(doing, &log.path, place, &log.digest, &on_sent).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn disk(damage: Option<&str>) -> Survey {
+        let member = |id: u32| SurveyedMember {
+            id,
+            name: format!("n{id}"),
+            votes: id < 4,
+            peer: String::new(),
+            client: String::new(),
+            http: format!("10.0.0.{id}:7381"),
+        };
+        Survey {
+            snapshot_below: 1,
+            last_slot: 9,
+            confirmed_slot: 8,
+            time_ms: 0,
+            configuration: 0,
+            members: (1..=4).map(member).collect(),
+            damage: damage.map(str::to_owned),
+        }
+    }
+
+    /// A node whose disk is damaged does not start. If `lost` counted it for the majority,
+    /// `recover` would refuse to work, although the cluster cannot start either.
+    #[test]
+    fn request_under_a_recorded_hash_cannot_be_skipped() {
+        let disks = [Survey { confirmed_slot: 0, ..disk(None) }, disk(None)];
+        let refuses = |at: &str| {
+            crate::learn::crashes::refuse_confirmed(&disks, at.parse().unwrap()).is_err()
+        };
+        assert!(refuses("8.1.1.0.0") && !refuses("9.1.1.0.0"));
+    }
+
+    #[test]
+    fn damaged_disks_are_no_majority() {
+        let (whole, damaged) = (disk(None), disk(Some("bad checksum")));
+        let refused = lost(&[(2, &whole), (3, &whole)], &[]).unwrap_err();
+        assert!(refused.hint.unwrap().starts_with("`paxosctl start -n n2,n3`"));
+        assert!(lost(&[(2, &whole), (3, &whole)], &[2]).is_ok(), "n2 is fenced");
+        let lost = lost(&[(2, &damaged), (3, &whole)], &[]).unwrap();
+        let names: Vec<&str> = lost.iter().map(|member| member.name.as_str()).collect();
+        assert_eq!(names, ["n1", "n4"]);
+    }
+}

@@ -1,0 +1,209 @@
+//! Reads and changes the users of a cluster, which are in its replicated log.
+//!
+//! Each request goes to all nodes at once, and counts when two of them give the same answer. So no
+//! change waits for a dead host, and one hostile host can neither block a change nor pretend it.
+//! A change takes effect only once, because it names the revision of the list that it is based on.
+//! For the same reason, it needs no operator lock.
+
+mod change;
+mod connections;
+mod on_host;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use api::format::{counted, harmless_text};
+use api::users::{UserList, UsersAtNode};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use paxos_host::protocol::Output;
+
+use crate::error::{Error, Kind, Result};
+use crate::manage::admin::Refusal;
+pub use change::{Change, Edit};
+pub use connections::Connections;
+pub use on_host::HostNode;
+
+/// The number of nodes that must give the same answer.
+const WITNESSES: usize = 2;
+const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(200);
+
+/// The way to one node. After an error of the kind [`Kind::Unavailable`], the node is asked again.
+pub trait Node {
+    fn name(&self) -> &str;
+
+    fn cluster_uuid(&self) -> impl Future<Output = Result<String>>;
+
+    /// Whether the node certainly does not run, and so has no connections.
+    fn is_stopped(&self) -> impl Future<Output = bool>;
+
+    /// Runs the node's program with these arguments.
+    fn run(&self, arguments: Vec<String>) -> impl Future<Output = Result<Output>>;
+}
+
+#[derive(Debug)]
+pub struct Nodes<N> {
+    pub all: Vec<N>,
+    /// After this time, a request is not repeated any more.
+    pub patience: Duration,
+}
+
+/// The users of one cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Users {
+    pub cluster_uuid: String,
+    pub list: UserList,
+}
+
+/// The end of a change, according to one node.
+#[derive(PartialEq, Eq)]
+enum Verdict {
+    Done,
+    /// Another operator has changed the same user.
+    Conflict,
+    Refused(String),
+}
+
+impl<N: Node> Nodes<N> {
+    pub async fn read(&self) -> Result<Users> {
+        let read = async |node: &N| {
+            Ok(Users { cluster_uuid: node.cluster_uuid().await?, list: list(node).await? })
+        };
+        self.agree("cannot read the users, so nothing was changed", read).await
+    }
+
+    /// Makes a change that was planned for `users`. After an error of the kind [`Kind::Unknown`], the
+    /// change may have taken effect, or may still do so.
+    pub async fn change(&self, users: &Users, change: &Change) -> Result<()> {
+        let doing = format!("cannot {change}");
+        let attempt = async |node: &N| {
+            if node.cluster_uuid().await? != users.cluster_uuid {
+                return Err(Error::new(Kind::Guard, "the node belongs to another cluster"));
+            }
+            attempt(node, change).await
+        };
+        match self.agree(&doing, attempt).await {
+            Ok(Verdict::Done) => Ok(()),
+            Ok(Verdict::Refused(said)) => Err(Error::usage(doing).because(said)),
+            Ok(Verdict::Conflict) => Err(Error::new(Kind::Outdated, doing)
+                .because("another operator has changed this user at the same time")
+                .hint("`paxosctl user list` shows the users")),
+            Err(error) => Err(Error { causes: error.causes, ..change.unknown_outcome() }),
+        }
+    }
+
+    fn witnesses(&self) -> usize {
+        WITNESSES.min(self.all.len())
+    }
+
+    /// Asks each node again and again, until enough of them have given the same answer.
+    async fn agree<T: Eq>(&self, doing: &str, ask: impl AsyncFn(&N) -> Result<T>) -> Result<T> {
+        let began = Instant::now();
+        let ask_after = async |pause: Duration, index: usize| {
+            tokio::time::sleep(pause).await;
+            (index, ask(&self.all[index]).await)
+        };
+        let mut asking: FuturesUnordered<_> =
+            (0..self.all.len()).map(|index| ask_after(Duration::ZERO, index)).collect();
+        let mut answers = BTreeMap::<usize, Result<T>>::new();
+        while let Some((index, answer)) = asking.next().await {
+            answers.remove(&index);
+            let may_change = match &answer {
+                Ok(value) => {
+                    let others = answers.values().flatten().filter(|other| *other == value);
+                    if others.count() + 1 >= self.witnesses() {
+                        return answer;
+                    }
+                    true
+                }
+                Err(error) => error.kind == Kind::Unavailable,
+            };
+            answers.insert(index, answer);
+            let has_enough_nodes = asking.len() + 1 >= self.witnesses();
+            if may_change && has_enough_nodes && began.elapsed() < self.patience {
+                asking.push(ask_after(BETWEEN_ATTEMPTS, index));
+            }
+        }
+        Err(self.no_agreement(doing, answers.into_values().map(Result::err).collect()))
+    }
+
+    /// `errors` has the last error of each node, or `None` if the node has answered.
+    fn no_agreement(&self, doing: &str, errors: Vec<Option<Error>>) -> Error {
+        let answered = errors.iter().filter(|error| error.is_none()).count();
+        let is_of_ssh = |error: &&Error| error.kind == Kind::Ssh;
+        let unreached = errors.iter().flatten().filter(is_of_ssh).count();
+        let mut error = match answered {
+            0 if unreached == errors.len() => {
+                let hint = errors.iter().flatten().find_map(|error| error.hint.clone());
+                Error { hint, ..Error::new(Kind::Ssh, doing) }
+            }
+            0 => Error::new(Kind::Unavailable, doing)
+                .because("the users are in the replicated log, so a majority of the nodes must work")
+                .hint("`paxosctl status` shows what is wrong. A new cluster needs `paxosctl up` first"),
+            _ => Error::new(if unreached > 0 { Kind::Ssh } else { Kind::Remote }, doing)
+                .because(format!(
+                    "{} must give the same answer, because one host could lie",
+                    counted(WITNESSES, "node")
+                ))
+                .hint("if you trust one host alone, select it with `-n NODE`"),
+        };
+        for (node, own) in self.all.iter().zip(errors) {
+            error = match own {
+                Some(own) => error.because(own.on(node.name())),
+                None => {
+                    error.because(format!("{}: no other node confirms its answer", node.name()))
+                }
+            };
+        }
+        error
+    }
+}
+
+/// Sends a change to a node, unless its list shows the end of this change already.
+async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
+    let before = list(node).await?;
+    if let Some(verdict) = judge(change, &before) {
+        return Ok(verdict);
+    }
+    let answer = request(node, change.words(before.revision)).await?;
+    // A refusal says little, because the same change may have come first through another node.
+    let after = match &answer {
+        Ok(after) => after.list.clone(),
+        Err(_) => list(node).await?,
+    };
+    match (judge(change, &after), answer) {
+        (Some(verdict), _) => Ok(verdict),
+        (None, Err(Refusal { said, is_final: true })) => Ok(Verdict::Refused(said)),
+        (None, Err(Refusal { said, .. })) => Err(Error::new(Kind::Unavailable, said)),
+        (None, Ok(_)) => Err(Error::new(Kind::Unavailable, "the node does not show the change")),
+    }
+}
+
+/// Returns `None` if the user is still as before the change.
+fn judge(change: &Change, list: &UserList) -> Option<Verdict> {
+    let user = list.users.iter().find(|user| user.name == change.name);
+    if change.is_shown_by(user) {
+        return Some(Verdict::Done);
+    }
+    (user != change.before.as_ref()).then_some(Verdict::Conflict)
+}
+
+async fn list(node: &impl Node) -> Result<UserList> {
+    Ok(users_at(node).await?.list)
+}
+
+async fn users_at(node: &impl Node) -> Result<UsersAtNode> {
+    let answer = request(node, vec!["list".to_owned()]).await?;
+    answer.map_err(|refusal| Error::new(Kind::Unavailable, refusal.said))
+}
+
+async fn request(node: &impl Node, words: Vec<String>) -> Result<Result<UsersAtNode, Refusal>> {
+    let output = node.run([vec!["admin".to_owned(), "user".to_owned()], words].concat()).await?;
+    if let Some(refusal) = Refusal::of(&output) {
+        return Ok(Err(refusal));
+    }
+    serde_json::from_str(&output.stdout).map(Ok).map_err(|cause| {
+        // The error of serde quotes a text of the host.
+        let cause = harmless_text(&cause.to_string());
+        Error::new(Kind::Remote, format!("the answer is invalid: {cause:.200}"))
+    })
+}

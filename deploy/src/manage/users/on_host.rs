@@ -1,0 +1,148 @@
+//! Reaches a node through ssh. Each request is a task of its own. So the connection to a slow host
+//! stays usable when the command stops waiting for its answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::format::harmless;
+use api::status::NodeStatus;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use hosts::{Host, Inventory};
+use paxos_host::protocol::{AskNode, Output};
+use tokio::sync::{OnceCell, Semaphore};
+
+use super::{Node, Nodes, Users};
+use crate::error::{Error, Kind, Result};
+use crate::learn::cluster_state::{self, NodeReport};
+use crate::manage::admin::ANSWER_WITHIN;
+use crate::reach::audit;
+use crate::reach::fleet::Member;
+use crate::reach::ssh::{Destination, Session};
+
+/// Time for the other hosts to write an entry of the audit log, after the first hosts have done so.
+const AUDIT_GRACE: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub struct HostNode {
+    /// The name of the cluster in the inventory.
+    cluster: String,
+    login: Arc<Login>,
+    status: OnceCell<Box<NodeStatus>>,
+}
+
+#[derive(Debug)]
+struct Login {
+    host: Arc<Host>,
+    destination: Destination,
+    /// Limits the number of logins at the same time. All hosts share it.
+    permits: Arc<Semaphore>,
+    outcome: OnceCell<Result<Session>>,
+}
+
+impl Login {
+    /// Logs in at the first call.
+    async fn member(&self) -> Result<Member> {
+        let connect = || async {
+            let _permit = self.permits.acquire().await.expect("the semaphore is never closed");
+            Session::connect(&self.destination).await
+        };
+        let session = self.outcome.get_or_init(connect).await.clone()?;
+        Ok(Member { host: self.host.clone(), session })
+    }
+}
+
+impl HostNode {
+    /// Returns the nodes of these hosts. At most `parallel` logins will be under way at once.
+    pub fn all(inventory: &Inventory, hosts: &[&Host], parallel: usize) -> Vec<HostNode> {
+        let permits = Arc::new(Semaphore::new(parallel.max(1)));
+        let node = |&host: &&Host| HostNode {
+            cluster: inventory.cluster.name.clone(),
+            login: Arc::new(Login {
+                host: Arc::new(host.clone()),
+                destination: Destination::of(inventory, host),
+                permits: permits.clone(),
+                outcome: OnceCell::new(),
+            }),
+            status: OnceCell::new(),
+        };
+        hosts.iter().map(node).collect()
+    }
+
+    async fn report(&self) -> Result<NodeReport> {
+        let login = self.login.clone();
+        in_task(async move { cluster_state::read_one(login.member().await?).await }).await
+    }
+
+    async fn read_status(&self) -> Result<Box<NodeStatus>> {
+        match self.report().await? {
+            NodeReport::Running(status) if status.cluster == self.cluster => Ok(status),
+            NodeReport::Running(status) => {
+                let (found, wanted) = (harmless(&status.cluster), &self.cluster);
+                let problem = format!("the node belongs to cluster {found}, not to {wanted}");
+                Err(Error::new(Kind::Guard, problem))
+            }
+            NodeReport::Stopped => Err(Error::new(Kind::Remote, "no node runs on this host")),
+            NodeReport::Silent => Err(Error::new(Kind::Unavailable, "the node does not answer")),
+        }
+    }
+
+    /// Returns the status of the node, if it was read and the node belongs to the cluster of `users`.
+    fn status_in(&self, users: &Users) -> Option<&NodeStatus> {
+        self.status.get().map(Box::as_ref).filter(|it| it.cluster_uuid == users.cluster_uuid)
+    }
+}
+
+impl Node for HostNode {
+    fn name(&self) -> &str {
+        &self.login.host.name
+    }
+
+    async fn cluster_uuid(&self) -> Result<String> {
+        Ok(self.status.get_or_try_init(|| self.read_status()).await?.cluster_uuid.clone())
+    }
+
+    async fn is_stopped(&self) -> bool {
+        matches!(self.report().await, Ok(NodeReport::Stopped))
+    }
+
+    async fn run(&self, arguments: Vec<String>) -> Result<Output> {
+        let login = self.login.clone();
+        let request = AskNode { arguments, seconds: ANSWER_WITHIN.as_secs() };
+        in_task(async move { login.member().await?.ask("ask the node", request).await }).await
+    }
+}
+
+impl Nodes<HostNode> {
+    /// Whether one of the nodes that have answered serves clients without a login.
+    pub fn is_open(&self, users: &Users) -> bool {
+        self.all.iter().filter_map(|node| node.status_in(users)).any(NodeStatus::is_open)
+    }
+
+    /// Returns the names of all members that the answering nodes know. The inventory may lack some.
+    pub fn members(&self, users: &Users) -> Vec<String> {
+        let statuses = self.all.iter().filter_map(|node| node.status_in(users));
+        let members = statuses.flat_map(|status| &status.configuration.members);
+        members.map(|member| member.name.clone()).collect()
+    }
+
+    /// Writes an entry to the audit logs of the hosts that have answered. Returns false if no host
+    /// has written it.
+    pub async fn audit(&self, users: &Users, entry: &audit::Entry) -> bool {
+        let write =
+            async |node: &HostNode| audit::append_on(&node.login.member().await?, entry).await;
+        let answered = self.all.iter().filter(|node| node.status_in(users).is_some());
+        let mut writing: FuturesUnordered<_> = answered.map(&write).collect();
+        let mut written = 0;
+        while written < self.witnesses()
+            && let Some(outcome) = writing.next().await
+        {
+            written += usize::from(outcome.is_ok());
+        }
+        let _ = tokio::time::timeout(AUDIT_GRACE, writing.count()).await;
+        written > 0
+    }
+}
+
+async fn in_task<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+    tokio::spawn(work).await.expect("no request to a host panics")
+}

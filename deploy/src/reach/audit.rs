@@ -1,0 +1,104 @@
+//! The audit log of all commands, as a file on each host. A command appends one line when it begins
+//! and one when it ends. Most arguments are left out, because they could be secret. A command without the
+//! operator lock appends only the second line.
+
+use std::time::{Duration, SystemTime};
+
+use api::format::parse_harmless;
+use monitoring::date::rfc3339;
+use paxos_host::protocol::{AppendAudit, ReadAudit};
+use serde::{Deserialize, Serialize};
+
+use crate::digest;
+use crate::error::{Error, Kind, Result};
+use crate::reach::fleet::{Fleet, Member};
+
+/// The result in the first entry of a command. If there is no second entry, the command still runs
+/// or was killed.
+pub const RUNNING: &str = "running";
+/// The result of a command that has succeeded.
+pub const OK: &str = "ok";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// Random id of one run of a command. The entries of this run have the same id on all hosts.
+    pub id: String,
+    /// Time of the entry in the format RFC 3339, from the clock of the operator's machine.
+    pub time: String,
+    pub who: String,
+    pub cluster: String,
+    pub what: String,
+    pub result: String,
+    pub duration_ms: u64,
+}
+
+impl Entry {
+    /// Returns the entry of the command `what`, which begins now.
+    pub fn begin(inventory: &hosts::Inventory, what: &str) -> Result<Entry> {
+        Ok(Entry {
+            id: digest::random(6)
+                .map_err(|cause| Error::new(Kind::Internal, what).because(cause))?,
+            time: rfc3339(SystemTime::now()),
+            who: operator(),
+            cluster: inventory.cluster.name.clone(),
+            what: what.to_owned(),
+            result: RUNNING.to_owned(),
+            duration_ms: 0,
+        })
+    }
+
+    pub fn end<T>(&mut self, outcome: &Result<T>, duration: Duration) {
+        self.result = match outcome {
+            Ok(_) => OK.to_owned(),
+            // Leave out the causes of the error, because they may contain secrets.
+            Err(Error { kind, host, doing, .. }) => {
+                format!("{kind:?} {}: {doing}", host.as_deref().unwrap_or("-"))
+            }
+        };
+        self.duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    }
+}
+
+pub(crate) async fn append_on(member: &Member, entry: &Entry) -> Result<()> {
+    let line = serde_json::to_string(entry).expect("all keys of an entry are strings");
+    member.ask("write to the audit log", AppendAudit(line)).await
+}
+
+/// Returns the names of the hosts where the entry could not be written. The function returns no
+/// error, because a missing entry must not stop the command.
+pub async fn append(fleet: &Fleet, entry: &Entry) -> Vec<String> {
+    let (_, errors) = fleet.gather(async |member| append_on(&member, entry).await).await;
+    errors.into_iter().filter_map(|error| Some(error.host?.into())).collect()
+}
+
+/// Returns the last `count` commands in the audit log of one host, oldest first.
+pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
+    /// A longer line is forged. Parsing it would take many times its length in memory.
+    const LINE_BYTES_MAX: usize = 256 << 10;
+    let said = member.session.collect("read the audit log", ReadAudit { lines: 2 * count }).await?;
+    let mut entries: Vec<Entry> = Vec::new();
+    // A hostile host may send more lines, and the search below would then take minutes.
+    let lines = said.lines().take(2 * count).filter(|line| line.len() <= LINE_BYTES_MAX);
+    for entry in lines.filter_map(|line| parse_harmless::<Entry>(line).ok()) {
+        match entries.iter_mut().find(|known| known.id == entry.id) {
+            Some(known) => *known = entry,
+            None => entries.push(entry),
+        }
+    }
+    Ok(entries.split_off(entries.len().saturating_sub(count)))
+}
+
+pub fn operator() -> String {
+    let named = |name: &str| std::env::var(name).ok().filter(|user| !user.is_empty());
+    let user = named("SUDO_USER")
+        .or_else(|| named("USER"))
+        .or_else(user_by_uid)
+        .unwrap_or_else(|| "unknown".to_owned());
+    let machine = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    format!("{user}@{}", machine.trim())
+}
+
+fn user_by_uid() -> Option<String> {
+    let output = std::process::Command::new("id").arg("-un").output().ok()?;
+    Some(String::from_utf8(output.stdout).ok()?.trim().to_owned()).filter(|name| !name.is_empty())
+}

@@ -1,0 +1,166 @@
+//! The operator lock. It allows only one change to a cluster at a time.
+//!
+//! Each host has a lock, which `paxos-host` holds for the command that has started it. An operator
+//! holds the lock of the cluster after taking it on a majority of the hosts. All operators go in the
+//! order of the host ids. So if two operators try at the same time, one of them already fails on the
+//! first host.
+//!
+//! A host refuses each change without its lock. It frees the lock when the command has ended or is
+//! silent, so a crashed laptop does not block other operators for long.
+
+use std::time::{Duration, Instant};
+
+use api::format::harmless_text;
+use paxos_host::protocol::{
+    BreakLock, ReleaseLock, RenewLock, SILENCE_MAX, STOP_BOUND, ShowLock, TakeLock, TestLock,
+};
+pub use paxos_host::protocol::{Held, Holder};
+use tokio::task::JoinSet;
+
+use crate::error::{Error, Kind, Result};
+use crate::progress::Progress;
+use crate::reach::fleet::{Fleet, Member};
+
+const RENEW_EVERY: Duration = Duration::from_secs(5);
+const _: () = assert!(RENEW_EVERY.as_secs() * 4 < SILENCE_MAX.as_secs());
+/// The last request of a killed command may stop a node, kill it, and start another one.
+const LAST_REQUEST_WITHIN: Duration = Duration::from_secs(STOP_BOUND.as_secs() + 30);
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// Takes the lock on the connected hosts, which must be a majority of `hosts_in_all`. The returned
+/// tasks renew the lock until they are dropped. If a host has lost the lock, `progress` stops the
+/// run before its next step.
+pub async fn take(
+    fleet: &Fleet,
+    hosts_in_all: usize,
+    holder: &Holder,
+    progress: &Progress,
+) -> Result<JoinSet<()>> {
+    let needed = hosts_in_all / 2 + 1;
+    if fleet.members.len() < needed {
+        let error = Error::new(Kind::Ssh, "cannot take the operator lock")
+            .because(format!(
+                "the lock must be written on at least {needed} of {hosts_in_all} hosts, but only {} \
+                 can be reached",
+                fleet.members.len()
+            ))
+            .hint("make the other hosts reachable, or remove them from the inventory");
+        return Err(fleet.unasked.iter().cloned().fold(error, Error::and));
+    }
+    let mut order: Vec<_> = fleet.members.iter().collect();
+    order.sort_by_key(|member| member.host.id);
+    for member in order {
+        if let Err(error) = member.ask("take the operator lock", TakeLock(holder.clone())).await {
+            release(fleet).await;
+            return Err(error);
+        }
+    }
+    let may_lose = fleet.members.len() - needed;
+    let (lost, mut losses) = tokio::sync::mpsc::unbounded_channel();
+    let mut tasks = JoinSet::new();
+    for member in fleet.members.clone() {
+        let lost = lost.clone();
+        tasks.spawn(async move { drop(lost.send(renew(&member).await)) });
+    }
+    let progress = progress.clone();
+    tasks.spawn(async move {
+        let mut count = 0;
+        while let Some(error) = losses.recv().await {
+            count += 1;
+            if error.kind == Kind::Lock {
+                progress.stop(format!("the operator lock was lost: {error}"));
+            } else if count > may_lose {
+                progress.stop(
+                    "the operator lock could not be renewed in time on a majority of the hosts",
+                );
+            }
+        }
+    });
+    Ok(tasks)
+}
+
+/// Renews the lock on one host. Returns the error with which it was lost.
+async fn renew(member: &Member) -> Error {
+    loop {
+        tokio::time::sleep(RENEW_EVERY).await;
+        if member.session.is_busy() {
+            continue;
+        }
+        // The request is a task of its own, so that the end of the renewal does not break it off.
+        let member = member.clone();
+        let renewed =
+            tokio::spawn(async move { member.ask("renew the operator lock", RenewLock).await });
+        if let Ok(Err(error)) = renewed.await {
+            return error;
+        }
+    }
+}
+
+/// Releases the lock where this command has it. Where this fails, the host frees it by itself.
+pub(crate) async fn release(fleet: &Fleet) {
+    fleet.gather(async |member| member.ask("release the operator lock", ReleaseLock).await).await;
+}
+
+/// Takes the hosts on which the lock cannot be written out of `fleet`, and returns their errors. For
+/// example, the disk of a host may be read-only or hang. Such a host would make [`take`] fail, so a
+/// command must skip it like a host that it cannot reach.
+pub async fn skip_unwritable(fleet: &mut Fleet) -> Vec<Error> {
+    let test = async |member: Member| member.ask("write the operator lock", TestLock).await;
+    let (writable, errors) = fleet.gather(test).await;
+    fleet.members = writable.into_iter().map(|(member, ())| member).collect();
+    fleet.unasked.extend(errors.clone());
+    errors
+}
+
+/// Returns `None` if the lock of this host is free.
+pub async fn look(member: &Member) -> Result<Option<Held>> {
+    let mut held = member.ask("read the operator lock", ShowLock).await?;
+    if let Some(Held { holder: Holder { token, who, what, since }, .. }) = &mut held {
+        for text in [token, who, what, since] {
+            *text = harmless_text(&format!("{text:.200}"));
+        }
+    }
+    Ok(held)
+}
+
+/// Returns the command that holds the lock, unless it has ended.
+pub async fn live(fleet: &Fleet) -> Option<Holder> {
+    let (found, _) = fleet.gather(async |member| look(&member).await).await;
+    let mut found = found.into_iter().filter_map(|(_, held)| held);
+    found.find(|held| !held.is_ending).map(|held| held.holder)
+}
+
+/// Waits until each host has finished the last request of a command that has ended, because this
+/// request may still stop a node.
+pub async fn await_last_requests(fleet: &Fleet, progress: &Progress) {
+    let wait = async |member: Member| {
+        let (began, mut has_told) = (Instant::now(), false);
+        while look(&member).await?.is_some_and(|held| held.is_ending)
+            && began.elapsed() < LAST_REQUEST_WITHIN
+        {
+            if !std::mem::replace(&mut has_told, true) {
+                progress
+                    .step(&member.host.name, "waiting for the last request of an earlier command");
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        Ok(())
+    };
+    // Ignore errors. The next step of the command would fail for the same reason, and report it.
+    fleet.gather(wait).await;
+}
+
+/// If another command is changing the hosts now, adds this to the error of a plan, because it is
+/// probably the cause.
+pub async fn explain(error: Error, fleet: &Fleet) -> Error {
+    match live(fleet).await {
+        Some(Holder { who, what, since, .. }) => error
+            .because(format!("{who} has been changing the hosts with {what:?} since {since}"))
+            .hint("nothing was changed. Run this command again when the other command has ended"),
+        None => error,
+    }
+}
+
+pub async fn force_release(member: &Member) -> Result<()> {
+    member.ask("release the operator lock", BreakLock).await
+}

@@ -1,0 +1,181 @@
+//! Decides at which address this machine reaches a node.
+//!
+//! A host has up to two addresses: `advertise`, and the *public* one, to which ssh connects. The public
+//! one comes first, because a private address may belong to another machine in the operator's own
+//! network. Both come from the inventory and the operator's ssh configuration, never from a host.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use hosts::{Host, Inventory};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{sleep, timeout};
+
+use crate::reach::ssh::{Destination, direct_address};
+
+const ANSWER_WITHIN: Duration = Duration::from_millis(1_500);
+/// `advertise` is tried only if the public address has not accepted a connection within this time.
+const HEAD_START: Duration = Duration::from_millis(400);
+
+/// Each port has its own routes, because a firewall may open only one of them to the outside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    Client,
+    Http,
+}
+
+impl Port {
+    pub(crate) fn number(self, host: &Host) -> u16 {
+        match self {
+            Port::Client => host.client_port,
+            Port::Http => host.http_port,
+        }
+    }
+
+    pub(crate) fn advertised(self, host: &Host) -> String {
+        hosts::endpoint(&host.advertise, self.number(host))
+    }
+}
+
+/// The addresses of one port of all nodes.
+#[derive(Clone, Debug)]
+pub struct Routes {
+    port: Port,
+    /// For each advertised `host:port` that this machine does not use: the public one.
+    public: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Way {
+    Public,
+    Advertised,
+}
+
+/// The best answer comes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Answer {
+    Accepted,
+    Refused,
+    Silent,
+}
+
+impl Routes {
+    /// Returns the routes of a machine in the network of the hosts.
+    pub fn advertised(port: Port) -> Routes {
+        Routes { port, public: BTreeMap::new() }
+    }
+
+    /// Returns the routes of this machine. Connects only to hosts with two addresses, and sends no data.
+    pub async fn find(inventory: &Inventory, port: Port) -> Routes {
+        let hosts = &inventory.hosts;
+        let all = join_all(hosts.iter().map(|host| public_address(inventory, host, port))).await;
+        // An address of several nodes belongs to a gateway that forwards only their ssh ports.
+        let is_own = |one: &SocketAddr| all.iter().flatten().filter(|it| *it == one).count() == 1;
+        let mut pairs = Vec::new();
+        for (host, public) in hosts.iter().zip(&all) {
+            pairs.extend(public.filter(is_own).map(|it| (port.advertised(host), it.to_string())));
+        }
+        Routes { port, public: keep_public(pairs).await }
+    }
+
+    /// Returns the `host:port` to connect to.
+    pub fn to(&self, host: &Host) -> String {
+        let advertised = self.port.advertised(host);
+        self.public.get(&advertised).cloned().unwrap_or(advertised)
+    }
+
+    /// Returns the public `host:port` for each advertised one that this machine does not use.
+    pub fn public(&self) -> &BTreeMap<String, String> {
+        &self.public
+    }
+}
+
+/// Returns an IP address, because a node shows its pages under no name that it does not know.
+async fn public_address(inventory: &Inventory, host: &Host, port: Port) -> Option<SocketAddr> {
+    if host.address == host.advertise && host.address.parse::<IpAddr>().is_ok() {
+        return None;
+    }
+    let name = direct_address(&Destination::of(inventory, host)).await?;
+    if name.eq_ignore_ascii_case(&host.advertise) {
+        return None;
+    }
+    let found = timeout(ANSWER_WITHIN, lookup_host((name, port.number(host)))).await.ok()?.ok()?;
+    // At a loopback address, ssh uses a forwarded port. The other ports there belong to this machine.
+    let remote = found.filter(|address| !address.ip().is_loopback());
+    remote.min_by_key(|address| address.is_ipv4() != host.listen.is_ipv4())
+}
+
+/// Takes the advertised and the public address of each node. Keeps those whose public address is better.
+async fn keep_public(pairs: Vec<(String, String)>) -> BTreeMap<String, String> {
+    let tried =
+        join_all(pairs.iter().map(|(advertised, public)| try_both(advertised, public))).await;
+    // A node that is down gets the way that works best for the others, because it may come back.
+    let usual = tried.iter().min().map_or(Way::Public, |(_, way)| *way);
+    let mut kept = BTreeMap::new();
+    for ((advertised, public), (answer, way)) in pairs.into_iter().zip(tried) {
+        let way = if answer == Answer::Accepted { way } else { usual };
+        if way == Way::Public {
+            kept.insert(advertised, public);
+        }
+    }
+    kept
+}
+
+async fn try_both(advertised: &str, public: &str) -> (Answer, Way) {
+    let try_after = async |delay, address: &str, way| {
+        sleep(delay).await;
+        (connect(address).await, way)
+    };
+    let public = std::pin::pin!(try_after(Duration::ZERO, public, Way::Public));
+    let advertised = std::pin::pin!(try_after(HEAD_START, advertised, Way::Advertised));
+    match futures_util::future::select(public, advertised).await.into_inner() {
+        (first @ (Answer::Accepted, _), _) => first,
+        (first, second) => first.min(second.await),
+    }
+}
+
+async fn connect(address: &str) -> Answer {
+    match timeout(ANSWER_WITHIN, TcpStream::connect(address)).await {
+        Ok(Ok(_)) => Answer::Accepted,
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Answer::Refused,
+        _ => Answer::Silent,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn address_that_accepts_is_used_and_a_dead_node_follows_the_others() {
+        let listener = std::net::TcpListener::bind("127.0.0.2:0").unwrap();
+        let at = |last| format!("127.0.0.{last}:{}", listener.local_addr().unwrap().port());
+        let dead = (at(4), at(5));
+        let outside = vec![(at(3), at(2)), dead.clone()];
+        assert_eq!(Vec::from_iter(keep_public(outside.clone()).await), outside);
+        assert!(keep_public(vec![(at(2), at(3)), dead]).await.is_empty());
+    }
+
+    #[tokio::test]
+    async fn forwarded_port_and_host_behind_a_jump_host_have_no_public_address() {
+        if std::process::Command::new("ssh").arg("-V").output().is_err() {
+            return eprintln!("skipped: no ssh (Debian: openssh-client)");
+        }
+        for (lines, expected) in [
+            ("address = \"192.0.2.1\"", Some("192.0.2.1:6379")),
+            ("address = \"192.0.2.1\"\nssh.jump = [\"bastion\"]", None),
+            ("address = \"127.0.0.1\"\nssh.port = 2222", None),
+        ] {
+            let text = format!(
+                "schema = 1\ncluster.name = \"a\"\n[[host]]\nname = \"n1\"\nid = 1\n\
+                 advertise = \"10.0.0.1\"\n{lines}"
+            );
+            let inventory = hosts::parse(&text, "a.toml", "/".as_ref()).unwrap();
+            let public = public_address(&inventory, &inventory.hosts[0], Port::Client).await;
+            assert_eq!(public.map(|it| it.to_string()).as_deref(), expected, "{lines}");
+        }
+    }
+}

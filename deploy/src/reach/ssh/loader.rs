@@ -1,0 +1,248 @@
+//! Starts `paxos-host` on a host, through the script `loader.sh`. This must work with every login
+//! shell and every login profile. Profiles may print texts, read stdin, and change `PATH`.
+//!
+//! - *The login shell gets a short text* ([`login_command`]), which all shells read in the same way. It
+//!   starts `/bin/sh`, which reads our command from stdin.
+//! - *A random mark* begins our command, and each answer. No other line of stdin is run, and
+//!   all other output comes from the profile.
+//! - *Empty lines* come before our command, for profiles that read a line.
+
+use std::time::Duration;
+
+use api::format::harmless;
+use paxos_host::protocol::{BYTES_PER_SECOND_MIN, GREETING, VERSION};
+use paxos_host::site::Rights;
+use tokio::io::{AsyncBufRead, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::destination::Destination;
+use super::sudo::{Refusal, Turn};
+use super::text::{last_lines, quote, quote_path, read_line};
+use crate::artifacts::release;
+use crate::error::{Error, Kind, Result};
+
+const SCRIPT: &str = include_str!("loader.sh");
+/// The exit code of the script if it must run again with sudo.
+const NEEDS_ROOT: u8 = 77;
+/// Number of lines that a login profile may read before our command.
+const LINES_FOR_PROFILE: usize = 8;
+/// Time for a host to answer. Some hosts need seconds to start a shell.
+const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+const LINE_BYTES_MAX: u64 = 256 << 10;
+/// An honest host asks for root, for a few passwords, and for the program once for each temporary folder.
+const ANSWERS_MAX: usize = 14;
+
+/// Returns the command that ssh passes to the login shell. It runs the first line of stdin that begins
+/// with `mark`, and never reads again: if `paxos-host` is killed, the rest of stdin is data. Some profiles remove the system folders from `PATH`, or name startup files for each shell.
+///
+/// The text must not contain `!`, `\` or line breaks, because each login shell treats them
+/// differently. A restricted login shell refuses the path `/bin/sh`, so it runs `sh` by its name.
+pub(super) fn login_command(mark: &str) -> String {
+    let read_commands = format!(
+        "'unset ENV BASH_ENV; export LC_ALL=C PATH=\"$PATH:/usr/local/bin:/usr/bin:/bin\"; \
+         (while read -r m s; do case $m in {mark}) eval \"$s\"; exit;; esac; done); exit 0'"
+    );
+    format!("/bin/sh -c {read_commands} || sh -c {read_commands}")
+}
+
+/// The dialogue with the shell of [`login_command`].
+pub(super) struct Loader<'a, To, From> {
+    destination: &'a Destination,
+    mark: &'a str,
+    to: &'a mut To,
+    from: &'a mut From,
+    /// The last lines without a mark. They say why a command has failed.
+    said: String,
+    has_answered: bool,
+    uses_sudo: bool,
+    /// Held while sudo checks passwords.
+    turn: Option<Turn<'a>>,
+}
+
+impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From> {
+    pub(super) fn new(
+        destination: &'a Destination,
+        mark: &'a str,
+        to: &'a mut To,
+        from: &'a mut From,
+    ) -> Self {
+        Loader {
+            destination,
+            mark,
+            to,
+            from,
+            said: String::new(),
+            has_answered: false,
+            uses_sudo: false,
+            turn: None,
+        }
+    }
+
+    /// Returns when `paxos-host` waits for its first request.
+    pub(super) async fn load(mut self) -> Result<()> {
+        let sudo = match self.destination.ssh.sudo {
+            _ if self.destination.ssh.user.as_deref() == Some("root") => "never",
+            None => "auto",
+            Some(true) => "always",
+            Some(false) => "never",
+        };
+        let lines = "\n".repeat(LINES_FOR_PROFILE) + &self.command(sudo);
+        self.send(lines.as_bytes()).await?;
+        let mut program = None;
+        for _ in 0..ANSWERS_MAX {
+            let answer = self.next_answer().await?;
+            match Vec::from_iter(answer.split_whitespace())[..] {
+                ["needs-root"] if sudo != "never" => self.uses_sudo = true,
+                ["sudo-refuses"] if self.uses_sudo && self.turn.is_none() => {
+                    self.take_turn().await?
+                }
+                ["password"] => {
+                    let Some(turn) = &mut self.turn else { break };
+                    let password =
+                        turn.answer().await.map_err(|it| it.explain(self.destination))?;
+                    self.said.clear();
+                    self.send(format!("{password}\n").as_bytes()).await?;
+                }
+                ["found", arch, ref digest @ ..] => {
+                    self.uses_sudo = false;
+                    if let Some(turn) = self.turn.take() {
+                        turn.record_success();
+                    }
+                    let own = release::host_program(&self.destination.binary, arch);
+                    let own = own.map_err(|error| error.on(&*self.destination.name))?;
+                    let line = match digest.first() {
+                        Some(digest) if own.digest == *digest => "installed".to_owned(),
+                        _ => program.insert(own).bytes.len().to_string(),
+                    };
+                    self.send(format!("{line}\n").as_bytes()).await?;
+                }
+                ["send"] => match program.clone() {
+                    Some(program) => self.send(&program.bytes).await?,
+                    None => break,
+                },
+                [GREETING, version] if version == VERSION.to_string() => return Ok(()),
+                [GREETING, version] => return Err(self.other_protocol(version)),
+                _ => break,
+            }
+        }
+        Err(match self.uses_sudo {
+            true => self.no_sudo(),
+            false => self.error(Kind::Remote).because(&self.said).hint(
+                "the program needs sha256sum, and one folder of /tmp, /var/tmp, /dev/shm and the home \
+                 folder that has free space and allows programs",
+            ),
+        })
+    }
+
+    /// Lets the shell start sudo again, if it only lacks a password and the user has typed one.
+    async fn take_turn(&mut self) -> Result<()> {
+        let turn = match Refusal::of(&std::mem::take(&mut self.said)) {
+            Refusal::NeedsPassword => Turn::take(self.destination).await,
+            refusal => Err(refusal),
+        };
+        self.turn = Some(turn.map_err(|refusal| refusal.explain(self.destination))?);
+        self.send(b"\n").await
+    }
+
+    /// Returns the line that runs the script, again with sudo if necessary, and then says that it has
+    /// ended. If sudo does not work without a question, the shell first waits for an empty line.
+    fn command(&self, sudo: &str) -> String {
+        let Destination { rights, deploy_dir, data_dir, .. } = self.destination;
+        let lines = SCRIPT.lines().filter(|line| !line.starts_with('#'));
+        let script = quote(&lines.collect::<Vec<_>>().join("\\n"));
+        let rights = if *rights == Rights::Owner { "owner" } else { "login" };
+        let (mark, folders) =
+            (self.mark, [deploy_dir, data_dir].map(|it| quote_path(it)).join(" "));
+        let run =
+            |sudo| format!("/bin/sh -c \"$s\" paxosctl {mark} {sudo} {rights} {folders} 2>&1");
+        let prompt = format!("\"$(printf '\\n{mark} password\\n ')\"");
+        let wait = format!(
+            "sudo -n /bin/sh -c : </dev/null 2>&1 || {{ echo {mark} sudo-refuses; read -r m; }}"
+        );
+        format!(
+            "{mark} echo; s=$(printf %b {script}); {}; [ $? != {NEEDS_ROOT} ] || \
+             {{ {wait} && sudo -S -p {prompt} {}; }}; echo; echo {mark} ended\n",
+            run(sudo),
+            run("never")
+        )
+    }
+
+    /// A failed write is no error, because the answer of the host says more.
+    async fn send(&mut self, bytes: &[u8]) -> Result<()> {
+        let within = ANSWER_WITHIN + Duration::from_secs(bytes.len() as u64 / BYTES_PER_SECOND_MIN);
+        let sent = timeout(within, self.to.write_all(bytes)).await;
+        sent.map(drop).map_err(|_| self.silent(within))
+    }
+
+    /// Returns the next line with the mark, without the mark, or the greeting of `paxos-host`.
+    async fn next_answer(&mut self) -> Result<String> {
+        let deadline = Instant::now() + ANSWER_WITHIN;
+        loop {
+            let read = timeout_at(deadline, read_line(self.from, LINE_BYTES_MAX)).await;
+            let read = read.map_err(|_| self.silent(ANSWER_WITHIN))?;
+            let line = read.map_err(|cause| self.error(Kind::Ssh).because(cause))?;
+            let Some(line) = line else { return Err(self.ended()) };
+            if line.starts_with(GREETING) {
+                return Ok(line);
+            }
+            if let Some((_, answer)) = line.split_once(self.mark) {
+                // Only the text after the first answer comes from our commands.
+                if !std::mem::replace(&mut self.has_answered, true) {
+                    self.said.clear();
+                }
+                return Ok(answer.to_owned());
+            }
+            self.said = last_lines(&format!("{}\n{line:.500}", self.said), 4);
+        }
+    }
+
+    fn error(&self, kind: Kind) -> Error {
+        Error::new(kind, "cannot start paxos-host on the host").on(&*self.destination.name)
+    }
+
+    fn silent(&self, within: Duration) -> Error {
+        let error =
+            self.error(Kind::Ssh).because(format!("the host gave no answer within {within:?}"));
+        error.hint(match self.has_answered {
+            true => "check the host and the network, then run the command again",
+            false => {
+                "check the host and the network. If the login profile reads stdin, for example in \
+                 ~/.bashrc, let it do so only in interactive shells"
+            }
+        })
+    }
+
+    fn ended(&self) -> Error {
+        let error = self.error(Kind::Ssh);
+        if self.has_answered {
+            return error
+                .because("the ssh connection was lost")
+                .hint("check the host and the network, then run the command again");
+        }
+        error.because("the login shell of this account did not run the command").because(&self.said).hint(
+            "log in with ssh to see the reason. The account needs a normal login shell (`usermod \
+             --shell /bin/sh USER`, as root on the host), and its profile must not end the shell or \
+             start another one",
+        )
+    }
+
+    fn no_sudo(&mut self) -> Error {
+        let refusal = Refusal::of(&self.said);
+        if let (Refusal::WrongPassword, Some(turn)) = (&refusal, &mut self.turn) {
+            turn.record_refusal();
+        }
+        refusal.explain(self.destination)
+    }
+
+    fn other_protocol(&self, version: &str) -> Error {
+        let version = harmless(version);
+        self.error(Kind::Usage)
+            .because(format!(
+                "it speaks protocol {version}, but this paxosctl speaks protocol {VERSION}"
+            ))
+            .hint("put the paxos-host of this release beside the node program that `binary` names")
+    }
+}
+
+#[cfg(test)]
+mod tests;
