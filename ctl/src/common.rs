@@ -260,14 +260,14 @@ pub fn select<'a>(context: &Context, inventory: &'a Inventory) -> Result<Vec<&'a
         .map_err(|error| Error::usage(error.message).hint(error.hint))
 }
 
-/// Returns the selected nodes and companions.
+/// Returns the selected nodes and services.
 pub fn select_all<'a>(context: &Context, inventory: &'a Inventory) -> Result<Vec<&'a Host>> {
     inventory
         .select_all(&selection(context))
         .map_err(|error| Error::usage(error.message).hint(error.hint))
 }
 
-/// Returns the selected nodes, and apart from them the selected companions. One list can be empty.
+/// Returns the selected nodes, and apart from them the selected services. One list can be empty.
 pub fn select_by_kind<'a>(
     context: &Context,
     inventory: &'a Inventory,

@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use self::run::Run;
 use self::steps::{
-    await_removal, await_snapshots, backups, catch_up, change, companion, data, install,
-    members_toml, reboot, restart, skip, start_stop,
+    await_removal, await_snapshots, backups, catch_up, change, data, install, members_toml, reboot,
+    restart, service, skip, start_stop,
 };
 use crate::error::{Error, Kind, Result};
 use crate::learn::facts::Facts;
@@ -101,7 +101,7 @@ impl Run<'_> {
         Scheduled { step, hosts }: &'a Scheduled<'_>,
     ) -> Pin<Box<dyn Future<Output = Result<()>> + 'a>> {
         match step {
-            Step::Claim => Box::pin(self.on_each(hosts, companion::claim)),
+            Step::Claim => Box::pin(self.on_each(hosts, service::claim)),
             Step::Upload { .. } => Box::pin(self.on_each(hosts, install::upload)),
             Step::SetAside | Step::SetAsideFormer => Box::pin(data::set_aside(self, hosts)),
             Step::Record => Box::pin(install::record(self, hosts)),
@@ -124,9 +124,7 @@ impl Run<'_> {
             }
             // The host has the former files already. The start or the restart selects them.
             Step::Deploy { activation: Activation::Rollback, .. } => Box::pin(async { Ok(()) }),
-            Step::WriteAlertSecrets => {
-                Box::pin(self.on_each(hosts, companion::write_alert_secrets))
-            }
+            Step::WriteAlertSecrets => Box::pin(self.on_each(hosts, service::write_alert_secrets)),
             Step::WriteAccess { reloads } => {
                 Box::pin(self.on_each(hosts, async |_, member, plan| {
                     install::write_access(member, plan, *reloads).await

@@ -12,7 +12,7 @@ pub mod settings;
 
 use std::time::Duration;
 
-use api::companion::Status;
+use api::service::Status;
 use hosts::{Host, Inventory, Role};
 
 use crate::artifacts::{certificates, render};

@@ -1,9 +1,9 @@
 //! Each operation × each role × each risk. A situation provokes one kind of risk on one host, and the table
 //! says which operations then ask.
 
-use api::companion::Status;
 use api::crash::{Cause, Crash, CrashReport, Position};
 use api::receivers::Setting;
+use api::service::Status;
 use config::reader::Word;
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::artifacts::render;

@@ -222,7 +222,7 @@ impl Inventory {
         self.hosts.iter().find(|host| host.name == name)
     }
 
-    /// Returns the hosts of the nodes, and then those of the companions.
+    /// Returns the hosts of the nodes, and then those of the services.
     pub fn all_hosts(&self) -> impl Iterator<Item = &Host> {
         self.hosts.iter().chain(&self.services)
     }

@@ -79,7 +79,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
     root.table("monitoring", |table| {
         let interval = table.parsed("scrape_interval", duration);
         set(&mut inventory.monitoring.scrape_interval, interval);
-        let defaults = default_companion(&defaults, &inventory.cluster.name, "monitor");
+        let defaults = default_service(&defaults, &inventory.cluster.name, "monitor");
         let read =
             |table: &Section<'a>| Some((read_monitor(table, &defaults, folder)?, table.content));
         monitor = table.table("host", read).flatten();
@@ -112,7 +112,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
             hold: Duration::from_secs(15),
             memory_bytes: 1 << 30,
         },
-        ..default_companion(&defaults, &inventory.cluster.name, "gateway")
+        ..default_service(&defaults, &inventory.cluster.name, "gateway")
     };
     let gateways = root.tables("gateway", |table| {
         Some((read_gateway(table, &inventory.default_gateway, folder)?, table.content))
@@ -168,8 +168,9 @@ fn default_host(folder: &Path) -> Host {
     }
 }
 
-/// A companion takes `ssh` and `supervisor` from `[defaults]`. Its folders lie beside those of a node.
-fn default_companion(defaults: &Host, cluster: &str, kind: &str) -> Host {
+/// A gateway or monitor takes `ssh` and `supervisor` from `[defaults]`. Its folders lie beside those of
+/// a node.
+fn default_service(defaults: &Host, cluster: &str, kind: &str) -> Host {
     let beside = |path: &Path| {
         let name = path.file_name().unwrap_or_default().display();
         path.with_file_name(format!("{name}-{cluster}-{kind}"))
@@ -190,7 +191,7 @@ fn read_settings(table: &Section<'_>, host: &mut Host) {
     read_service(table, host);
 }
 
-/// Reads the settings that nodes and companions have in common.
+/// Reads the settings that nodes and services have in common.
 fn read_service(table: &Section<'_>, host: &mut Host) {
     set(&mut host.http_port, table.integer("http_port", PORT));
     set(&mut host.deploy_dir, table.parsed("deploy_dir", validate::host_dir));
@@ -236,7 +237,7 @@ fn read_host(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host
 }
 
 /// Reads the keys that gateways and the monitor have in common. The name stays empty if it is missing.
-fn read_companion(table: &Section<'_>, mut host: Host, folder: &Path) -> Option<Host> {
+fn read_gateway_or_monitor(table: &Section<'_>, mut host: Host, folder: &Path) -> Option<Host> {
     table.require(&["address"]);
     let address = table.parsed("address", validate::address);
     let advertise = table.parsed("advertise", validate::address);
@@ -262,7 +263,7 @@ fn read_gateway(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<H
         set(hold, table.parsed("hold", duration));
         set(memory_bytes, table.parsed("memory", memory));
     }
-    let mut host = read_companion(table, host, folder)?;
+    let mut host = read_gateway_or_monitor(table, host, folder)?;
     if host.name.is_empty() {
         // A number would change when another gateway leaves the list.
         let is_special = |c: char| !c.is_ascii_alphanumeric() && c != '.';
@@ -286,7 +287,7 @@ fn read_monitor(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<H
     };
     let (name, role_settings) = ("monitor".to_owned(), RoleSettings::Monitor(monitor));
     let host = Host { name, http_port: 7_384, role_settings, ..defaults.clone() };
-    let host = read_companion(table, host, folder)?;
+    let host = read_gateway_or_monitor(table, host, folder)?;
     if host.advertise.parse::<IpAddr>().is_err() {
         let message = "the nodes need the IP address of the monitor, to let it read their metrics";
         let hint = "write the IP address from which this host reaches the nodes as `advertise`";

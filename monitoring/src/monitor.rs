@@ -14,7 +14,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use api::alertmanager::{self, Alertmanager};
-use api::companion::{MonitorSettings, ProgramSettings, ScrapeTarget};
+use api::service::{MonitorSettings, ProgramSettings, ScrapeTarget};
 use serde_json::{Value, json};
 
 /// A file to write. The path is relative to the common folder of Prometheus and Grafana.

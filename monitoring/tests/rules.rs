@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use api::companion::ProgramSettings;
+use api::service::ProgramSettings;
 use monitoring::exposition::Exposition;
 use monitoring::metrics::{self, Kind};
 use monitoring::monitor::grafana::{DETAILS, OVERVIEW};
@@ -178,7 +178,7 @@ fn promtool_accepts_the_rules_and_their_tests_pass() {
 #[test]
 fn promtool_accepts_a_rendered_folder() {
     let dir = tempfile::tempdir().unwrap();
-    let target = api::companion::ScrapeTarget {
+    let target = api::service::ScrapeTarget {
         node: "n1".into(),
         host: "h1".into(),
         zone: "a".into(),

@@ -18,7 +18,7 @@ use node::disk::{Damaged, MEMBERS_COPY, last_refusal, retired, skipped};
 use node::snapshot::backup;
 use node::{skipping, startup, survivor};
 use paxos::Slot;
-use service::Companion;
+use service::Runner;
 use tracing_appender::non_blocking::WorkerGuard;
 
 #[global_allocator]
@@ -164,20 +164,20 @@ fn exit_code(error: &anyhow::Error) -> u8 {
     1
 }
 
-fn run_companion(companion: &Companion, verb: Option<Verb>, only_checks: bool) -> Result<()> {
+fn run_service(runner: &Runner, verb: Option<Verb>, only_checks: bool) -> Result<()> {
     match verb {
         None if only_checks => say("the settings are valid"),
         None => {
             node::os::memory::start_purging()?;
-            companion.run(&format!("{}+{}", env!("CARGO_PKG_VERSION"), *node::RELEASE))?;
+            runner.run(&format!("{}+{}", env!("CARGO_PKG_VERSION"), *node::RELEASE))?;
         }
-        Some(Verb::Format) => companion.format()?,
-        Some(Verb::Identity) => say(companion.identity()?),
-        Some(Verb::Get { page }) if page == "/status" => say(&companion.status()?),
-        Some(Verb::Admin { verb, .. }) if verb == "reload" => companion.await_reload()?,
+        Some(Verb::Format) => runner.format()?,
+        Some(Verb::Identity) => say(runner.identity()?),
+        Some(Verb::Get { page }) if page == "/status" => say(&runner.status()?),
+        Some(Verb::Admin { verb, .. }) if verb == "reload" => runner.await_reload()?,
         Some(Verb::Admin { verb, args }) if verb == "test-alert" => {
             let seconds = args.first().context("name the time limit in seconds")?.parse()?;
-            say(&companion.send_test_alert(std::time::Duration::from_secs(seconds))?);
+            say(&runner.send_test_alert(std::time::Duration::from_secs(seconds))?);
         }
         Some(_) => anyhow::bail!(
             "this command needs a node, but the settings are those of a gateway or a monitor"
@@ -194,9 +194,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
     let path = cli.config.context("no settings file was given: add --config PATH")?;
     let config = NodeConfig::load(&path).context("cannot load the settings of this node");
     if config.is_err()
-        && let Some(companion) = Companion::load(&path)
+        && let Some(runner) = Runner::load(&path)
     {
-        return run_companion(&companion, cli.verb, cli.check).map(|()| ExitCode::SUCCESS);
+        return run_service(&runner, cli.verb, cli.check).map(|()| ExitCode::SUCCESS);
     }
     let config = config?;
     match cli.verb {

@@ -4,16 +4,16 @@
 //! - [`status`]: the page `/status` of a node. [`users`]: the list of users.
 //! - [`backup`]: the reports about backups and disks. [`backup_job`]: the job that sends backups.
 //! - [`crash`]: the report about a request that crashes a node.
-//! - [`companion`]: the settings and the status of a gateway or monitor.
+//! - [`service`]: the settings and the status of a gateway or monitor.
 //! - [`alertmanager`]: where Prometheus sends alerts. [`receivers`]: where Alertmanager sends them.
 //! - [`format`](mod@format): formats values for people, and makes the texts of a host safe to show.
 
 pub mod alertmanager;
 pub mod backup;
 pub mod backup_job;
-pub mod companion;
 pub mod crash;
 pub mod format;
 pub mod receivers;
+pub mod service;
 pub mod status;
 pub mod users;

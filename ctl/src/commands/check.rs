@@ -86,7 +86,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     findings.extend(fleet.unasked.iter().map(|error| not_reached(error, Outcome::Fail)));
     let mut host_count = fleet.members.len();
     let check =
-        async |host: &Host| preflight::check_companion(&inventory, &architectures, host).await;
+        async |host: &Host| preflight::check_service(&inventory, &architectures, host).await;
     for found in deploy::reach::fleet::in_parallel(others, parallel, check).await {
         host_count += usize::from(found.is_ok());
         // A machine of a program that is switched off must not stop `check && up`.

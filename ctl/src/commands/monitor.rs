@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::alertmanager::Alertmanager;
-use api::companion::{ProgramSettings, ScrapeTarget};
+use api::service::{ProgramSettings, ScrapeTarget};
 use api::status::{self, Configuration, NodeStatus};
 use deploy::learn::cluster_state;
 use deploy::reach::fleet::Fleet;

@@ -1,8 +1,8 @@
-mod companions;
 mod crashes;
 mod hosts_table;
 mod members_table;
 mod monitor;
+mod services;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
-use self::companions::Companions;
+use self::services::Services;
 use crate::cli::{self, Format};
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
@@ -114,7 +114,7 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
         return Err(Error::usage("--watch cannot show the wide output")
             .hint("run the command again without --watch, or without -o"));
     }
-    let read_others = async |within| Companions::read(&inventory, !args.no_ssh, within).await;
+    let read_others = async |within| Services::read(&inventory, !args.no_ssh, within).await;
     if args.watch {
         let others = RefCell::default();
         let refresh = async {
@@ -191,7 +191,7 @@ async fn watch(
     args: &Args,
     context: &Context,
     reader: &StatusReader,
-    others: &RefCell<Companions>,
+    others: &RefCell<Services>,
 ) -> ExitCode {
     let is_live = context.ui.stdout_is_live && !context.json();
     let mut said = Vec::new();
@@ -225,7 +225,7 @@ async fn wait(
     wanted: Wanted,
     context: &Context,
     reader: &StatusReader,
-) -> (ClusterStatus, Companions) {
+) -> (ClusterStatus, Services) {
     let bound = context.global.timeout.unwrap_or(WAIT_DEFAULT);
     let deadline = Instant::now() + bound;
     let mut said = String::new();
@@ -233,12 +233,12 @@ async fn wait(
         let began = Instant::now();
         let left = deadline.saturating_duration_since(began);
         let status = reader.once(left.min(READ_WITHIN)).await;
-        let mut others = Companions::default();
+        let mut others = Services::default();
         let mut whole = status.clone();
         // The other hosts can only turn a healthy cluster into a degraded one.
         if wanted == Wanted::Healthy && wanted.is_met_by(&status) {
             let within = deadline.saturating_duration_since(Instant::now()).min(READ_WITHIN);
-            others = Companions::read(&reader.logins.inventory, !args.no_ssh, within).await;
+            others = Services::read(&reader.logins.inventory, !args.no_ssh, within).await;
             others.judge(&reader.logins.inventory, &mut whole);
         }
         let is_there = wanted.is_met_by(&whole);
@@ -268,7 +268,7 @@ fn pause(every: Duration, left: Duration, took: Duration) -> Option<Duration> {
 }
 
 /// `details` has the tables of the wide output, or is empty.
-fn view(context: &Context, status: &ClusterStatus, others: &Companions, details: &str) -> View {
+fn view(context: &Context, status: &ClusterStatus, others: &Services, details: &str) -> View {
     let mut view = View::default();
     let style = match status.verdict {
         Health::Healthy => Style::Good,

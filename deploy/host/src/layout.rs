@@ -35,7 +35,7 @@ pub const PRESET: &str = "preset.toml";
 pub const HISTORY: &str = "history.json";
 pub const AUDIT: &str = "audit.ndjson";
 pub const LOCK: &str = "lock";
-/// Says that the folder belongs to a companion: `gateway CLUSTER` or `monitor CLUSTER`.
+/// Says that the folder belongs to a gateway or monitor: `gateway CLUSTER` or `monitor CLUSTER`.
 pub const COMPANION: &str = "companion";
 /// Exists on all hosts while `destroy` removes their data. `up` refuses to run then.
 pub const WIPING: &str = "wiping";

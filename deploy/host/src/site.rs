@@ -127,7 +127,7 @@ impl Site {
     }
 }
 
-/// Each kind of companion has its own account, so that it cannot read the files of a node on its machine.
+/// Each kind of service has its own account, so that it cannot read the files of a node on its machine.
 fn account_name(deploy: &Dir) -> &'static str {
     let mark = deploy.read(layout::COMPANION).ok().flatten().unwrap_or_default();
     match mark.split(' ').next() {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use api::companion::Delivery;
 use api::format::{harmless_text, parse_harmless};
 use api::receivers::hide_secrets_of_urls;
+use api::service::Delivery;
 use hosts::Alerts;
 use paxos_host::protocol::{AskNode, Exec, FindProgram, Secret};
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use api::companion;
 use api::crash::{CrashReport, DataRefusal};
 use api::format::{harmless, harmless_text, parse_harmless};
+use api::service;
 use api::status::{self, NodeStatus};
 use config::StoreVersions;
 use monitoring::health::Finding;
@@ -103,7 +103,7 @@ pub struct Facts {
     pub status: Option<NodeStatus>,
     /// The status of a gateway or a monitor, which never has the `status` of a node.
     #[serde(skip)]
-    pub service_status: Option<companion::Status>,
+    pub service_status: Option<service::Status>,
     /// The addresses of the nodes in the settings of a gateway or a monitor.
     #[serde(skip)]
     pub configured_nodes: Vec<String>,
@@ -259,7 +259,7 @@ pub async fn read(member: &Member) -> Result<Facts> {
     let page = survey.status.take_if(|_| !member.host.is_node());
     let facts = validate(survey)
         .map_err(|cause| member.session.error(Kind::Remote, doing).because(cause))?;
-    Ok(Facts { service_status: page.as_deref().and_then(companion::Status::parse), ..facts })
+    Ok(Facts { service_status: page.as_deref().and_then(service::Status::parse), ..facts })
 }
 
 /// Returns the facts, and one error for each host that could not be reached or read.

@@ -2,9 +2,9 @@
 //! measures its disk. `reach` checks the network. No files stay on a host.
 
 mod backups;
-mod companion;
 mod judge;
 mod reach;
+mod service;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -15,9 +15,9 @@ use crate::error::Result;
 use crate::learn::facts::{self, AllFacts, Facts};
 use crate::reach::fleet::{Fleet, Member};
 
-pub use companion::{check_companion, refuse_taken_ports};
 pub use reach::are_blocked;
 pub(crate) use reach::{blocked_peer_ports, connect_from_here};
+pub use service::{check_service, refuse_taken_ports};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {

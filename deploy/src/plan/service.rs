@@ -133,7 +133,7 @@ fn secrets_step(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<Opt
     Ok(differs.then_some(Step::WriteAlertSecrets))
 }
 
-/// Returns true if the folder belongs to this companion, and false if it is unused.
+/// Returns true if the folder belongs to this gateway or monitor, and false if it is unused.
 fn check_deploy_dir(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<bool> {
     let own = digest::of_bytes(role::settings::mark(inventory, host).as_bytes());
     match facts.files.get(layout::COMPANION) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::companion::Status;
+use api::service::Status;
 use hosts::{Host, Inventory};
 use monitoring::http;
 use paxos_host::protocol::{Page, ReadStatus};
@@ -37,7 +37,7 @@ pub async fn read_through_ssh(member: &Member) -> Result<Report> {
     })
 }
 
-/// Returns `None` unless this machine reaches the HTTP port of this very companion.
+/// Returns `None` unless this machine reaches the HTTP port of exactly this service.
 pub async fn read_directly(inventory: &Inventory, host: &Host) -> Option<Report> {
     if host.monitor().is_some() || !host.ssh.jump.is_empty() {
         return None;

@@ -4,11 +4,11 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use api::companion::{
-    Access, GatewaySettings, Kind, MonitorSettings, ProgramSettings, ScrapeTarget, Settings,
-};
 use api::format::{duration, mebibytes};
 use api::receivers::{Mail, Receivers};
+use api::service::{
+    Access, GatewaySettings, Kind, MonitorSettings, ProgramSettings, ScrapeTarget, Settings,
+};
 use hosts::{Host, Inventory, Monitor, Role, RoleSettings};
 use serde::Serialize;
 
@@ -22,7 +22,7 @@ pub fn mark(inventory: &Inventory, host: &Host) -> String {
 
 /// Returns the settings and `access.toml` in one text, like the `node.toml` of a node.
 pub(crate) fn settings_toml(inventory: &Inventory, host: &Host) -> Result<String> {
-    let companion = match &host.role_settings {
+    let service = match &host.role_settings {
         RoleSettings::Node => panic!("{} is a node, and needs a node.toml", host.name),
         &RoleSettings::Gateway { hold, memory_bytes } => {
             let listen = SocketAddr::new(host.listen, host.client_port);
@@ -35,7 +35,7 @@ pub(crate) fn settings_toml(inventory: &Inventory, host: &Host) -> Result<String
         name: host.name.clone(),
         data_dir: host.data_dir.clone(),
         http: SocketAddr::new(host.http_listen(), host.http_port),
-        companion,
+        service,
     };
     let (settings, access) = (to_toml(&settings)?, to_toml(&access(inventory, host)?)?);
     Ok(format!("{settings}\n[access]\n{}\n{access}", config::RELOADED_BELOW))
@@ -102,7 +102,7 @@ pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
         ("data_dir", settings.data_dir.display().to_string()),
         ("listen.http", settings.http.to_string()),
     ];
-    match settings.companion {
+    match settings.service {
         Kind::Gateway(own) => values.extend([
             ("role", Role::Gateway.to_string()),
             ("listen.client", own.listen.to_string()),

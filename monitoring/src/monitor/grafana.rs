@@ -10,8 +10,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api::companion::ProgramSettings;
 use api::format::harmless_text;
+use api::service::ProgramSettings;
 use serde_json::Value;
 
 use crate::http;

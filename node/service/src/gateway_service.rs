@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use api::companion::{Access, GatewaySettings, Status};
+use api::service::{Access, GatewaySettings, Status};
 use gateway::{Options, Running, Update};
 use monitoring::http::server::Answer;
 

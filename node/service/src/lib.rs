@@ -1,7 +1,8 @@
-//! Runs a gateway or a monitor on a host. These two kinds of process are the *companions* of a cluster.
+//! Runs a gateway or a monitor on a host. These two kinds of process are the *services* of a cluster.
 //!
-//! `paxos-node` calls this crate if its settings file describes a companion. It answers the same commands as a
-//! node. So one release file, one watcher and one kind of trial serve all three kinds.
+//! `paxos-node` calls this crate if its settings file describes a gateway or monitor. It answers the
+//! same commands as a node. So one release file, one watcher and one kind of trial serve all three
+//! kinds.
 
 mod gateway_service;
 mod monitor_service;
@@ -13,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use api::companion::{Kind, Settings, Status};
+use api::service::{Kind, Settings, Status};
 use monitoring::{http, monitor};
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
 
@@ -22,26 +23,26 @@ use self::monitor_service::MonitorService;
 
 /// The watcher waits for this file, because the disk of the data folder may be mounted late.
 const IDENTITY_FILE: &str = "identity";
-/// A companion has no key, and no member has its id.
+/// A gateway or monitor has no key, and no member has its id.
 const IDENTITY: &str = r#"{"id":0,"cluster_uuid":"","incarnation":"","public_key":""}"#;
 const TRACE_DAYS: usize = 7;
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-pub struct Companion {
+pub struct Runner {
     settings: Settings,
     access_file: PathBuf,
 }
 
-impl Companion {
-    /// Returns `None` if the file does not describe a companion.
-    pub fn load(path: &Path) -> Option<Companion> {
+impl Runner {
+    /// Returns `None` if the file does not describe a gateway or monitor.
+    pub fn load(path: &Path) -> Option<Runner> {
         let settings = toml::from_str(&fs::read_to_string(path).ok()?).ok()?;
-        Some(Companion { settings, access_file: path.with_file_name(config::ACCESS_FILE) })
+        Some(Runner { settings, access_file: path.with_file_name(config::ACCESS_FILE) })
     }
 
     /// Runs until SIGTERM. `release` is the name of this program.
     pub fn run(&self, release: &str) -> Result<()> {
-        let Companion { settings, access_file } = self;
+        let Runner { settings, access_file } = self;
         self.identity()?;
         let files = RollingFileAppender::builder()
             .rotation(Rotation::DAILY)
@@ -57,7 +58,7 @@ impl Companion {
         let _ = monitoring::trace::start(filter, queue);
         let access = service::read_access(access_file)?;
         block_on(async {
-            match &settings.companion {
+            match &settings.service {
                 Kind::Gateway(own) => {
                     let gateway = GatewayService::start(own, &access)?;
                     service::run(gateway, settings, release, access_file, access).await
@@ -70,7 +71,7 @@ impl Companion {
         })
     }
 
-    /// Marks the data folder as that of a companion.
+    /// Marks the data folder as that of a gateway or monitor.
     pub fn format(&self) -> Result<()> {
         let dir = &self.settings.data_dir;
         let write = || {
@@ -82,7 +83,7 @@ impl Companion {
         write().with_context(|| format!("cannot prepare {}", dir.display()))
     }
 
-    /// Fails unless the data folder is that of a companion.
+    /// Fails unless the data folder is that of a gateway or monitor.
     pub fn identity(&self) -> Result<&'static str> {
         let dir = &self.settings.data_dir;
         let found = fs::read_to_string(dir.join(IDENTITY_FILE)).unwrap_or_default();
@@ -111,9 +112,7 @@ impl Companion {
 
     /// Sends a test alert from a running monitor. Returns what each receiver has done, as JSON.
     pub fn send_test_alert(&self, within: Duration) -> Result<String> {
-        let Kind::Monitor(own) = &self.settings.companion else {
-            bail!("a gateway sends no alerts")
-        };
+        let Kind::Monitor(own) = &self.settings.service else { bail!("a gateway sends no alerts") };
         let deliveries = block_on(monitor_service::test_alert::send(self, own, within))?;
         Ok(serde_json::to_string(&deliveries)?)
     }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use api::companion::{Access, MonitorSettings, ScrapeTarget, Settings, Status};
+use api::service::{Access, MonitorSettings, ScrapeTarget, Settings, Status};
 use futures_util::future::join_all;
 use monitoring::exposition::Exposition;
 use monitoring::http::{self, server::Answer};

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use api::companion::{Access, Settings, Status};
+use api::service::{Access, Settings, Status};
 use gateway::Pages;
 use monitoring::http::server::Answer;
 use monitoring::trace::LogLimiter;

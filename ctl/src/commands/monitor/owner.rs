@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use api::companion::ScrapeTarget;
+use api::service::ScrapeTarget;
 use monitoring::monitor::{self, File};
 use serde::Deserialize;
 

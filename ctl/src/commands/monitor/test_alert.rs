@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::companion::{Delivery, DeliveryOutcome};
+use api::service::{Delivery, DeliveryOutcome};
 use deploy::learn::{alerts, facts};
 use deploy::role::report;
 use serde_json::json;

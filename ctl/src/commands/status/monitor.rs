@@ -1,7 +1,7 @@
 //! What `paxosctl status` says about a monitor that runs.
 
-use api::companion::Status;
 use api::format::{counted, harmless, some_names};
+use api::service::Status;
 
 use crate::ui::{Cell, Style};
 

@@ -15,7 +15,7 @@ use super::fleet::{DISK, Fleet, SOON};
 use wait::blocking::within;
 
 /// Returns the faults that may be injected while `fault` is active.
-fn companions(fault: Fault) -> &'static [Fault] {
+fn second_faults(fault: Fault) -> &'static [Fault] {
     match fault {
         Fault::LeaderInMinority | Fault::LeaderInMajority | Fault::Ring | Fault::Bridge => {
             &[Fault::PauseLeader, Fault::PauseFollower, Fault::KillLeader, Fault::KillFollower]
@@ -72,9 +72,9 @@ impl Fleet {
     /// evidence.
     pub(crate) fn strike(&mut self, fault: Fault) -> (Vec<Fault>, Vec<Evidence>) {
         let (mut faults, active, mut evidence) = self.begin(fault);
-        let companions = companions(fault);
+        let second_faults = second_faults(fault);
         let lasts = !matches!(active, Active::Over);
-        let mut strikes_again = lasts && !companions.is_empty() && self.rng.random_bool(0.5);
+        let mut strikes_again = lasts && !second_faults.is_empty() && self.rng.random_bool(0.5);
         if strikes_again {
             self.wait(500..1_500);
             // Inject the second fault only if there still is a leader. For example, if the network
@@ -82,11 +82,11 @@ impl Fleet {
             strikes_again = within(Duration::from_secs(5), || self.leader()).is_some();
         }
         if strikes_again {
-            let companion = companions[self.rng.random_range(0..companions.len())];
-            let (done, second, seen) = self.begin(companion);
+            let second_fault = second_faults[self.rng.random_range(0..second_faults.len())];
+            let (done, second, seen) = self.begin(second_fault);
             faults.extend(done);
             evidence.extend(seen);
-            self.hold(companion, &second);
+            self.hold(second_fault, &second);
             evidence.extend(self.end(second));
         } else {
             self.hold(fault, &active);

@@ -48,9 +48,7 @@ pub(crate) async fn wait(
     which: impl Fn(&hosts::Host) -> bool,
 ) -> Result<Vec<NodeStatus>> {
     if let Some(member) = run.fleet.service() {
-        return super::companion::wait(run, member, deadline, steady_for)
-            .await
-            .map(|()| Vec::new());
+        return super::service::wait(run, member, deadline, steady_for).await.map(|()| Vec::new());
     }
     let (mut goal, mut healthy_since) = (None, None);
     let (mut said, mut said_at, mut connected) = (String::new(), Instant::now(), Instant::now());

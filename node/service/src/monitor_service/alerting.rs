@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::alertmanager::Alertmanager;
-use api::companion::{Access, AlertStatus, MonitorSettings, Settings};
 use api::receivers::{Resolved, SECRETS_FILE, Secrets};
+use api::service::{Access, AlertStatus, MonitorSettings, Settings};
 use futures_util::future::join_all;
 use monitoring::monitor::{self, ALERTMANAGER_CONFIG, File};
 

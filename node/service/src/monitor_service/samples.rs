@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::companion::ProgramSettings;
+use api::service::ProgramSettings;
 use serde_json::Value;
 
 use super::read_local;

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use api::alertmanager::Alertmanager;
-use api::companion::{Delivery, DeliveryOutcome, MonitorSettings};
+use api::service::{Delivery, DeliveryOutcome, MonitorSettings};
 use serde_json::Value;
 use tokio::time::sleep;
 
 use super::deliveries::{self, Attempts};
 use super::{MonitorService, own_alerts, web};
-use crate::Companion;
+use crate::Runner;
 use crate::service::{Service, read_access};
 
 /// Longer than the usual `group_wait`. Alertmanager drops an alert that has ended before.
@@ -20,15 +20,15 @@ const LASTS_ELSEWHERE: Duration = Duration::from_secs(360);
 const SETTLES_IN: Duration = Duration::from_secs(2);
 
 pub(crate) async fn send(
-    companion: &Companion,
+    runner: &Runner,
     settings: &MonitorSettings,
     within: Duration,
 ) -> Result<Vec<Delivery>> {
     // The monitor may not have loaded the secrets of the last `up` yet.
     sleep(2 * MonitorService::LOOK_EVERY).await;
-    let access = read_access(&companion.access_file)?;
+    let access = read_access(&runner.access_file)?;
     let id = UNIX_EPOCH.elapsed()?.as_millis().to_string();
-    let alert = own_alerts::test(&companion.settings.cluster, &id);
+    let alert = own_alerts::test(&runner.settings.cluster, &id);
     let mut results = Vec::new();
     for other in &access.alertmanagers {
         let outcome = match own_alerts::send(other, &alert, LASTS_ELSEWHERE).await {
@@ -43,7 +43,7 @@ pub(crate) async fn send(
     }
     let own = Alertmanager::from(settings.alertmanager);
     let attempts = follow(&own, &alert, &expected, within).await?;
-    let error = companion.read_status().await?.alerts.and_then(|alerts| alerts.last_error);
+    let error = runner.read_status().await?.alerts.and_then(|alerts| alerts.last_error);
     for (receiver, attempts) in attempts {
         // Older Alertmanagers ignore a mail server that rejects the text of a mail.
         let success = if receiver == "email" {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::companion::Status;
 use api::format::{counted, harmless};
+use api::service::Status;
 use deploy::reach::fleet::in_parallel;
 use deploy::role;
 use deploy::role::report::{Report, read_directly, read_through_ssh};
@@ -22,7 +22,7 @@ const COLUMNS: [&str; 5] = ["GATEWAY", "STATE", "RELEASE", "CLIENTS", "NODE"];
 const ROWS_MAX: usize = 8;
 
 #[derive(Default)]
-pub(super) struct Companions(Vec<Reading>);
+pub(super) struct Services(Vec<Reading>);
 
 struct Reading {
     host: Host,
@@ -31,12 +31,8 @@ struct Reading {
     node: Option<String>,
 }
 
-impl Companions {
-    pub(super) async fn read(
-        inventory: &Inventory,
-        with_ssh: bool,
-        within: Duration,
-    ) -> Companions {
+impl Services {
+    pub(super) async fn read(inventory: &Inventory, with_ssh: bool, within: Duration) -> Services {
         let logins = Semaphore::new(inventory.max_parallel);
         let ask = async |host: &Host| {
             if let Some(report) = read_directly(inventory, host).await {
@@ -62,7 +58,7 @@ impl Companions {
             reading
         };
         let hosts = &inventory.services;
-        Companions(in_parallel(hosts.iter().collect(), hosts.len(), read).await)
+        Services(in_parallel(hosts.iter().collect(), hosts.len(), read).await)
     }
 
     /// Says why programs fail even if all nodes are healthy.
@@ -98,7 +94,7 @@ impl Companions {
         cluster.hints.extend(hints.into_iter().map(Into::into));
     }
 
-    /// Returns the status of the cluster, with a further field if it has companions.
+    /// Returns the status of the cluster, with a further field if it has gateways or a monitor.
     pub(super) fn json(&self, cluster: &ClusterStatus) -> Value {
         let mut json = json!(cluster);
         let of_host = |it: &Reading| {

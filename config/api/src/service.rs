@@ -1,4 +1,4 @@
-//! What `paxosctl` tells a gateway or a monitor that it installs, and what these *companions* report.
+//! What `paxosctl` tells a gateway or a monitor that it installs, and what these *services* report.
 //!
 //! Programs of other releases read all of this. So only add fields, each with a default.
 
@@ -12,7 +12,7 @@ use crate::alertmanager::Alertmanager;
 use crate::format::parse_harmless;
 use crate::receivers::Receivers;
 
-/// The settings file. A companion reads it only at its start, so a change needs a trial.
+/// The settings file. A gateway or monitor reads it only at its start, so a change needs a trial.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Settings {
     pub cluster: String,
@@ -20,7 +20,8 @@ pub struct Settings {
     pub data_dir: PathBuf,
     /// The address of the page `/status`.
     pub http: SocketAddr,
-    pub companion: Kind,
+    #[serde(rename = "companion")]
+    pub service: Kind,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -63,7 +64,8 @@ pub struct ScrapeTarget {
     pub address: String,
 }
 
-/// The file `access.toml`: how to reach the cluster. A running companion follows it. It has no secret.
+/// The file `access.toml`: how to reach the cluster. A running gateway or monitor follows it. It has no
+/// secret.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Access {
@@ -82,7 +84,7 @@ pub struct Access {
     pub receivers: Receivers,
 }
 
-/// The page `/status` of a companion.
+/// The page `/status` of a gateway or monitor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -91,7 +93,7 @@ pub struct Status {
     pub release: String,
     /// The [`Access::revision`] that is in effect.
     pub revision: String,
-    /// Why the companion cannot do its work.
+    /// Why the service cannot do its work.
     pub problem: Option<String>,
     /// The addresses at which it reaches nodes. A gateway names the node for new clients first.
     pub nodes: Vec<String>,

@@ -12,7 +12,7 @@ use crate::role;
 use crate::role::report::connect;
 
 /// Fails if the host cannot be reached or read.
-pub async fn check_companion(
+pub async fn check_service(
     inventory: &Inventory,
     architectures: &[String],
     host: &Host,

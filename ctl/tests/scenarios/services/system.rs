@@ -29,13 +29,13 @@ impl System {
         &self.releases.site
     }
 
-    pub(super) fn write_inventory(&self, node_ids: &[u32], companions: &str) {
+    pub(super) fn write_inventory(&self, node_ids: &[u32], services: &str) {
         let node = |id| {
             let address = self.site().address(&format!("n{id}"));
             format!("[[host]]\nname = 'n{id}'\nid = {id}\naddress = '{address}'\n")
         };
         let nodes = String::from_iter(node_ids.iter().map(node));
-        fs::write(&self.releases.inventory, format!("{}{nodes}{companions}", self.head)).unwrap();
+        fs::write(&self.releases.inventory, format!("{}{nodes}{services}", self.head)).unwrap();
     }
 
     /// Returns the table of a gateway that this machine can use.

@@ -43,8 +43,8 @@ fn whole_system_runs(system: &System) {
         "[monitoring]\nscrape_interval = '2s'\n[monitoring.host]\naddress = '{}'\n",
         site.address("n5")
     );
-    let companions = system.gateway("near", "n1") + &system.gateway("far", "n4") + &monitor;
-    system.write_inventory(&[1, 2, 3], &companions);
+    let services = system.gateway("near", "n1") + &system.gateway("far", "n4") + &monitor;
+    system.write_inventory(&[1, 2, 3], &services);
     system
         .ctl("check -n monitor,far")
         .expect(0)
@@ -66,14 +66,14 @@ fn whole_system_runs(system: &System) {
     assert_eq!(health.0, 200, "{}", health.1);
     drop(grafana);
     system.sh("n5", &format!("rm {GRAFANA_PLUGIN}"));
-    companions_have_few_rights(system);
+    services_have_few_rights(system);
 
     system.with_queue(["n1", "n4"], || {
         let release = system.releases.build("second");
         let said = system.ctl("up --yes").expect(0).says("not restarted, because it has clients");
         said.says("still to do: ").says("up -n near,far --allow disconnect").never_says("up: done");
         assert_eq!(site.running_release("n5"), Some(release));
-        system.write_inventory(&[1, 2, 3, 5], &companions);
+        system.write_inventory(&[1, 2, 3, 5], &services);
         system.ctl("member replace n3 n5 --yes").expect(0).says("send the list of targets");
     });
     system.await_status(&[
@@ -109,7 +109,7 @@ const GRAFANA_PLUGIN: &str = "/var/lib/grafana/plugins-bundled/prometheus/plugin
 
 fn install_grafana(system: &System, host: &str) {
     let program = system.site().disk(host).join("opt/grafana");
-    fs::write(program, include_str!("companions/grafana")).unwrap();
+    fs::write(program, include_str!("services/grafana")).unwrap();
     system.sh(
         host,
         "mount -t tmpfs -o mode=755 none /usr/local/bin && install /opt/grafana /usr/local/bin",
@@ -117,7 +117,7 @@ fn install_grafana(system: &System, host: &str) {
     system.sh(host, &format!("install -D -m 644 /dev/null {GRAFANA_PLUGIN}"));
 }
 
-fn companions_have_few_rights(system: &System) {
+fn services_have_few_rights(system: &System) {
     system
         .ctl("exec -n near,monitor --as-node -- id -un")
         .expect(0)

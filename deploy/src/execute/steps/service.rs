@@ -33,7 +33,7 @@ pub(crate) async fn write_alert_secrets(
     }
 }
 
-/// Waits until the companion has reported no problem for the time `steady_for`.
+/// Waits until the service has reported no problem for the time `steady_for`.
 pub(super) async fn wait(
     run: &Run<'_>,
     member: &Member,
