@@ -161,7 +161,7 @@ async fn node_with_a_blocked_consensus_thread_stops() {
 
 /// Jedis and go-redis subscribe to the channel, and Lettuce to the pattern. They often do not log in.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sentinel_clients_hear_of_a_new_master_and_strangers_hear_nothing_else() {
+async fn sentinel_clients_hear_of_a_new_master_and_unauthenticated_clients_hear_nothing_else() {
     let mut cluster = start_with_users(3, &[APP]).await;
     let old = cluster.wait_until_caught_up(SOON).await.unwrap();
     let (follower, log_in) = (others(old)[0], format!("AUTH {PASSWORD}"));

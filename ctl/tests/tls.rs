@@ -122,8 +122,8 @@ async fn reload_replaces_the_certificate_and_keeps_the_connections() {
     assert!(works(&mut site.log_in(Some(&site.tls)).await).await);
 }
 
-/// The login shares a record with many requests, but the node reads little of a stranger. The replies do
-/// not fit into the socket, and the connection ends behind them.
+/// The login shares a record with many requests, but the node reads little from an unauthenticated
+/// client. The replies do not fit into the socket, and the connection ends behind them.
 #[tokio::test]
 async fn long_pipeline_gets_all_replies_before_the_connection_ends() {
     let site = Encrypted::start(1).await;
@@ -169,12 +169,12 @@ async fn blocked_client_keeps_its_next_requests_and_a_gone_one_takes_no_element(
 
 /// The hello announces 60 KB. The node must close the connection before it has all of them.
 #[tokio::test]
-async fn long_hello_of_a_stranger_is_not_read() {
+async fn long_hello_of_an_unauthenticated_client_is_not_read() {
     let site = Encrypted::start(1).await;
-    let mut stranger = TcpStream::connect(site.address()).await.unwrap();
+    let mut unauthenticated_client = TcpStream::connect(site.address()).await.unwrap();
     let head = [0x16, 3, 1, 0x40, 0, 1, 0, 0xea, 0x60];
-    stranger.write_all(&[&head[..], &[0; 10_000]].concat()).await.unwrap();
-    let _ = stranger.read_to_end(&mut Vec::new()).await;
+    unauthenticated_client.write_all(&[&head[..], &[0; 10_000]].concat()).await.unwrap();
+    let _ = unauthenticated_client.read_to_end(&mut Vec::new()).await;
     let log = site.cluster.nodes[0].log_path();
     let is_traced = async || fs::read_to_string(&log).unwrap().contains("client is too long");
     until("the reason in the trace", is_traced).await;

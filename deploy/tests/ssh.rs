@@ -287,11 +287,11 @@ async fn pitfall_93_a_host_key_must_be_known() {
 #[tokio::test]
 async fn refused_connections_suggest_a_solution() {
     let Some(sshd) = Sshd::start() else { return };
-    let mut stranger = sshd.trusted();
-    let key = sshd.folder.path().join("stranger");
+    let mut outsider = sshd.trusted();
+    let key = sshd.folder.path().join("outsider");
     keygen(&key);
-    stranger.ssh.identity_file = Some(key);
-    let error = Session::connect(&stranger).await.unwrap_err();
+    outsider.ssh.identity_file = Some(key);
+    let error = Session::connect(&outsider).await.unwrap_err();
     assert!(error.hint.as_ref().unwrap().contains("ssh-agent"), "{error:?}");
 
     let encrypted = sshd.trusted();

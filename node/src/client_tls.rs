@@ -30,13 +30,14 @@ impl ClientTls {
         let chain = Chain::parse(&settings.certificate)?;
         let own = chain.with_key(&Key::parse(&settings.key)?)?;
         let mut provider = default_provider();
-        // A stranger would choose P-384, because it takes the most time.
+        // An unauthenticated client would choose P-384, because it takes the most time.
         provider.kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
         let mut server = ServerConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
-        // Sessions are not resumed: Redis clients keep their connections, and strangers could fill the cache.
+        // Sessions are not resumed: Redis clients keep their connections, and unauthenticated clients
+        // could fill the cache.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         let (allows_plain, expires_ms) = (settings.allow_plain, chain.expires_ms());

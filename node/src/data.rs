@@ -365,7 +365,7 @@ impl Data {
 
     /// Begins to confirm the new reads. Returns false if there are none.
     fn confirm_reads(&mut self, now: Now, lease: Option<Lease>) -> bool {
-        // Barriers alone begin only one round in each tick, because strangers can cause them.
+        // Barriers alone begin only one round in each tick, because unauthenticated clients can cause them.
         let waits = self.reads.are_only_barriers() && lease.is_none() && !self.is_tick_due(now);
         if waits || !self.reads.has_waiting() {
             return false;
@@ -468,7 +468,7 @@ impl Data {
             self.kept_replies.tick(now.mono_us, &mut self.clients.table.memory);
         }
         rule!(IdlePositionAdvances, self.messages.announce_position(&mut self.clients.table));
-        let has_waiting = self.has_listeners() || self.messages.has_strangers();
+        let has_waiting = self.has_listeners() || self.messages.has_unauthenticated();
         if has_waiting && now.mono_us > self.served_us + self.patience_us() {
             self.close_sleepers();
             self.close_listeners("this node has lost the contact to the cluster");

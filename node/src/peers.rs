@@ -164,7 +164,7 @@ struct Shared {
     quiet: LogLimiter,
     /// Limits log lines about connections from unknown senders. It is separate from `quiet`, so
     /// that many unknown senders cannot hide warnings about members.
-    quiet_strangers: LogLimiter,
+    quiet_unauthenticated: LogLimiter,
     random: RefCell<SmallRng>,
 }
 
@@ -223,7 +223,7 @@ impl Links {
             events,
             tasks: RefCell::default(),
             quiet: LogLimiter::default(),
-            quiet_strangers: LogLimiter::default(),
+            quiet_unauthenticated: LogLimiter::default(),
             random: RefCell::new(SmallRng::seed_from_u64(process.nonce)),
         });
         shared.connect_to(members);

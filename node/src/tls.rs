@@ -87,7 +87,7 @@ impl PeerTls {
     /// The new settings accept no key until [`PeerTls::replace_members`] is called.
     pub fn new(key: &NodeKey) -> Result<PeerTls> {
         let mut provider = rustls::crypto::ring::default_provider();
-        // A stranger would choose the key exchange that takes the most time.
+        // An unauthenticated client would choose the key exchange that takes the most time.
         provider.kx_groups = vec![rustls::crypto::ring::kx_group::X25519];
         let provider = Arc::new(provider);
         let spki = CertificateDer::from([&SPKI_HEAD[..], &key.public].concat());

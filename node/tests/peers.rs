@@ -7,8 +7,8 @@ pub(crate) mod fencing;
 mod loss;
 mod refusals;
 mod restarts;
-mod strangers;
 mod twins;
+mod unauthenticated;
 mod versions;
 
 use std::cell::RefCell;

@@ -123,14 +123,14 @@ async fn member_that_knows_only_removed_peers_can_be_introduced() {
         };
         // First, the operator names a wrong node, with an unreachable address or an invalid key.
         // The member must refuse this node, and must still accept the correct one afterwards.
-        let mut stranger = new[0].clone();
-        stranger.id += 50;
+        let mut outsider = new[0].clone();
+        outsider.id += 50;
         match peers {
-            PeerSecurity::Plain => stranger.peer = "10.0.0.1:7380".to_owned(),
-            PeerSecurity::Tls => stranger.public_key = "-".to_owned(),
+            PeerSecurity::Plain => outsider.peer = "10.0.0.1:7380".to_owned(),
+            PeerSecurity::Tls => outsider.public_key = "-".to_owned(),
         }
-        let refusal = member(&cluster, sleeper, &description("meet", &stranger)).unwrap_err();
-        assert!(refusal.contains(&format!("n{}", stranger.id)), "{peers:?}: {refusal}");
+        let refusal = member(&cluster, sleeper, &description("meet", &outsider)).unwrap_err();
+        assert!(refusal.contains(&format!("n{}", outsider.id)), "{peers:?}: {refusal}");
         member(&cluster, sleeper, &words).unwrap();
         cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
         assert_eq!(status_of(&cluster, sleeper).await.role, Role::Follower, "{peers:?}");

@@ -289,7 +289,7 @@ async fn pitfall_113_member_returns_after_all_others_were_replaced() {
 /// leader that `up` could ask for the current members, so `up` must give n3 the address of n5.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pitfall_113_two_members_that_do_not_know_each_other_form_a_quorum() {
-    let Some(cluster) = replaced_while_one_slept("strangers") else { return };
+    let Some(cluster) = replaced_while_one_slept("outsiders") else { return };
     cluster.site.lab.switch_off("n4").unwrap();
     let said = cluster.ctl(&["up", "--skip-unreachable", "--allow=undo-stop"]);
     said.says("got the address of n5");

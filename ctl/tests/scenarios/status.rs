@@ -154,9 +154,9 @@ fn what_cannot_be_read_is_not_called_dead(cluster: &Cluster) {
     }
 
     // Use an ssh key that the hosts do not accept.
-    let stranger = cluster.site.path("stranger");
+    let outsider = cluster.site.path("outsider");
     let mut keygen = Command::new("ssh-keygen");
-    keygen.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&stranger);
+    keygen.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&outsider);
     assert!(keygen.status().unwrap().success());
     let text = fs::read_to_string(inventory).unwrap();
     let key = cluster.site.lab.identity_file().display().to_string();
@@ -164,7 +164,7 @@ fn what_cannot_be_read_is_not_called_dead(cluster: &Cluster) {
     let own = text.lines().find(|line| line.starts_with("identity_file")).unwrap();
     assert!(own.contains(name), "{own}");
     let theirs = inventory.with_file_name("theirs.toml");
-    let line = format!("identity_file = \"{}\"", stranger.display());
+    let line = format!("identity_file = \"{}\"", outsider.display());
     fs::write(&theirs, text.replace(own, &line)).unwrap();
     let refused = cluster.status_with(&theirs, &[]).expect(11);
     refused.says("0 of 3 nodes could be read").says("n1 is alive, but").says("Permission denied");

@@ -60,8 +60,8 @@ mod tests {
     fn number_of_remembered_kinds_is_limited() {
         let quiet = LogLimiter::default();
         let mut lines = Vec::new();
-        for stranger in 0..5_000 {
-            quiet.trace(format!("stranger {stranger}"), |more| lines.push(more.to_owned()));
+        for outsider in 0..5_000 {
+            quiet.trace(format!("outsider {outsider}"), |more| lines.push(more.to_owned()));
         }
         assert_eq!((lines.len(), quiet.0.borrow().len()), (KINDS_MAX, KINDS_MAX));
         // The last line says that further lines are missing.

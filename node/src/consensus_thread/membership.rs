@@ -294,9 +294,9 @@ impl ConsensusThread {
     /// Connects to nodes that may not be members yet. Returns an error if a key or an address is
     /// not valid.
     fn introduce(&mut self, members: BTreeMap<NodeId, Member>) -> Result<()> {
-        let strangers = Configuration { members, ..Configuration::default() };
-        self.links.check_members(&strangers)?;
-        self.membership.introduced.extend(strangers.members);
+        let introduced = Configuration { members, ..Configuration::default() };
+        self.links.check_members(&introduced)?;
+        self.membership.introduced.extend(introduced.members);
         self.update_links();
         Ok(())
     }

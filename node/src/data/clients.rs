@@ -112,7 +112,7 @@ pub const LONG_REPLY_BYTES: usize = 64 << 10;
 /// With this many unread bytes, a client gets no more replies until it reads.
 pub const OUT_BYTES_PAUSE: usize = 8 << 20;
 /// Like `OUT_BYTES_PAUSE`, for a client that has not logged in. All its replies are short.
-const STRANGER_OUT_BYTES_PAUSE: usize = 4 << 10;
+const UNAUTHENTICATED_OUT_BYTES_PAUSE: usize = 4 << 10;
 /// If a client has this many unread bytes, its next reads in a batch get an error instead of a
 /// value. This is rare, because a read joins a batch only below `OUT_BYTES_PAUSE`, and then at most
 /// `VALUES_MAX` short values are expected. But an unapplied write can make a value longer than it
@@ -152,7 +152,11 @@ impl Client {
     }
 
     fn out_bytes_pause(&self) -> usize {
-        if self.connection.is_stranger() { STRANGER_OUT_BYTES_PAUSE } else { OUT_BYTES_PAUSE }
+        if self.connection.is_unauthenticated() {
+            UNAUTHENTICATED_OUT_BYTES_PAUSE
+        } else {
+            OUT_BYTES_PAUSE
+        }
     }
 
     /// Whether to close the connection when the replies that are ready have been sent.

@@ -63,7 +63,7 @@ impl Data {
             _ if !client.connection.is_link => self.refuse(id, &Reply::error(INVALID)),
             Request::BreakWatch => self.clients.watch_failed(id),
             Request::Open(_) | Request::Settle(_) | Request::Resume(_)
-                if client.connection.is_stranger() =>
+                if client.connection.is_unauthenticated() =>
             {
                 if let Some(id) = self.clients.add_own_request(id, Op::Invalid, 0) {
                     self.clients.complete(id, &Reply::error("NOAUTH Authentication required."));

@@ -43,7 +43,7 @@ const UPDATE_BYTES_MAX: usize = crate::wire::VALUE_BYTES_MAX / 2;
 pub(super) struct Messages {
     subscribers: Subscribers,
     /// The subscribers that have not logged in (`sentinel.rs`).
-    strangers: Subscribers,
+    unauthenticated: Subscribers,
     /// Subscriptions of closed connections that the log still counts.
     departed: VecDeque<(Topic, Name)>,
     /// Increases whenever the node begins again with numbers of zero.
@@ -88,8 +88,8 @@ impl Messages {
         !self.subscribers.is_empty()
     }
 
-    pub(super) fn has_strangers(&self) -> bool {
-        !self.strangers.is_empty()
+    pub(super) fn has_unauthenticated(&self) -> bool {
+        !self.unauthenticated.is_empty()
     }
 
     /// `update_count` is the number of updates in the batches of this node.
@@ -98,7 +98,7 @@ impl Messages {
         assert!(self.has_numbers || !self.has_subscribers(), "the log does not count a subscriber");
         for topic in Topic::ALL {
             self.subscribers.of(topic).check_invariants();
-            self.strangers.of(topic).check_invariants();
+            self.unauthenticated.of(topic).check_invariants();
         }
     }
 
@@ -119,8 +119,9 @@ impl Messages {
         change: SubscriptionChange,
         bytes_max: usize,
     ) {
-        if clients.table.is_stranger(id.client_id) {
-            let is_allowed = sentinel::allows(self.strangers.bytes_of(id.client_id), call, change);
+        if clients.table.is_unauthenticated(id.client_id) {
+            let is_allowed =
+                sentinel::allows(self.unauthenticated.bytes_of(id.client_id), call, change);
             return match is_allowed && !clients.table.is_link(id.client_id) {
                 true => self.change_subscriptions(clients, id, call, change),
                 false => clients.complete(id, &Reply::error("NOAUTH Authentication required.")),
@@ -262,8 +263,8 @@ impl Messages {
         let (client_id, SubscriptionChange { topic, subscribes }) = (id.client_id, change);
         let protocol = clients.table.get(client_id).map(|client| client.connection.protocol);
         let mut confirmations = ReplyWriter::new(protocol.unwrap_or_default(), usize::MAX);
-        let subscribers = match clients.table.is_stranger(client_id) {
-            true => &mut self.strangers,
+        let subscribers = match clients.table.is_unauthenticated(client_id) {
+            true => &mut self.unauthenticated,
             false => &mut self.subscribers,
         };
         let mut confirm = |subscribers: &Subscribers, name: Option<&[u8]>| {
@@ -295,8 +296,9 @@ impl Messages {
     }
 
     fn count_subscriptions(&mut self, clients: &mut ClientTable, id: ClientId) {
-        let Messages { subscribers, strangers, .. } = &*self;
-        let subscribers = if clients.is_stranger(id) { strangers } else { subscribers };
+        let Messages { subscribers, unauthenticated, .. } = &*self;
+        let subscribers =
+            if clients.is_unauthenticated(id) { unauthenticated } else { subscribers };
         clients.update(id, |client| {
             client.connection.subscription_counts = subscribers.counts_of(id);
             client.subscribed_bytes = subscribers.bytes_of(id);
@@ -307,7 +309,7 @@ impl Messages {
     /// an update of the client is in flight, wait for it.
     pub(super) fn unsubscribe_all(&mut self, clients: &mut ClientTable, id: ClientId) {
         for topic in Topic::ALL {
-            self.strangers.of_mut(topic).remove_client(id);
+            self.unauthenticated.of_mut(topic).remove_client(id);
             let names = self.subscribers.of_mut(topic).remove_client(id);
             self.departed.extend(names.into_iter().map(|name| (topic, name)));
         }
@@ -327,7 +329,8 @@ impl Messages {
         let former = std::mem::take(self);
         let has_stale_numbers =
             former.has_stale_numbers || former.has_subscribers() || !former.departed.is_empty();
-        let Messages { subscribers, strangers, epoch, in_flight_count, counts, ring, .. } = former;
+        let Messages { subscribers, unauthenticated, epoch, in_flight_count, counts, ring, .. } =
+            former;
         *self = Messages {
             counts,
             ring,
@@ -342,7 +345,7 @@ impl Messages {
         if count > 0 {
             tracing::warn!(count, "closed all subscribers, which could miss messages: {because}");
         }
-        for id in closed.into_iter().chain(strangers.clients()) {
+        for id in closed.into_iter().chain(unauthenticated.clients()) {
             clients.close_after_sent_writes(id);
         }
     }
@@ -350,7 +353,7 @@ impl Messages {
     /// `text` is `<master name> <old host> <old port> <new host> <new port>`.
     pub(super) fn announce_master(&self, clients: &mut ClientTable, text: &str) {
         let message = sentinel::switch_master(text);
-        for subscribers in [&self.subscribers, &self.strangers] {
+        for subscribers in [&self.subscribers, &self.unauthenticated] {
             subscribers.deliver(&message, None, None, clients);
             subscribers.deliver(&message, None, Some(sentinel::PATTERN), clients);
         }

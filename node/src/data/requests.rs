@@ -122,7 +122,8 @@ impl Data {
     /// Begins a command such as `SUBSCRIBE`. The next request waits for its reply, because a subscriber
     /// may send only a few commands.
     fn request_subscription(&mut self, client_id: ClientId, call: Call<'_>) {
-        let op = if self.clients.table.is_stranger(client_id) { Op::Local } else { Op::Write };
+        let op =
+            if self.clients.table.is_unauthenticated(client_id) { Op::Local } else { Op::Write };
         if let Some(id) = self.clients.add_request(client_id, op, request_bytes(call.command)) {
             self.clients.await_alone(id);
             self.begin_command(id, call);

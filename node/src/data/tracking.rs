@@ -225,7 +225,8 @@ fn send_invalidation(clients: &mut ClientTable, id: ClientId, invalidation: Inva
     let Some(redirect) = tracking_of(clients, id).map(|tracking| tracking.redirect) else { return };
     let receiver = redirect.map_or(id, ClientId);
     // The target may have logged out with `RESET`.
-    let listens = |client: &&Client| !client.is_closing() && !client.connection.is_stranger();
+    let listens =
+        |client: &&Client| !client.is_closing() && !client.connection.is_unauthenticated();
     let Some(client) = clients.get(receiver).filter(listens) else {
         return report_broken_redirect(clients, id);
     };

@@ -34,8 +34,8 @@ const HEARTBEAT_READ_BYTES: usize = 64;
 /// A client that has not logged in is disconnected after this time without a complete request. A
 /// client of Redis Sentinel, which never logs in, stays connected as long as it asks often enough, or
 /// has subscribed.
-const STRANGER_IDLE_MAX: Duration = Duration::from_secs(60);
-/// Time between two checks of a stranger, or of a client that leaves replies unread.
+const UNAUTHENTICATED_IDLE_MAX: Duration = Duration::from_secs(60);
+/// Time between two checks of an unauthenticated client, or of a client that leaves replies unread.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 thread_local! {
@@ -69,7 +69,7 @@ pub async fn accept(handle: Rc<Handle>, listener: TcpListener) {
 
 /// Starts to serve the client `first`, and further clients that have already connected. All new
 /// clients together get the turn of one connection in the scheduler. If they must log in, this is the
-/// turn of a stranger. So a flood of connections cannot keep other clients waiting.
+/// turn of an unauthenticated client. So a flood of connections cannot keep other clients waiting.
 async fn welcome_waiting(
     handle: &Rc<Handle>,
     listener: &TcpListener,
@@ -78,7 +78,7 @@ async fn welcome_waiting(
     let is_open = handle.thread.borrow().data.profile.is_open;
     let _pass = match is_open {
         true => handle.scheduler.enter().await,
-        false => handle.scheduler.enter_as_stranger(&Default::default()).await,
+        false => handle.scheduler.enter_as_unauthenticated(&Default::default()).await,
     };
     let mut next = Poll::Ready(Ok(first));
     while let Poll::Ready(Ok((stream, peer))) = next {
@@ -179,9 +179,9 @@ impl<'a> Task<'a> {
     async fn serve(mut self) -> io::Result<()> {
         let ClientSocket { stream, transport, backlog, paused, wake, .. } = self.connection;
         let mut check_at = Instant::now() + CHECK_INTERVAL;
-        while let Some(NextStep { intake, is_stranger, needs_checks }) = self.next_step()? {
+        while let Some(NextStep { intake, is_unauthenticated, needs_checks }) = self.next_step()? {
             if needs_checks && check_at <= Instant::now() {
-                self.check_time_limits(is_stranger)?;
+                self.check_time_limits(is_unauthenticated)?;
                 check_at = Instant::now() + CHECK_INTERVAL;
                 continue;
             }
@@ -192,11 +192,11 @@ impl<'a> Task<'a> {
             tokio::select! {
                 ready = input, if intake != Intake::Pause => {
                     ready?;
-                    self.receive(intake, is_stranger).await?;
+                    self.receive(intake, is_unauthenticated).await?;
                 }
                 ready = stream.writable(), if backlog.get() => {
                     ready?;
-                    let _pass = self.wait_for_turn(is_stranger).await;
+                    let _pass = self.wait_for_turn(is_unauthenticated).await;
                     backlog.set(false);
                     self.handle.thread.borrow_mut().flush_replies(self.id);
                 }
@@ -225,11 +225,11 @@ impl<'a> Task<'a> {
         Ok((!client.has_ended()).then_some(step))
     }
 
-    fn check_time_limits(&self, is_stranger: bool) -> io::Result<()> {
+    fn check_time_limits(&self, is_unauthenticated: bool) -> io::Result<()> {
         let clients = &mut self.handle.thread.borrow_mut().data.clients.table;
-        let is_idle = self.connection.last_request_at.get().elapsed() >= STRANGER_IDLE_MAX
+        let is_idle = self.connection.last_request_at.get().elapsed() >= UNAUTHENTICATED_IDLE_MAX
             && clients.get(self.id).is_some_and(|client| !client.connection.is_subscriber());
-        if is_stranger && is_idle {
+        if is_unauthenticated && is_idle {
             return Err(ErrorKind::TimedOut.into());
         }
         clients.close_if_unread(self.id, clock::mono_us());
@@ -240,26 +240,26 @@ impl<'a> Task<'a> {
         self.handle.thread.borrow().connections.is_heartbeat(self.id)
     }
 
-    async fn wait_for_turn(&self, is_stranger: bool) -> WorkPermit<'a> {
+    async fn wait_for_turn(&self, is_unauthenticated: bool) -> WorkPermit<'a> {
         let scheduler = &self.handle.scheduler;
-        match is_stranger {
+        match is_unauthenticated {
             true if self.is_heartbeat() => {
                 scheduler.enter_as_heartbeat(&self.next_heartbeat_us).await
             }
-            true if self.is_early => scheduler.enter_as_stranger(&Default::default()).await,
-            true => scheduler.enter_as_stranger(&self.connection.turns).await,
+            true if self.is_early => scheduler.enter_as_unauthenticated(&Default::default()).await,
+            true => scheduler.enter_as_unauthenticated(&self.connection.turns).await,
             false => scheduler.enter_as_user(self.connection.last_requests.get()).await,
         }
     }
 
-    async fn receive(&mut self, intake: Intake, is_stranger: bool) -> io::Result<()> {
-        let mut pass = self.wait_for_turn(is_stranger).await;
+    async fn receive(&mut self, intake: Intake, is_unauthenticated: bool) -> io::Result<()> {
+        let mut pass = self.wait_for_turn(is_unauthenticated).await;
         let outcome = match intake {
             Intake::Parse => {
                 self.parse(&[]);
                 Ok(())
             }
-            Intake::Read => self.read(&mut pass, is_stranger),
+            Intake::Read => self.read(&mut pass, is_unauthenticated),
             Intake::ReadAhead => self.read_ahead(),
             Intake::Pause => Ok(()),
         };
@@ -279,7 +279,7 @@ impl<'a> Task<'a> {
         self.has_requests = parse_requests(handle, *id, connection, parser, rest, bytes);
     }
 
-    fn read(&mut self, pass: &mut WorkPermit<'_>, is_stranger: bool) -> io::Result<()> {
+    fn read(&mut self, pass: &mut WorkPermit<'_>, is_unauthenticated: bool) -> io::Result<()> {
         let Task { handle, id, connection, .. } = *self;
         let ClientSocket { stream, transport, .. } = connection;
         // Other connections may have reached the memory limit while this task waited for its turn.
@@ -298,7 +298,7 @@ impl<'a> Task<'a> {
         }
         // A long read would let each modest client exceed the memory limit by much.
         let is_at_limit = handle.thread.borrow().data.clients.table.limits_reading(id);
-        let read_bytes = match (is_stranger, is_at_limit) {
+        let read_bytes = match (is_unauthenticated, is_at_limit) {
             (true, _) if self.is_heartbeat() => HEARTBEAT_READ_BYTES,
             (true, _) => SHORT_READ_BYTES,
             (false, true) => self.parser.lacking_bytes().clamp(SHORT_READ_BYTES, READ_BYTES),
@@ -433,7 +433,7 @@ pub(super) fn parse_requests(
 impl DataThread {
     fn request_limits(&self, id: ClientId) -> RequestLimits {
         let client = self.data.clients.table.get(id);
-        let authenticated = client.is_some_and(|client| !client.connection.is_stranger());
+        let authenticated = client.is_some_and(|client| !client.connection.is_unauthenticated());
         if authenticated {
             RequestLimits::authenticated(self.data.command_bytes_max())
         } else {
@@ -471,13 +471,14 @@ impl DataThread {
         self.data.clients.statistics.activity = activity;
         let mut closes = spec.connection_effect == commands::ConnectionEffect::Closes;
         if let Some(client) = self.data.clients.table.get_mut(id) {
-            let is_stranger = connection.is_stranger();
-            let was_stranger = client.connection.is_stranger();
+            let is_unauthenticated = connection.is_unauthenticated();
+            let was_unauthenticated = client.connection.is_unauthenticated();
             client.replace_connection(connection);
-            // The subscriptions of a stranger would miss the messages of the log in silence.
-            closes |= was_stranger && !is_stranger && client.connection.is_subscriber();
-            if is_stranger != was_stranger {
-                self.connections.set_stranger(id, is_stranger);
+            // The subscriptions of an unauthenticated client would miss the messages of the log in silence.
+            closes |=
+                was_unauthenticated && !is_unauthenticated && client.connection.is_subscriber();
+            if is_unauthenticated != was_unauthenticated {
+                self.connections.set_unauthenticated(id, is_unauthenticated);
             }
         }
         self.data.answered(now, id, spec, reply);

@@ -21,11 +21,12 @@ use crate::os::clock;
 /// Client connections may work for this many microseconds (an interval). Then the event loop runs.
 /// A single long command may take longer.
 const INTERVAL_US: u64 = 1_000;
-/// After a stranger (a client that has not logged in) has worked, all strangers pause. Work and pause
+/// After an unauthenticated client has worked, all of them pause. Work and pause
 /// together are this many times as long as the work.
-const STRANGER_SHARE: u64 = 4;
-/// The longest turn of a stranger, and its longest turn in a TLS handshake, which may sign with a large RSA
-/// key. A longer time means that the process was paused, which is not the stranger's fault.
+const UNAUTHENTICATED_SHARE: u64 = 4;
+/// The longest turn of an unauthenticated client, and its longest turn in a TLS handshake, which may
+/// sign with a large RSA key. A longer time means that the process was paused, which is not the
+/// unauthenticated client's fault.
 const TURN_US_MAX: u64 = 2 * INTERVAL_US;
 const HANDSHAKE_TURN_US_MAX: u64 = 20 * INTERVAL_US;
 /// Minimum time between two turns for the heartbeats of one gateway. It is half of their interval.
@@ -43,10 +44,10 @@ pub(super) struct ConnectionScheduler {
     permits: Semaphore,
     /// A connection with a pipeline must hold one of these for each request, while it waits for `permits`.
     pipelined: Semaphore,
-    /// A stranger must hold this before it may wait for `permits`.
-    strangers: Mutex<()>,
-    /// The time at which strangers have used no more than their share again.
-    strangers_due_us: Cell<u64>,
+    /// An unauthenticated client must hold this before it may wait for `permits`.
+    unauthenticated: Mutex<()>,
+    /// The time at which unauthenticated clients have used no more than their share again.
+    unauthenticated_due_us: Cell<u64>,
     /// True while no task gets the permit, because the event loop must run first.
     is_closed: Cell<bool>,
     began_us: Cell<Option<u64>>,
@@ -57,8 +58,8 @@ pub(super) struct ConnectionScheduler {
 /// The permission of a task to work. The task must not wait while it holds this permit.
 pub(super) struct WorkPermit<'a> {
     scheduler: &'a ConnectionScheduler,
-    /// For a stranger: its place in the queue, and when it began to work.
-    stranger: Option<(MutexGuard<'a, ()>, u64)>,
+    /// For an unauthenticated client: its place in the queue, and when it began to work.
+    unauthenticated_client: Option<(MutexGuard<'a, ()>, u64)>,
     worked_us_max: u64,
 }
 
@@ -67,8 +68,8 @@ impl Default for ConnectionScheduler {
         ConnectionScheduler {
             permits: Semaphore::new(1),
             pipelined: Semaphore::new(PIPELINED_MAX as usize),
-            strangers: Mutex::new(()),
-            strangers_due_us: Cell::new(0),
+            unauthenticated: Mutex::new(()),
+            unauthenticated_due_us: Cell::new(0),
             is_closed: Cell::new(false),
             began_us: Cell::new(None),
             closed: Notify::new(),
@@ -81,7 +82,7 @@ impl ConnectionScheduler {
     pub(super) async fn enter(&self) -> WorkPermit<'_> {
         self.permits.acquire().await.expect("the semaphore is never closed").forget();
         self.began_us.set(self.began_us.get().or_else(|| Some(clock::mono_us())));
-        WorkPermit { scheduler: self, stranger: None, worked_us_max: TURN_US_MAX }
+        WorkPermit { scheduler: self, unauthenticated_client: None, worked_us_max: TURN_US_MAX }
     }
 
     /// Like `enter`, for a client that has logged in, and had `last_requests` in its last turn. The node
@@ -95,17 +96,21 @@ impl ConnectionScheduler {
         self.enter().await
     }
 
-    /// Like `enter`, for a client that has not logged in. It first waits for other strangers from its
-    /// address, then for one from each address of its network, and then for one from each other network.
-    pub(super) async fn enter_as_stranger(&self, turns: &[Rc<Mutex<()>>; 2]) -> WorkPermit<'_> {
+    /// Like `enter`, for a client that has not logged in. It first waits for other unauthenticated
+    /// clients from its address, then for one from each address of its network, and then for one from
+    /// each other network.
+    pub(super) async fn enter_as_unauthenticated(
+        &self,
+        turns: &[Rc<Mutex<()>>; 2],
+    ) -> WorkPermit<'_> {
         let _turns = (turns[0].lock().await, turns[1].lock().await);
-        let place = self.strangers.lock().await;
-        let ahead_us = self.strangers_due_us.get().saturating_sub(clock::mono_us());
+        let place = self.unauthenticated.lock().await;
+        let ahead_us = self.unauthenticated_due_us.get().saturating_sub(clock::mono_us());
         if ahead_us > INTERVAL_US {
             tokio::time::sleep(Duration::from_micros(ahead_us)).await;
         }
         let mut permit = self.enter().await;
-        permit.stranger = Some((place, clock::mono_us()));
+        permit.unauthenticated_client = Some((place, clock::mono_us()));
         permit
     }
 
@@ -142,10 +147,10 @@ impl WorkPermit<'_> {
 
 impl Drop for WorkPermit<'_> {
     fn drop(&mut self) {
-        if let Some((_, began_us)) = self.stranger {
+        if let Some((_, began_us)) = self.unauthenticated_client {
             let worked_us = (clock::mono_us() - began_us).min(self.worked_us_max);
-            let due_us = &self.scheduler.strangers_due_us;
-            due_us.set(due_us.get().max(began_us) + STRANGER_SHARE * worked_us);
+            let due_us = &self.scheduler.unauthenticated_due_us;
+            due_us.set(due_us.get().max(began_us) + UNAUTHENTICATED_SHARE * worked_us);
         }
         if self.scheduler.is_over() {
             self.scheduler.is_closed.set(true);
@@ -160,10 +165,10 @@ impl Drop for WorkPermit<'_> {
 mod tests {
     use super::*;
 
-    /// A user waits behind many strangers. Only one of them may work before the user.
+    /// A user waits behind many unauthenticated clients. Only one of them may work before the user.
     #[test]
-    fn user_waits_for_at_most_one_stranger() {
-        const STRANGERS: usize = 150;
+    fn user_waits_for_at_most_one_unauthenticated_client() {
+        const UNAUTHENTICATED_CLIENTS: usize = 150;
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
         let local = tokio::task::LocalSet::new();
@@ -171,10 +176,10 @@ mod tests {
             let scheduler = Rc::new(ConnectionScheduler::default());
             let done = Rc::new(Cell::new(0));
             let pass = scheduler.enter().await;
-            for _ in 0..STRANGERS {
+            for _ in 0..UNAUTHENTICATED_CLIENTS {
                 let (scheduler, done) = (Rc::clone(&scheduler), Rc::clone(&done));
                 tokio::task::spawn_local(async move {
-                    let _pass = scheduler.enter_as_stranger(&Default::default()).await;
+                    let _pass = scheduler.enter_as_unauthenticated(&Default::default()).await;
                     done.set(done.get() + 1);
                     scheduler.reopen();
                 });
@@ -229,9 +234,10 @@ mod tests {
         tokio::task::LocalSet::new().run_until(test).await;
     }
 
-    /// Strangers from many addresses of one network wait. A login from another network passes them.
+    /// Unauthenticated clients from many addresses of one network wait. A login from another network
+    /// passes them.
     #[tokio::test]
-    async fn login_waits_for_at_most_one_stranger_of_each_network() {
+    async fn login_waits_for_at_most_one_unauthenticated_client_of_each_network() {
         let test = async {
             let shared = Rc::new((ConnectionScheduler::default(), Rc::default(), Cell::new(0)));
             let pass = shared.0.enter().await;
@@ -239,7 +245,7 @@ mod tests {
                 tokio::task::spawn_local(async move {
                     let (scheduler, busy_network, done) = &*shared;
                     let turns = [Rc::default(), Rc::clone(busy_network)];
-                    let _pass = scheduler.enter_as_stranger(&turns).await;
+                    let _pass = scheduler.enter_as_unauthenticated(&turns).await;
                     done.set(done.get() + 1);
                     scheduler.reopen();
                 });
@@ -248,35 +254,38 @@ mod tests {
             let (scheduler, _, done) = &*shared;
             drop(pass);
             scheduler.reopen();
-            let _pass = scheduler.enter_as_stranger(&Default::default()).await;
+            let _pass = scheduler.enter_as_unauthenticated(&Default::default()).await;
             assert_eq!(done.get(), 1);
         };
         tokio::task::LocalSet::new().run_until(test).await;
     }
 
-    /// A stranger always has work. It must pause, although no other client waits. A slow machine
-    /// only makes the test take longer.
+    /// An unauthenticated client always has work. It must pause, although no other client waits. A slow
+    /// machine only makes the test take longer.
     #[tokio::test]
-    async fn strangers_get_only_a_share_of_the_time() {
+    async fn unauthenticated_clients_get_only_a_share_of_the_time() {
         let (scheduler, began_us) = (ConnectionScheduler::default(), clock::mono_us());
         for _ in 0..11 {
-            let pass = scheduler.enter_as_stranger(&Default::default()).await;
+            let pass = scheduler.enter_as_unauthenticated(&Default::default()).await;
             std::thread::sleep(Duration::from_micros(INTERVAL_US));
             drop(pass);
             scheduler.reopen();
         }
-        assert!(clock::mono_us() - began_us >= 10 * STRANGER_SHARE * INTERVAL_US);
+        assert!(clock::mono_us() - began_us >= 10 * UNAUTHENTICATED_SHARE * INTERVAL_US);
     }
 
     /// A signature with a large RSA key takes several intervals.
     #[tokio::test]
-    async fn long_handshake_counts_in_full_against_the_share_of_strangers() {
+    async fn long_handshake_counts_in_full_against_the_share_of_unauthenticated_clients() {
         let (scheduler, began_us) = (ConnectionScheduler::default(), clock::mono_us());
-        let mut pass = scheduler.enter_as_stranger(&Default::default()).await;
+        let mut pass = scheduler.enter_as_unauthenticated(&Default::default()).await;
         pass.use_for_handshake();
         std::thread::sleep(Duration::from_micros(6 * INTERVAL_US));
         drop(pass);
-        assert!(scheduler.strangers_due_us.get() >= began_us + 6 * STRANGER_SHARE * INTERVAL_US);
+        assert!(
+            scheduler.unauthenticated_due_us.get()
+                >= began_us + 6 * UNAUTHENTICATED_SHARE * INTERVAL_US
+        );
     }
 
     /// Five connections have work for a whole interval each. The scheduler must let one of them

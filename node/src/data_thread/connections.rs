@@ -16,16 +16,16 @@ use super::transport::Transport;
 use crate::data::clients::ClientId;
 use crate::os::descriptors;
 use crate::os::sockets::{
-    Places, first_to_close, lift_limits, limit_stranger, network, say_goodbye,
+    Places, first_to_close, lift_limits, limit_unauthenticated, network, say_goodbye,
 };
 use crate::status::trace::LogLimiter;
 
 /// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
 /// older one.
-const STRANGERS_MAX: usize = 1_000;
-/// This many strangers can count as heartbeats of gateways. Further ones are ordinary strangers, because
-/// anybody can send a heartbeat.
-const HEARTBEATS_MAX: usize = STRANGERS_MAX / 4;
+const UNAUTHENTICATED_MAX: usize = 1_000;
+/// This many unauthenticated clients can count as heartbeats of gateways. Further ones get no priority,
+/// because anybody can send a heartbeat.
+const HEARTBEATS_MAX: usize = UNAUTHENTICATED_MAX / 4;
 /// Maximum number of refused clients that are still reading the error.
 const REFUSED_MAX: usize = 16;
 /// A refused client must read the error within this time.
@@ -39,8 +39,9 @@ pub(super) struct ClientSocket {
     pub(super) transport: Transport,
     address: IpAddr,
     opened_at: Instant,
-    /// The strangers from one address share the first lock, and those from one network the second.
-    /// Only the holder of both may wait in the scheduler, so that they delay other logins only once.
+    /// The unauthenticated clients from one address share the first lock, and those from one network
+    /// the second. Only the holder of both may wait in the scheduler, so that they delay other logins
+    /// only once.
     pub(super) turns: [Rc<Mutex<()>>; 2],
     /// Wakes the task of the connection, so that it writes, reads again, or closes the connection.
     pub(super) wake: Notify,
@@ -60,8 +61,8 @@ pub(super) struct ClientSocket {
 pub(super) struct Connections {
     pub(super) sockets: FxHashMap<ClientId, Rc<ClientSocket>>,
     /// The clients that have not logged in. Ids increase, so the oldest client comes first.
-    strangers: BTreeMap<ClientId, Rc<ClientSocket>>,
-    /// The strangers that are heartbeats of gateways.
+    unauthenticated: BTreeMap<ClientId, Rc<ClientSocket>>,
+    /// The unauthenticated clients that are heartbeats of gateways.
     heartbeats: BTreeSet<ClientId>,
     quiet: LogLimiter,
     /// Failed logins have their own limit, so that they cannot hide other lines.
@@ -102,7 +103,7 @@ impl Connections {
             tracing::warn!(%from, "refused a client, because the limit is {limit}{more}");
         });
         tokio::task::spawn_local(self.refused.take(from.ip(), REFUSED_MAX).keep(async move {
-            limit_stranger(&stream);
+            limit_unauthenticated(&stream);
             let _ = stream.try_write(text.as_bytes());
             say_goodbye(&stream, REFUSED_READS_WITHIN, REFUSED_BYTES_MAX).await;
         }));
@@ -115,11 +116,12 @@ impl Connections {
         stream: TcpStream,
         address: IpAddr,
         transport: Transport,
-        is_stranger: bool,
+        is_unauthenticated: bool,
     ) -> Rc<ClientSocket> {
         let address = address.to_canonical();
         let turn = |at: usize, key: fn(IpAddr) -> IpAddr| {
-            let neighbour = self.strangers.values().find(|it| key(it.address) == key(address));
+            let neighbour =
+                self.unauthenticated.values().find(|it| key(it.address) == key(address));
             neighbour.map(|it| Rc::clone(&it.turns[at])).unwrap_or_default()
         };
         let socket = Rc::new(ClientSocket {
@@ -136,18 +138,18 @@ impl Connections {
             ends_now: Notify::new(),
         });
         self.sockets.insert(id, Rc::clone(&socket));
-        self.set_stranger(id, is_stranger);
+        self.set_unauthenticated(id, is_unauthenticated);
         socket
     }
 
     pub(super) fn close(&mut self, id: ClientId) {
         self.sockets.remove(&id);
-        self.strangers.remove(&id);
+        self.unauthenticated.remove(&id);
         self.heartbeats.remove(&id);
     }
 
     pub(super) fn note_heartbeat(&mut self, id: ClientId) {
-        if self.strangers.contains_key(&id) && self.heartbeats.len() < HEARTBEATS_MAX {
+        if self.unauthenticated.contains_key(&id) && self.heartbeats.len() < HEARTBEATS_MAX {
             self.heartbeats.insert(id);
         }
     }
@@ -176,43 +178,46 @@ impl Connections {
     }
 
     /// Call this when a client has logged in, and when it has logged out with `RESET`.
-    pub(super) fn set_stranger(&mut self, id: ClientId, is_stranger: bool) {
-        if is_stranger {
+    pub(super) fn set_unauthenticated(&mut self, id: ClientId, is_unauthenticated: bool) {
+        if is_unauthenticated {
             self.make_place(None);
         }
         let Some(socket) = self.sockets.get(&id) else { return };
-        if is_stranger {
-            self.strangers.insert(id, Rc::clone(socket));
-            limit_stranger(&socket.stream);
+        if is_unauthenticated {
+            self.unauthenticated.insert(id, Rc::clone(socket));
+            limit_unauthenticated(&socket.stream);
         } else {
-            self.strangers.remove(&id);
+            self.unauthenticated.remove(&id);
             self.heartbeats.remove(&id);
             lift_limits(&socket.stream, None);
         }
     }
 
     /// Makes a place for one more client, if `limit` is reached or if there are too many
-    /// strangers. Closes the connection of a stranger, because users who have logged in never lose
-    /// their place. Returns false if no connection had to be closed, or if there is no stranger.
+    /// unauthenticated clients. Closes one of their connections, because users who have logged in never
+    /// lose their place. Returns false if no connection had to be closed, or if there is no
+    /// unauthenticated client.
     fn make_place(&mut self, limit: Option<&str>) -> bool {
-        if limit.is_none() && self.strangers.len() < STRANGERS_MAX {
+        if limit.is_none() && self.unauthenticated.len() < UNAUTHENTICATED_MAX {
             return false;
         }
         // The heartbeat of a gateway is older than its new links, so it would lose its place first.
-        let spares_heartbeats = 2 * self.heartbeats.len() <= self.strangers.len();
-        let candidates =
-            self.strangers.iter().filter(|(id, _)| !(spares_heartbeats && self.is_heartbeat(**id)));
+        let spares_heartbeats = 2 * self.heartbeats.len() <= self.unauthenticated.len();
+        let candidates = self
+            .unauthenticated
+            .iter()
+            .filter(|(id, _)| !(spares_heartbeats && self.is_heartbeat(**id)));
         let (ids, all): (Vec<_>, Vec<_>) =
             candidates.map(|(id, it)| (*id, (it.address, it.opened_at))).unzip();
         let Some(at) = first_to_close(&all) else { return false };
-        let socket = Rc::clone(&self.strangers[&ids[at]]);
+        let socket = Rc::clone(&self.unauthenticated[&ids[at]]);
         self.close(ids[at]);
         socket.ends_now.notify_one();
         self.quiet.trace(socket.address.to_string(), |more| {
             tracing::warn!(
                 client = %socket.address,
                 "closed a connection that has not logged in, because a new client needs its place: \
-                 there are at most {STRANGERS_MAX} connections without login, and {} in all{more}",
+                 there are at most {UNAUTHENTICATED_MAX} connections without login, and {} in all{more}",
                 limit.unwrap_or("more")
             );
         });

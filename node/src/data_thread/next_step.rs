@@ -4,7 +4,8 @@ use crate::data::clients::{Client, ClientId, ClientTable};
 
 pub(super) const READ_BYTES: usize = 64 << 10;
 /// Like `READ_BYTES`, for a client that has not logged in. It is enough for `HELLO 3 AUTH …`, and
-/// other strangers need not wait for long. At the memory limit, it applies outside of arguments.
+/// other unauthenticated clients need not wait for long. At the memory limit, it applies outside of
+/// arguments.
 pub(super) const SHORT_READ_BYTES: usize = 1 << 10;
 /// The node reads at most this much of the requests behind a blocked one.
 const BLOCKED_BYTES_MAX: usize = 1 << 20;
@@ -33,8 +34,9 @@ pub(super) enum Intake {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NextStep {
     pub(super) intake: Intake,
-    pub(super) is_stranger: bool,
-    /// Whether a time limit runs: for a stranger, or for a client that may leave its replies unread.
+    pub(super) is_unauthenticated: bool,
+    /// Whether a time limit runs: for an unauthenticated client, or for a client that may leave its
+    /// replies unread.
     pub(super) needs_checks: bool,
 }
 
@@ -44,7 +46,7 @@ pub(super) fn next_step(
     unparsed: Unparsed,
     command_bytes_max: usize,
 ) -> NextStep {
-    let is_stranger = client.connection.is_stranger();
+    let is_unauthenticated = client.connection.is_unauthenticated();
     let is_blocked = client.connection.is_blocked && !client.is_ending();
     let ahead_bytes_max = if is_blocked {
         // The node must notice the end of the connection, or it takes an element for nobody.
@@ -52,7 +54,7 @@ pub(super) fn next_step(
     } else if client.reads_replies()
         || client.is_ending()
         || unparsed.is_last
-        || is_stranger
+        || is_unauthenticated
         || clients.memory.is_reached()
     {
         0
@@ -67,7 +69,7 @@ pub(super) fn next_step(
         false => Intake::Pause,
     };
     let is_stuck = if is_blocked { !client.reads_replies() } else { !client.has_room() };
-    NextStep { intake, is_stranger, needs_checks: is_stranger || is_stuck }
+    NextStep { intake, is_unauthenticated, needs_checks: is_unauthenticated || is_stuck }
 }
 
 #[cfg(test)]
@@ -116,8 +118,8 @@ mod tests {
         assert_eq!(intake(&clients, id, 0, true), Intake::Pause);
         clients.table.memory.limit_bytes(1 << 20);
         assert_eq!(intake(&clients, id, 0, false), Intake::Pause);
-        let (clients, stranger) = with_unread_replies(false);
-        assert_eq!(intake(&clients, stranger, 0, false), Intake::Pause);
+        let (clients, unauthenticated_client) = with_unread_replies(false);
+        assert_eq!(intake(&clients, unauthenticated_client, 0, false), Intake::Pause);
     }
 
     #[test]

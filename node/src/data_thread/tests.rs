@@ -9,7 +9,7 @@ use super::*;
 use crate::consensus_thread::tests::{Alone, ask, live};
 
 mod gateways;
-mod strangers;
+mod unauthenticated;
 
 /// Waits until `holds` returns true. Checks this between iterations.
 async fn until(handle: &Handle, holds: impl Fn(&DataThread) -> bool) {

@@ -2,7 +2,7 @@
 //! port: the first byte of TLS is never the first byte of a Redis request.
 //!
 //! No function here waits. The task of the connection calls them during its turn, so a handshake counts
-//! against the limits for strangers like any other request.
+//! against the limits for unauthenticated clients like any other request.
 
 use std::cell::RefCell;
 use std::io::{self, BufRead, ErrorKind, IoSlice, Write};

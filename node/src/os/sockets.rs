@@ -21,45 +21,48 @@ const NEW_FOR: Duration = Duration::from_secs(1);
 /// A closing connection ends when the other side has sent nothing for this long.
 const HANG_UP_WITHIN: Duration = Duration::from_millis(200);
 
-/// Maximum kernel memory for the received bytes of a stranger. It is the kernel's initial size. With
-/// less, the kernel would drop bytes that a client sends right behind its login. The kernel doubles the
-/// size that a program asks for.
-const STRANGER_RECEIVED_BYTES_MAX: usize = 128 << 10;
-/// A stranger is closed if it holds more kernel memory than this when it is accepted. A client that sends
-/// normal packets stays far below it.
-const STRANGER_BACKLOG_BYTES_MAX: usize = 768 << 10;
-/// Maximum kernel memory for the replies to a stranger, also for those that it has not acknowledged.
-const STRANGER_SENT_BYTES_MAX: usize = 64 << 10;
-/// Maximum number of unsent bytes that the kernel buffers for a stranger, and for how long.
-const STRANGER_UNSENT_BYTES_MAX: u32 = 16 << 10;
-const STRANGER_READS_WITHIN: Duration = Duration::from_secs(10);
-/// Like `STRANGER_UNSENT_BYTES_MAX`, after the login. The kernel's default is up to 4 MiB, which
+/// Maximum kernel memory for the received bytes of an unauthenticated client. It is the kernel's
+/// initial size. With less, the kernel would drop bytes that a client sends right behind its login. The
+/// kernel doubles the size that a program asks for.
+const UNAUTHENTICATED_RECEIVED_BYTES_MAX: usize = 128 << 10;
+/// An unauthenticated client is closed if it holds more kernel memory than this when it is accepted. A
+/// client that sends normal packets stays far below it.
+const UNAUTHENTICATED_BACKLOG_BYTES_MAX: usize = 768 << 10;
+/// Maximum kernel memory for the replies to an unauthenticated client, also for those that it has not
+/// acknowledged.
+const UNAUTHENTICATED_SENT_BYTES_MAX: usize = 64 << 10;
+/// Maximum number of unsent bytes that the kernel buffers for an unauthenticated client, and for how long.
+const UNAUTHENTICATED_UNSENT_BYTES_MAX: u32 = 16 << 10;
+const UNAUTHENTICATED_READS_WITHIN: Duration = Duration::from_secs(10);
+/// Like `UNAUTHENTICATED_UNSENT_BYTES_MAX`, after the login. The kernel's default is up to 4 MiB, which
 /// control groups (version 2) count as memory of the node.
 const UNSENT_BYTES_MAX: u32 = 256 << 10;
 
-/// Limits the memory that the kernel spends on a stranger. Without a fixed size, its two buffers
-/// can grow to many megabytes, also with bytes that the node cannot read yet. Unread
-/// replies would stay for minutes after the node has closed the connection, so closing resets it. To
-/// close it without a loss, call [`say_goodbye`].
+/// Limits the memory that the kernel spends on an unauthenticated client. Without a fixed size, its two
+/// buffers can grow to many megabytes, also with bytes that the node cannot read yet. Unread replies
+/// would stay for minutes after the node has closed the connection, so closing resets it. To close it
+/// without a loss, call [`say_goodbye`].
 ///
 /// The calls here and in [`lift_limits`] fail only if the connection has ended.
-pub(crate) fn limit_stranger(stream: &TcpStream) {
+pub(crate) fn limit_unauthenticated(stream: &TcpStream) {
     let socket = socket2::SockRef::from(stream);
-    let _ = socket.set_recv_buffer_size(STRANGER_RECEIVED_BYTES_MAX / 2);
-    let _ = socket.set_send_buffer_size(STRANGER_SENT_BYTES_MAX / 2);
-    let _ = socket.set_tcp_notsent_lowat(STRANGER_UNSENT_BYTES_MAX);
-    let _ = socket.set_tcp_user_timeout(Some(STRANGER_READS_WITHIN));
+    let _ = socket.set_recv_buffer_size(UNAUTHENTICATED_RECEIVED_BYTES_MAX / 2);
+    let _ = socket.set_send_buffer_size(UNAUTHENTICATED_SENT_BYTES_MAX / 2);
+    let _ = socket.set_tcp_notsent_lowat(UNAUTHENTICATED_UNSENT_BYTES_MAX);
+    let _ = socket.set_tcp_user_timeout(Some(UNAUTHENTICATED_READS_WITHIN));
     let _ = socket.set_linger(Some(Duration::ZERO));
 }
 
-/// Returns true if a new stranger holds too much kernel memory. The caller must then drop the connection.
+/// Returns true if a new unauthenticated client holds too much kernel memory. The caller must then drop
+/// the connection.
 ///
-/// The buffer can grow before the node accepts the connection, and [`limit_stranger`] frees no memory. A
-/// fixed size for the listener is no solution, because it would limit the TCP window for ever.
+/// The buffer can grow before the node accepts the connection, and [`limit_unauthenticated`] frees no
+/// memory. A fixed size for the listener is no solution, because it would limit the TCP window for
+/// ever.
 pub(crate) fn is_bloated(stream: &TcpStream) -> bool {
-    let is_bloated = received_memory_bytes(stream) > STRANGER_BACKLOG_BYTES_MAX;
+    let is_bloated = received_memory_bytes(stream) > UNAUTHENTICATED_BACKLOG_BYTES_MAX;
     if is_bloated {
-        limit_stranger(stream);
+        limit_unauthenticated(stream);
     }
     is_bloated
 }
@@ -87,8 +90,8 @@ pub(crate) fn is_retransmitting(stream: &TcpStream) -> bool {
     fields[2] > 0
 }
 
-/// Undoes [`limit_stranger`] after a login. The kernel resets the connection if the other side takes no
-/// bytes for `time_max`.
+/// Undoes [`limit_unauthenticated`] after a login. The kernel resets the connection if the other side
+/// takes no bytes for `time_max`.
 #[expect(unsafe_code, reason = "no socket library has a function for `SO_BUF_LOCK`")]
 pub(crate) fn lift_limits(stream: &TcpStream, time_max: Option<Duration>) {
     let (socket, no_locks) = (socket2::SockRef::from(stream), 0_i32);
@@ -229,8 +232,8 @@ impl Place {
 /// Ends the sending side, then reads and ignores the bytes that the other side still sends, for at
 /// most `time_limit`. Closing a socket with unread bytes would reset the connection, and the other
 /// side would lose the last replies. After `ignored_bytes_max`, the connection is reset in any case,
-/// because useless bytes must not take much time from the event loop. A stranger must also have
-/// received all replies within `time_limit`.
+/// because useless bytes must not take much time from the event loop. An unauthenticated client must
+/// also have received all replies within `time_limit`.
 pub(crate) async fn say_goodbye(
     stream: &TcpStream,
     time_limit: Duration,
@@ -280,18 +283,20 @@ pub(crate) fn forget_readiness(socket: &TcpStream) {
 mod tests {
     use super::*;
 
-    /// A stranger leaves its replies unread. When the node has closed the connection, the kernel must
-    /// not keep them. A stranger that reads late, but in time, gets all of them.
+    /// An unauthenticated client leaves its replies unread. When the node has closed the connection,
+    /// the kernel must not keep them. An unauthenticated client that reads late, but in time, gets all
+    /// of them.
     #[tokio::test]
-    async fn kernel_keeps_no_replies_of_a_closed_stranger() {
+    async fn kernel_keeps_no_replies_of_a_closed_unauthenticated_client() {
         use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         for reads_in_time in [false, true] {
-            let mut stranger = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let mut unauthenticated_client =
+                TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let (stream, _) = listener.accept().await.unwrap();
-            limit_stranger(&stream);
-            stranger.shutdown().await.unwrap();
+            limit_unauthenticated(&stream);
+            unauthenticated_client.shutdown().await.unwrap();
             let mut sent_bytes = 0;
             while timeout(HANG_UP_WITHIN, stream.writable()).await.is_ok() {
                 sent_bytes += stream.try_write(&[0; 4_096]).unwrap_or(0);
@@ -302,15 +307,16 @@ mod tests {
                 true => sleep(2 * HANG_UP_WITHIN).await,
                 false => closed.await.unwrap(),
             }
-            let read = stranger.read_to_end(&mut Vec::new()).await;
+            let read = unauthenticated_client.read_to_end(&mut Vec::new()).await;
             assert_eq!(read.ok(), reads_in_time.then_some(sent_bytes));
         }
     }
 
-    /// Before the node accepts its connection, a stranger sends thousands of packets of one byte, with gaps
-    /// between them. The node cannot read them, and each takes far more memory than a byte.
+    /// Before the node accepts its connection, an unauthenticated client sends thousands of packets of
+    /// one byte, with gaps between them. The node cannot read them, and each takes far more memory than
+    /// a byte.
     #[tokio::test]
-    async fn stranger_that_has_filled_the_kernel_before_the_accept_is_noticed() {
+    async fn unauthenticated_client_that_has_filled_the_kernel_before_the_accept_is_noticed() {
         use socket2::{Domain, Protocol, Socket, Type};
         use std::io::Read;
 
@@ -325,9 +331,10 @@ mod tests {
         while (&raw).read(&mut packet).is_ok() {}
         raw.set_nonblocking(false).unwrap();
         let listener = tokio::net::TcpListener::bind("127.33.0.1:0").await.unwrap();
-        let (address, stranger) = (listener.local_addr().unwrap(), TcpSocket::new_v4().unwrap());
-        stranger.bind((address.ip(), 0).into()).unwrap();
-        let _stranger = stranger.connect(address).await.unwrap();
+        let (address, unauthenticated_client) =
+            (listener.local_addr().unwrap(), TcpSocket::new_v4().unwrap());
+        unauthenticated_client.bind((address.ip(), 0).into()).unwrap();
+        let _unauthenticated_client = unauthenticated_client.connect(address).await.unwrap();
         // The handshake ends with a packet to the listener that has only the flag ACK. Reuse its TCP
         // header, without options.
         while packet[22..24] != address.port().to_be_bytes() || packet[33] != 0x10 {
@@ -347,7 +354,7 @@ mod tests {
         let (stream, _) = listener.accept().await.unwrap();
         // A busy kernel delivers the packets later.
         let deadline = Instant::now() + Duration::from_secs(120);
-        while received_memory_bytes(&stream) <= STRANGER_SENT_BYTES_MAX {
+        while received_memory_bytes(&stream) <= UNAUTHENTICATED_SENT_BYTES_MAX {
             assert!(Instant::now() < deadline, "the packets were lost");
             sleep(Duration::from_millis(1)).await;
         }
@@ -355,8 +362,8 @@ mod tests {
         assert!(received_memory_bytes(&stream) <= 1 << 20 || is_bloated(&stream));
     }
 
-    /// The kernel enlarges the buffer of a fast connection. A stranger could then fill it with replies
-    /// that it never acknowledges.
+    /// The kernel enlarges the buffer of a fast connection. An unauthenticated client could then fill
+    /// it with replies that it never acknowledges.
     #[tokio::test]
     async fn send_buffer_grows_only_after_the_login() {
         use tokio::io::AsyncWriteExt;
@@ -365,11 +372,11 @@ mod tests {
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (mut stream, _) = listener.accept().await.unwrap();
         tokio::spawn(async move { tokio::io::copy(&mut client, &mut tokio::io::sink()).await });
-        limit_stranger(&stream);
+        limit_unauthenticated(&stream);
         for is_limited in [true, false] {
             stream.write_all(&vec![0; 4 << 20]).await.unwrap();
             let bytes = socket2::SockRef::from(&stream).send_buffer_size().unwrap();
-            assert_eq!(bytes <= STRANGER_SENT_BYTES_MAX, is_limited, "{bytes}");
+            assert_eq!(bytes <= UNAUTHENTICATED_SENT_BYTES_MAX, is_limited, "{bytes}");
             lift_limits(&stream, None);
         }
     }
@@ -404,7 +411,8 @@ mod tests {
         }
     }
 
-    /// Idle strangers from many networks have all places. Then health checks come from one network.
+    /// Idle unauthenticated clients from many networks have all places. Then health checks come from
+    /// one network.
     #[test]
     fn idle_connections_lose_their_places_before_new_ones() {
         let mut places = Places::default();

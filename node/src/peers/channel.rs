@@ -19,10 +19,10 @@ use crate::wire::{
 
 /// Size of the buffer for encrypted bytes. The TLS library alone would read only 4 KiB at once.
 const READ_BYTES: usize = 64 << 10;
-/// Only a member may send more bytes than this on a connection: no stranger, and no removed member,
-/// whose key may be stolen. Their bytes would take time from the heartbeats. The limit counts the
-/// encrypted bytes, because TLS can hide much work in bytes that carry no frame. A handshake needs
-/// less than 1 KiB.
+/// Only a member may send more bytes than this on a connection: no unauthenticated client, and no
+/// removed member, whose key may be stolen. Their bytes would take time from the heartbeats. The limit
+/// counts the encrypted bytes, because TLS can hide much work in bytes that carry no frame. A handshake
+/// needs less than 1 KiB.
 const UNTRUSTED_BYTES_MAX: u64 = 4 << 10;
 /// Time limit for a refused peer to receive the reason.
 const GOODBYE_MAX: Duration = Duration::from_millis(500);

@@ -39,8 +39,9 @@ struct HandshakeQueue {
 }
 
 pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
-    // The addresses of members have their own queue, so that strangers cannot keep members out.
-    let (mut of_members, mut of_strangers) = <(HandshakeQueue, HandshakeQueue)>::default();
+    // The addresses of members have their own queue, so that unauthenticated clients cannot keep
+    // members out.
+    let (mut of_members, mut of_unauthenticated) = <(HandshakeQueue, HandshakeQueue)>::default();
     loop {
         let failure = "cannot accept a peer's connection";
         let (socket, from) = sockets::accept(|| listener.accept(), failure).await;
@@ -49,12 +50,12 @@ pub(super) async fn accept(shared: Rc<Shared>, listener: TcpListener) {
         if is_forbidden || sockets::is_bloated(&socket) {
             continue;
         }
-        sockets::limit_stranger(&socket);
+        sockets::limit_unauthenticated(&socket);
         let is_sender = |peer: &Rc<Peer>| {
             !peer.is_removed() && peer.reached_at.get() == Some(from.ip().to_canonical())
         };
         let is_member = shared.peers.borrow().values().any(is_sender);
-        let queue = if is_member { &mut of_members } else { &mut of_strangers };
+        let queue = if is_member { &mut of_members } else { &mut of_unauthenticated };
         let place = queue.places.take(from.ip(), shared.settings.limits.half_open_max);
         shared.spawn(serve(shared.clone(), place, queue.turn.clone(), socket, from));
     }
@@ -76,7 +77,7 @@ async fn serve(
     match welcomed.unwrap_or(Err(LinkError::TimedOut)) {
         Ok(arrival) => arrival.receive(&shared).await,
         Err(error) => {
-            shared.quiet_strangers.trace(format!("{} {}", from.ip(), error.kind()), |more| {
+            shared.quiet_unauthenticated.trace(format!("{} {}", from.ip(), error.kind()), |more| {
                 tracing::warn!(
                     %from,
                     "closed an incoming connection on the port for peers: {error}{more}"

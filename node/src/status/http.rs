@@ -33,7 +33,7 @@ pub const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of connections from known addresses. A further one replaces an older one.
 const CONNECTIONS_MAX: usize = 64;
 /// Like `CONNECTIONS_MAX`, for unknown addresses. They cannot take the places of Prometheus.
-const STRANGERS_MAX: usize = 32;
+const UNAUTHENTICATED_MAX: usize = 32;
 
 /// The networks of the setting `scrape_from`. All clones share them, so that a reload of the
 /// settings reaches the thread of the pages.
@@ -95,7 +95,7 @@ struct Pages {
 async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages>) {
     tokio::spawn(follow_members(Arc::clone(&pages)));
     tokio::spawn(Arc::clone(&pages).remember_last_hour());
-    let (mut readers, mut strangers) = (Places::default(), Places::default());
+    let (mut readers, mut unauthenticated) = (Places::default(), Places::default());
     loop {
         let failure = "cannot accept connections to the HTTP pages";
         let (mut stream, from) = sockets::accept(|| listener.accept(), failure).await;
@@ -104,9 +104,9 @@ async fn serve(listener: TcpListener, header_timeout: Duration, pages: Arc<Pages
         }
         let place = match pages.allows(from.ip()) {
             true => readers.take(sender(from.ip()), CONNECTIONS_MAX),
-            false => strangers.take(from.ip(), STRANGERS_MAX),
+            false => unauthenticated.take(from.ip(), UNAUTHENTICATED_MAX),
         };
-        sockets::limit_stranger(&stream);
+        sockets::limit_unauthenticated(&stream);
         let pages = Arc::clone(&pages);
         tokio::spawn(place.keep(async move {
             let answer = |request| pages.answer(from.ip(), request);
@@ -309,7 +309,7 @@ mod tests {
     use super::*;
     use crate::status::metrics::Metrics;
 
-    const STRANGER: &str = "198.51.100.9";
+    const OUTSIDER: &str = "198.51.100.9";
     const OWN_ADDRESS: &str = "192.0.2.1";
 
     fn pages(networks: &[&str]) -> Arc<Pages> {
@@ -364,17 +364,17 @@ mod tests {
             ("/status", 403),
             ("/cluster", 403),
         ] {
-            assert_eq!(ask(&pages, STRANGER, "GET", path).0, code, "{path}");
+            assert_eq!(ask(&pages, OUTSIDER, "GET", path).0, code, "{path}");
             assert_eq!(ask(&pages, "127.0.0.1", "GET", path).0, 200, "{path}");
             assert_eq!(ask(&pages, "::1", "GET", path).0, 200, "{path}");
             assert_eq!(ask(&pages, "203.0.113.77", "GET", path).0, 200, "{path}");
             assert_eq!(ask(&pages, "::ffff:203.0.113.77", "GET", path).0, 200, "{path}");
         }
-        let (_, text) = ask(&pages, STRANGER, "GET", "/metrics");
-        assert!(text.contains(&format!("scrape_from = [\"{STRANGER}\"]")), "{text}");
+        let (_, text) = ask(&pages, OUTSIDER, "GET", "/metrics");
+        assert!(text.contains(&format!("scrape_from = [\"{OUTSIDER}\"]")), "{text}");
 
-        pages.scrape_from.set(&[STRANGER.to_owned()]).unwrap();
-        for (from, code) in [(STRANGER, 200), ("203.0.113.77", 403), (OWN_ADDRESS, 200)] {
+        pages.scrape_from.set(&[OUTSIDER.to_owned()]).unwrap();
+        for (from, code) in [(OUTSIDER, 200), ("203.0.113.77", 403), (OWN_ADDRESS, 200)] {
             assert_eq!(ask(&pages, from, "GET", "/metrics").0, code, "{from} after a reload");
         }
     }
@@ -486,9 +486,9 @@ mod tests {
         let configuration =
             Configuration { number: 1, members: vec![member], ..Configuration::default() };
         pages.latest_status.store(NodeStatus { configuration, ..ready() });
-        assert_eq!(ask(&pages, STRANGER, "GET", "/metrics").0, 403);
+        assert_eq!(ask(&pages, OUTSIDER, "GET", "/metrics").0, 403);
         *pages.members.write().unwrap() = block_on(look_up(&hosts));
-        assert_eq!(ask(&pages, STRANGER, "GET", "/metrics").0, 200);
+        assert_eq!(ask(&pages, OUTSIDER, "GET", "/metrics").0, 200);
     }
 
     /// PITFALLS 86: a missing quorum is no reason to restart a healthy process.
@@ -497,8 +497,8 @@ mod tests {
         let pages = pages(&[]);
         let cannot_serve = Some("this node reaches no leader".to_owned());
         pages.latest_status.store(NodeStatus { cannot_serve, ..ready() });
-        assert_eq!(ask(&pages, STRANGER, "GET", "/healthz"), (200, "ok\n".into()));
-        let (code, text) = ask(&pages, STRANGER, "GET", "/readyz");
+        assert_eq!(ask(&pages, OUTSIDER, "GET", "/healthz"), (200, "ok\n".into()));
+        let (code, text) = ask(&pages, OUTSIDER, "GET", "/readyz");
         assert_eq!(code, 503);
         assert_eq!(text, "not ready: this node reaches no leader\n");
     }
@@ -510,7 +510,7 @@ mod tests {
         let pages = pages(&[]);
         pages.latest_status.store(ready());
         std::thread::sleep(Duration::from_millis(latest_status::SILENCE_MS_MAX as u64 + 10));
-        let (code, text) = ask(&pages, STRANGER, "GET", "/healthz");
+        let (code, text) = ask(&pages, OUTSIDER, "GET", "/healthz");
         assert_eq!(code, 503);
         assert!(text.starts_with("the event loop has not run for "), "{text}");
     }
@@ -518,9 +518,9 @@ mod tests {
     #[test]
     fn loading_node_is_healthy_but_not_ready() {
         let pages = pages(&[]);
-        assert_eq!(ask(&pages, STRANGER, "GET", "/healthz").0, 200);
+        assert_eq!(ask(&pages, OUTSIDER, "GET", "/healthz").0, 200);
         pages.latest_status.metrics.loading_records.inc_by(7);
-        let (code, text) = ask(&pages, STRANGER, "GET", "/readyz");
+        let (code, text) = ask(&pages, OUTSIDER, "GET", "/readyz");
         assert_eq!(code, 503);
         let after =
             |seconds| format!("not ready: loading for {seconds} s, 7 records (0 MiB) read\n");
@@ -543,7 +543,7 @@ mod tests {
             }
         }
         assert_eq!(ask(&pages, "::1", "HEAD", "/status").0, 200);
-        let (code, text) = ask(&pages, STRANGER, "GET", "/admin");
+        let (code, text) = ask(&pages, OUTSIDER, "GET", "/admin");
         assert!(code == 404 && text.contains("/readyz"), "{code} {text}");
     }
 }

@@ -117,7 +117,7 @@ pub struct Spec {
     pub subcommands: &'static [Spec],
     /// Whether a client may run the command before it has logged in. The reply must then be short,
     /// and must contain no information about the data or about other clients.
-    pub serves_strangers: bool,
+    pub serves_unauthenticated: bool,
     /// False if the command has the flag `noscript`.
     pub serves_scripts: bool,
     /// Whether each user may run the command, whatever its rules say.
@@ -285,7 +285,7 @@ impl Spec {
             keys: &[],
             handler,
             subcommands: &[],
-            serves_strangers: false,
+            serves_unauthenticated: false,
             serves_scripts: !contains(flags, "noscript"),
             needs_no_rights: contains(flags, "no_auth") || contains(flags, "only_sentinel"),
             credentials: None,
@@ -329,8 +329,8 @@ impl Spec {
         Spec { subcommands, ..self }
     }
 
-    pub(crate) const fn for_strangers(self) -> Spec {
-        Spec { serves_strangers: true, ..self }
+    pub(crate) const fn for_unauthenticated(self) -> Spec {
+        Spec { serves_unauthenticated: true, ..self }
     }
 
     pub(crate) const fn for_subscribers(self) -> Spec {

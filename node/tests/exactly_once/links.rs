@@ -8,7 +8,7 @@ use store::resp::gateway::{Frame, NAME, Request, Status, VERSION};
 
 use super::answering;
 use super::cluster::Cluster;
-use super::users::{ALL, change, password, stranger, with_user};
+use super::users::{ALL, change, password, unauthenticated_client, with_user};
 use super::waiting::tell;
 
 /// A connection of a gateway.
@@ -23,12 +23,12 @@ impl Link {
         Link { place, id: cluster.client(place) }.greet(cluster)
     }
 
-    pub(super) fn open_as_stranger(cluster: &mut Cluster, place: usize) -> Link {
-        Link { place, id: stranger(cluster, place) }.greet(cluster)
+    pub(super) fn open_as_unauthenticated(cluster: &mut Cluster, place: usize) -> Link {
+        Link { place, id: unauthenticated_client(cluster, place) }.greet(cluster)
     }
 
     pub(super) fn log_in(cluster: &mut Cluster, place: usize) -> Link {
-        let link = Link::open_as_stranger(cluster, place);
+        let link = Link::open_as_unauthenticated(cluster, place);
         assert_eq!(link.ask(cluster, &format!("AUTH app {}", password(1))), "Reply(+OK)");
         link
     }
@@ -92,7 +92,7 @@ pub(super) fn show(frame: &Frame<'_>) -> String {
 const HEARTBEAT: Request = Request::Status { version: VERSION, with_commands: true };
 
 fn status(cluster: &mut Cluster, place: usize) -> Status {
-    let heartbeat = Link { place, id: stranger(cluster, place) };
+    let heartbeat = Link { place, id: unauthenticated_client(cluster, place) };
     heartbeat.request(cluster, &HEARTBEAT);
     match &parse(&heartbeat.bytes(cluster))[..] {
         [Frame::Status(status)] => Status::clone(status),
@@ -101,7 +101,7 @@ fn status(cluster: &mut Cluster, place: usize) -> Status {
 }
 
 #[test]
-fn status_tells_a_stranger_who_serves_and_which_commands_it_may_repeat() {
+fn status_tells_an_unauthenticated_client_who_serves_and_which_commands_it_may_repeat() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let Status { serves, leads, members, repeatable, .. } = status(&mut cluster, leader);
     assert!(serves && leads);

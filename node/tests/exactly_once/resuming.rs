@@ -236,10 +236,12 @@ pub(crate) fn resuming_needs_a_login_and_the_current_rights() {
     let (mut cluster, leader, follower) = with_user(ALL);
     let mut subscriber = Subscriber::of_news(&mut cluster, leader);
     tell(&mut cluster, leader, "PUBLISH news 1");
-    let stranger = Link::open_as_stranger(&mut cluster, leader);
+    let unauthenticated_client = Link::open_as_unauthenticated(&mut cluster, leader);
     let [lagging, current] = [follower, leader].map(|place| Link::log_in(&mut cluster, place));
     change_unseen(&mut cluster, leader, follower, UserChange::SetRules("&other +@all".into()));
-    for (link, error) in [(lagging, "NOPERM"), (current, "NOPERM"), (stranger, "NOAUTH")] {
+    for (link, error) in
+        [(lagging, "NOPERM"), (current, "NOPERM"), (unauthenticated_client, "NOAUTH")]
+    {
         subscriber.resume_on(&mut cluster, link);
         cluster.wait(1_000);
         let frames = subscriber.read(&mut cluster);
@@ -254,6 +256,6 @@ fn link_gets_no_events_of_sentinel() {
     let mut subscriber = Subscriber::new(&mut cluster, leader, ["", "*", ""]);
     cluster.nodes[leader].data.announce_master("mymaster a 1 b 1");
     assert_eq!(subscriber.read(&mut cluster), "");
-    let stranger = Link::open_as_stranger(&mut cluster, leader);
-    assert!(stranger.ask(&mut cluster, "PSUBSCRIBE *").starts_with("Reply(-NOAUTH"));
+    let unauthenticated_client = Link::open_as_unauthenticated(&mut cluster, leader);
+    assert!(unauthenticated_client.ask(&mut cluster, "PSUBSCRIBE *").starts_with("Reply(-NOAUTH"));
 }

@@ -56,13 +56,13 @@ pub(super) fn with_user(rules: &str) -> (Cluster, usize, usize) {
     (cluster, leader, follower)
 }
 
-pub(super) fn stranger(cluster: &mut Cluster, place: usize) -> ClientId {
+pub(super) fn unauthenticated_client(cluster: &mut Cluster, place: usize) -> ClientId {
     let state = |id| ConnectionState::new(id, String::new(), String::new(), false, 0);
     cluster.nodes[place].data.clients.table.open(state)
 }
 
 fn log_in(cluster: &mut Cluster, place: usize, number: u8) -> ClientId {
-    let client = stranger(cluster, place);
+    let client = unauthenticated_client(cluster, place);
     assert_eq!(cluster.ask(place, client, &format!("AUTH app {}", password(number))), "+OK");
     client
 }
@@ -204,7 +204,7 @@ pub(crate) fn new_user_and_wider_rules_work_at_once_at_a_lagging_node() {
         let follower = (leader + 1) % 3;
         cluster.wait(200);
         change_unseen(&mut cluster, leader, follower, addition(1, ""));
-        let with_hello = stranger(&mut cluster, follower);
+        let with_hello = unauthenticated_client(&mut cluster, follower);
         cluster.send(
             follower,
             with_hello,
@@ -220,7 +220,8 @@ pub(crate) fn new_user_and_wider_rules_work_at_once_at_a_lagging_node() {
 #[test]
 fn wrong_password_needs_no_log_entry_and_an_isolated_node_does_not_judge_it() {
     let (mut cluster, leader, follower) = with_user(ALL);
-    let (client, login) = (stranger(&mut cluster, follower), format!("AUTH {}", password(2)));
+    let (client, login) =
+        (unauthenticated_client(&mut cluster, follower), format!("AUTH {}", password(2)));
     let before = cluster.nodes[leader].first_unapplied();
     assert!(cluster.ask(follower, client, &login).starts_with("-WRONGPASS"));
     assert_eq!(cluster.nodes[leader].first_unapplied(), before);
@@ -246,7 +247,8 @@ fn forbidden_command_aborts_its_transaction_and_obeys_client_reply() {
 fn password_alone_finds_its_user_unless_one_is_called_default() {
     let (mut cluster, leader, _) = with_user(ALL);
     try_change(&mut cluster, leader, "other", addition(2, ALL)).unwrap();
-    let (client, login) = (stranger(&mut cluster, leader), format!("AUTH {}", password(2)));
+    let (client, login) =
+        (unauthenticated_client(&mut cluster, leader), format!("AUTH {}", password(2)));
     assert!(
         cluster.ask(leader, client, &format!("AUTH app {}", password(2))).starts_with("-WRONGPASS")
     );
@@ -260,7 +262,7 @@ fn password_alone_finds_its_user_unless_one_is_called_default() {
 fn chosen_password_is_refused_even_if_a_user_has_its_digest() {
     let (mut cluster, leader, _) = with_user(ALL);
     change(&mut cluster, leader, UserChange::AddPassword(digest("letmein")));
-    let client = stranger(&mut cluster, leader);
+    let client = unauthenticated_client(&mut cluster, leader);
     assert!(cluster.ask(leader, client, "AUTH app letmein").contains("64 hex digits"));
 }
 

@@ -1,7 +1,7 @@
 //! Tests of connections that must be refused. Both nodes must report a reason that names the
 //! mistake.
 
-use super::strangers::is_closed;
+use super::unauthenticated::is_closed;
 use super::*;
 
 /// Starts n1, n2 and n3. The configuration or the disk of n2 does not match the configuration of
@@ -74,14 +74,14 @@ fn another_cluster_is_refused() {
     run(async {
         let [address] = addresses::<1>();
         let [one, two, three] = format_all::<3>();
-        let stranger = Disk::format(2, OTHER_UUID, address);
+        let outsider = Disk::format(2, OTHER_UUID, address);
         let mut others = configuration([&one, &two, &three]);
         // Simulate a cluster that was restored from a backup: the keys, disks and addresses of its
         // nodes are known, but the cluster id differs.
-        others.members.insert(NodeId(2), stranger.member());
+        others.members.insert(NodeId(2), outsider.member());
         let words = ["refuse", UUID, OTHER_UUID];
         for security in [PeerSecurity::Plain, PeerSecurity::Tls] {
-            let disks = [&one, &stranger, &three];
+            let disks = [&one, &outsider, &three];
             refuses(disks, &others, &others, security, &words, &words).await;
         }
         drop(two);
@@ -114,12 +114,12 @@ fn a_disk_formatted_again_is_refused() {
 #[test]
 fn an_unknown_node_is_refused() {
     run(async {
-        let [one, two, three, stranger] = format_all::<4>();
+        let [one, two, three, outsider] = format_all::<4>();
         let listed = configuration([&one, &two, &three]);
-        let own = configuration([&one, &two, &three, &stranger]);
+        let own = configuration([&one, &two, &three, &outsider]);
         let mut end_one = one.start(&listed, PeerSecurity::Plain);
-        let end_stranger = stranger.start(&own, PeerSecurity::Plain);
-        end_stranger.until_trouble(NodeId(1), &["n4", "not a member"]).await;
+        let end_outsider = outsider.start(&own, PeerSecurity::Plain);
+        end_outsider.until_trouble(NodeId(1), &["n4", "not a member"]).await;
         let mut end_three = three.start(&listed, PeerSecurity::Plain);
         end_one.until(LinkEvent::Connected(NodeId(3))).await;
         end_three.until(LinkEvent::Connected(NodeId(1))).await;

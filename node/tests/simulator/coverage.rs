@@ -49,7 +49,7 @@ rare! {
     NoWitness: "a node with an older disk reached no peer that knew better",
     OnlyWitnessOfThree: "the only witness among three voters fenced a node",
     OnlyWitnessOfFive: "the only witness among five voters fenced a node",
-    StrangerRefused: "a node was refused because it is not a member",
+    OutsiderRefused: "a node was refused because it is not a member",
     Introduced: "two processes introduced themselves to each other",
     DiskFull: "a disk was full",
     FullRefused: "a write was refused because of a full disk",
@@ -176,7 +176,7 @@ pub const OF_GATEWAYS: RangeInclusive<Rare> = Rare::SingleFaultHidden..=Rare::Mi
 
 impl Coverage {
     pub fn refused(&mut self, refusal: &Refusal) {
-        self.add(Rare::StrangerRefused, u64::from(refusal.code == RefusalCode::NotAMember));
+        self.add(Rare::OutsiderRefused, u64::from(refusal.code == RefusalCode::NotAMember));
     }
 
     pub fn note(&mut self, note: &Note) {

@@ -70,7 +70,7 @@ pub(crate) fn addresses_of(index: u8) -> String {
 }
 
 /// Adds a route that refuses all packets for a test network while no device has this network. Otherwise
-/// they would follow the default route, and reach strangers. The route stays until the machine restarts,
+/// they would follow the default route, and reach outsiders. The route stays until the machine restarts,
 /// because a program may still poll the addresses long after the test. This needs root.
 pub fn keep_on_this_machine(network: &str) -> Result<(), LabError> {
     call("ip", &["route", "replace", "unreachable", network, "metric", LAST_RESORT]).map(drop)

@@ -260,7 +260,7 @@ fn a_lab_without_its_folder_is_still_taken_down() {
 }
 
 /// Gives a process its own network and its own `/run`. Its default route leads into a cable that ends
-/// in the same namespace, so this test can send nothing to a stranger.
+/// in the same namespace, so this test can send nothing to an outsider.
 const OWN_MACHINE: &str = "mount -t tmpfs -o mode=755 run /run; mount -t sysfs sys /sys
     ip link set lo up; ip link add out up type veth peer name world; ip link set world up
     ip address add 192.0.2.2/24 dev out; ip route add default via 192.0.2.1

@@ -20,7 +20,7 @@ use wait::blocking::eventually;
 /// The accounts of a host with a root login. They exist only in its mount namespace.
 pub(crate) const PAXOS: u32 = 61_001;
 pub(crate) const OPS: u32 = 61_002;
-pub(crate) const STRANGER: u32 = 61_003;
+pub(crate) const OUTSIDER: u32 = 61_003;
 const NOBODY: u32 = 65_534;
 
 pub(crate) const START: Start = Start { restarts: false, trial: None, trial_seconds: 0 };
@@ -62,7 +62,7 @@ impl Host {
         }
         let mut host = Host::new(None);
         let mut passwd = "root:x:0:0::/:/bin/sh\n".to_owned();
-        for (name, uid) in [("paxos", PAXOS), ("ops", OPS), ("stranger", STRANGER)] {
+        for (name, uid) in [("paxos", PAXOS), ("ops", OPS), ("outsider", OUTSIDER)] {
             let home = host.path(name);
             fs::create_dir(&home).unwrap();
             chown(&home, Some(uid), Some(uid)).unwrap();

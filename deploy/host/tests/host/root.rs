@@ -17,7 +17,7 @@ use paxos_host::protocol::{
 use rustix::process::Uid;
 use serde_json::{Value, json};
 
-use crate::host::{Host, OPS, PAXOS, START, STRANGER, SURVEY, program};
+use crate::host::{Host, OPS, OUTSIDER, PAXOS, START, SURVEY, program};
 use crate::serve::Serve;
 use wait::blocking::eventually;
 
@@ -172,7 +172,7 @@ fn root_still_reads_and_stops_below_an_open_folder_but_uses_no_foreign_files() {
     host.sh("chmod 2775 disk");
     assert_eq!(serve.ask(SURVEY).troubles[0].cause, Cause::Open);
     assert!(serve.ask(Stop).was_running);
-    host.sh("chown stranger disk/deploy/state.json");
+    host.sh("chown outsider disk/deploy/state.json");
     serve.refuses(START, "belongs to another account");
     // Another account has replaced the folder by a link to a folder of root.
     host.sh("mkdir vault; mv disk/deploy disk/old; ln -s ../vault disk/deploy; chown -h ops disk/deploy");
@@ -186,7 +186,7 @@ fn root_still_reads_and_stops_below_an_open_folder_but_uses_no_foreign_files() {
 #[test]
 fn login_runs_no_program_in_the_folder_of_another_account() {
     let Some(host) = Host::with_root() else { return };
-    host.sh("mkdir -m 777 disk/deploy; chown stranger disk/deploy");
+    host.sh("mkdir -m 777 disk/deploy; chown outsider disk/deploy");
     let mut login = host.command();
     login.uid(OPS).gid(OPS).args(["serve", "owner"]).args([&host.deploy, &host.data]);
     let refused = Serve::start(&mut login).try_ask(SURVEY).unwrap_err();
@@ -211,10 +211,10 @@ fn another_account_can_neither_give_orders_nor_pose_as_the_watcher() {
         let _ = BufReader::new(stream).read_line(&mut answer);
         answer
     };
-    assert_eq!(as_account(STRANGER, order).join().unwrap(), "");
+    assert_eq!(as_account(OUTSIDER, order).join().unwrap(), "");
     assert!(serve.ask(Stop).was_running);
     eventually("the end of the watcher", || host.watchers().is_empty().then_some(()));
-    pose_as_watcher(&host, STRANGER, json!({}));
+    pose_as_watcher(&host, OUTSIDER, json!({}));
     serve.refuses(SURVEY, "under another account");
     serve.refuses(START, "under another account");
 }
@@ -262,7 +262,7 @@ fn root_uses_no_deploy_folder_that_another_account_can_replace() {
 fn root_gives_no_data_folder_away_that_is_in_use_or_can_be_replaced() {
     for (prepare, cause) in [
         ("mkdir -p other/data; touch other/data/file", Cause::DataOfOtherAccount),
-        ("mkdir -p other/data; chown stranger other/data", Cause::DataOfOtherAccount),
+        ("mkdir -p other/data; chown outsider other/data", Cause::DataOfOtherAccount),
         ("mkdir -m 777 other", Cause::Open),
         ("mkdir other; chown paxos other; ln -s ../vault other/data", Cause::Foreign),
         (
@@ -306,11 +306,11 @@ fn root_gives_up_its_rights_in_the_folders_that_bootstrap_has_given_away() {
 #[test]
 fn bootstrap_for_the_wrong_account_changes_nothing() {
     for prepare in [
-        "mkdir disk/data; chown stranger disk/data",
+        "mkdir disk/data; chown outsider disk/data",
         "mkdir disk/deploy; touch disk/deploy/state.json",
         "mkdir disk/data; touch disk/data/identity",
         "ln -s ../bin disk/data",
-        "chown stranger disk",
+        "chown outsider disk",
     ] {
         let Some(host) = Host::with_root() else { return };
         host.sh(prepare);

@@ -18,10 +18,10 @@ use store::resp::gateway::Position;
 const UNREAD_US_MAX: u64 = 60_000_000;
 /// Like `UNREAD_US_MAX`, for the last replies of a closing connection.
 const CLOSING_US_MAX: u64 = 10_000_000;
-/// This much memory of a client that has not logged in does not count, so that strangers cannot use
-/// up the memory of users. The limits for requests and replies keep a stranger far below it. Only a
-/// user who has logged out with `RESET` can hold more.
-const STRANGER_BYTES: usize = 32 << 10;
+/// This much memory of a client that has not logged in does not count, so that such clients cannot use
+/// up the memory of users. The limits for requests and replies keep an unauthenticated client far below
+/// it. Only a user who has logged out with `RESET` can hold more.
+const UNAUTHENTICATED_BYTES: usize = 32 << 10;
 /// A reply may always have this length.
 const SHORT_REPLY_BYTES: usize = 4 << 10;
 /// A subscriber, tracker or monitor with this many unread bytes is closed, as in Redis.
@@ -353,7 +353,8 @@ impl MemoryLimit {
     }
 
     pub(super) fn recount(&mut self, client: &mut Client) {
-        let uncounted = if client.connection.is_stranger() { STRANGER_BYTES } else { 0 };
+        let uncounted =
+            if client.connection.is_unauthenticated() { UNAUTHENTICATED_BYTES } else { 0 };
         let bytes = (client.bytes() - client.shared_bytes()).saturating_sub(uncounted);
         let counted = std::mem::replace(&mut client.memory.counted_bytes, bytes);
         self.count(counted, bytes);

@@ -67,8 +67,8 @@ impl ClientTable {
         self.get(id).map_or(0, |client| client.connection.db)
     }
 
-    pub(in crate::data) fn is_stranger(&self, id: ClientId) -> bool {
-        self.get(id).is_some_and(|client| client.connection.is_stranger())
+    pub(in crate::data) fn is_unauthenticated(&self, id: ClientId) -> bool {
+        self.get(id).is_some_and(|client| client.connection.is_unauthenticated())
     }
 
     pub(in crate::data) fn is_blocked(&self, id: ClientId) -> bool {

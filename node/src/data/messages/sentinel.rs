@@ -1,8 +1,8 @@
 //! The message `+switch-master`, with which a Sentinel names a new master. Each node makes it for its own
 //! subscribers, so it is not in the log.
 //!
-//! Most Sentinel clients do not log in. Such a *stranger* must not write to the log or get its messages.
-//! So the subscriptions of strangers are kept apart, and get only this message.
+//! Most Sentinel clients do not log in. Such a client must not write to the log or get its messages.
+//! So the subscriptions of unauthenticated clients are kept apart, and get only this message.
 
 use store::commands::SubscriptionChange;
 use store::{Publication, Topic};
@@ -13,8 +13,8 @@ use crate::data::name_index::entry_bytes;
 const CHANNEL: &[u8] = b"+switch-master";
 /// Lettuce subscribes to this pattern. No other pattern gets the message.
 pub(super) const PATTERN: &[u8] = b"*";
-/// Maximum memory of the subscriptions of a stranger: enough for a dozen channels.
-const STRANGER_BYTES_MAX: usize = 2 << 10;
+/// Maximum memory of the subscriptions of an unauthenticated client: enough for a dozen channels.
+const UNAUTHENTICATED_BYTES_MAX: usize = 2 << 10;
 
 pub(super) fn switch_master(text: &str) -> Publication {
     let (channel, payload) = (CHANNEL.into(), text.as_bytes().into());
@@ -28,7 +28,7 @@ pub(super) fn switch_master(text: &str) -> Publication {
     }
 }
 
-/// Whether a stranger may send this command. `bytes` is the memory of its subscriptions.
+/// Whether an unauthenticated client may send this command. `bytes` is the memory of its subscriptions.
 pub(super) fn allows(bytes: usize, call: Call<'_>, change: SubscriptionChange) -> bool {
     // The names of all events of Sentinel begin with a sign.
     let is_of_sentinel = |name: &[u8]| match change.topic {
@@ -38,5 +38,5 @@ pub(super) fn allows(bytes: usize, call: Call<'_>, change: SubscriptionChange) -
     let names = call.command.words_after(1);
     let added_bytes: usize = names.clone().map(entry_bytes).sum();
     !change.subscribes
-        || (bytes + added_bytes <= STRANGER_BYTES_MAX && names.clone().all(is_of_sentinel))
+        || (bytes + added_bytes <= UNAUTHENTICATED_BYTES_MAX && names.clone().all(is_of_sentinel))
 }

@@ -76,7 +76,7 @@ fn new_links_neither_displace_nor_delay_the_heartbeat_of_their_gateway() {
             it.data.clients.statistics.activity.totals.connections_received == 21
         })
         .await;
-        // No stranger from this address gets a turn while the test holds this lock.
+        // No unauthenticated client from this address gets a turn while the test holds this lock.
         let socket = alone.handle.thread.borrow().connections.sockets.values().next().cloned();
         let socket = socket.expect("a connection");
         let _turn = socket.turns[0].lock().await;

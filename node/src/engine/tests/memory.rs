@@ -362,13 +362,13 @@ fn client_is_not_closed_while_the_node_does_not_read() {
 /// Many clients that have not logged in hold all the memory that they can get. A user must not
 /// notice this. But a user cannot hide memory from the limit by logging out.
 #[test]
-fn strangers_do_not_use_up_the_memory_of_users() {
+fn unauthenticated_clients_do_not_use_up_the_memory_of_users() {
     let mut node = TestNode::new(1);
     node.engine.data.clients.table.memory.limit_bytes(4 * MIB as u64);
     let state = |id| ConnectionState::new(id, "c:1".into(), "b:1".into(), false, 0);
     for _ in 0..1_000 {
-        let stranger = node.engine.data.clients.table.open(state);
-        node.engine.data.clients.table.received(stranger, 16 << 10);
+        let unauthenticated_client = node.engine.data.clients.table.open(state);
+        node.engine.data.clients.table.received(unauthenticated_client, 16 << 10);
     }
     assert!(!node.engine.data.clients.table.memory.is_reached());
     let logged_out = node.engine.data.clients.table.open(state);
@@ -545,24 +545,25 @@ fn long_requests_fill_a_batch_even_if_they_are_not_in_the_log() {
     }
 }
 
-/// A stranger reads its replies through a small TCP window, so each write to its socket is partial.
+/// An unauthenticated client reads its replies through a small TCP window, so each write to its socket
+/// is partial.
 #[test]
-fn stranger_that_reads_slowly_takes_no_memory_of_the_users() {
+fn unauthenticated_client_that_reads_slowly_takes_no_memory_of_the_users() {
     let (mut node, _user) = TestNode::single();
     let data = &mut node.engine.data;
     let before = data.clients.table.memory.bytes();
-    let stranger = data
+    let unauthenticated_client = data
         .clients
         .table
         .open(|id| ConnectionState::new(id, "a:1".into(), "b:1".into(), false, 0));
     let reply = store::resp::Reply::error("x".repeat(1_900));
     for _ in 0..5_000 {
-        while data.clients.table.has_room(stranger) {
-            data.clients.answer(stranger, crate::status::metrics::Op::Local, &reply);
+        while data.clients.table.has_room(unauthenticated_client) {
+            data.clients.answer(unauthenticated_client, crate::status::metrics::Op::Local, &reply);
         }
         assert_eq!(data.clients.table.memory.bytes(), before);
-        data.clients
-            .table
-            .update(stranger, |client| client.has_sent(client.next_write().len().min(100)));
+        data.clients.table.update(unauthenticated_client, |client| {
+            client.has_sent(client.next_write().len().min(100))
+        });
     }
 }

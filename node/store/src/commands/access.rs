@@ -80,7 +80,7 @@ pub fn has_unknown_password(users: &Users, spec: &Spec, command: Command<'_>) ->
 
 /// Returns an error if the state of this connection does not allow the command.
 pub fn authorize(connection: &ConnectionState, spec: &Spec, users: &Users) -> Result<(), Reply> {
-    if connection.is_stranger() && !spec.serves_strangers {
+    if connection.is_unauthenticated() && !spec.serves_unauthenticated {
         return Err(Reply::error(if users.is_empty() { NO_USERS } else { NO_LOGIN }));
     }
     if connection.is_link

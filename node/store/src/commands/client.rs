@@ -31,11 +31,11 @@ const SUBCOMMANDS: &[Spec] = &[
     answer("client|reply", 3, FLAGS, reply).with_effect(ConnectionEffect::Changes),
     answer("client|setinfo", 4, FLAGS, setinfo)
         .tips(TO_ALL_NODES)
-        .for_strangers()
+        .for_unauthenticated()
         .with_effect(ConnectionEffect::Changes),
     answer("client|setname", 3, FLAGS, setname)
         .tips(TO_ALL_NODES)
-        .for_strangers()
+        .for_unauthenticated()
         .with_effect(ConnectionEffect::Changes),
     answer("client|tracking", -3, FLAGS, tracking::tracking).with_effect(ConnectionEffect::Changes),
     answer("client|trackinginfo", 2, FLAGS, tracking::info),

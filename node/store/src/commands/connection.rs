@@ -14,26 +14,26 @@ const NO_AUTH: &str = "noscript loading stale fast no_auth allow_busy @connectio
 pub(super) const COMMANDS: &[Spec] = &[
     answer("auth", -2, NO_AUTH, auth)
         .logging_in(credentials_of_auth)
-        .for_strangers()
+        .for_unauthenticated()
         .with_secrets()
         .with_effect(ConnectionEffect::Changes),
     answer("echo", 2, FAST, |_, argv| Ok(Reply::bulk(argv[1]))),
     answer("hello", -1, NO_AUTH, hello)
         .logging_in(credentials_of_hello)
-        .for_strangers()
+        .for_unauthenticated()
         .with_secrets()
         .with_effect(ConnectionEffect::Changes),
     answer("ping", -1, "fast @connection", ping)
         .tips("request_policy:all_shards response_policy:all_succeeded")
         .for_subscribers()
-        .for_strangers(),
+        .for_unauthenticated(),
     answer("quit", -1, NO_AUTH, |_, _| Ok(Reply::OK))
         .for_subscribers()
-        .for_strangers()
+        .for_unauthenticated()
         .with_effect(ConnectionEffect::Closes),
     answer("reset", 1, NO_AUTH, reset)
         .for_subscribers()
-        .for_strangers()
+        .for_unauthenticated()
         .with_effect(ConnectionEffect::Resets),
     answer("select", 2, FAST, select).with_effect(ConnectionEffect::Selects),
 ];

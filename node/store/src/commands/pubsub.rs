@@ -24,18 +24,18 @@ const fn subscription(name: &'static str, topic: Topic, subscribes: bool) -> Spe
         .for_subscribers()
 }
 
-/// Strangers may subscribe only to the events of Sentinel. The node checks their names.
+/// Unauthenticated clients may subscribe only to the events of Sentinel. The node checks their names.
 pub(super) const COMMANDS: &[Spec] = &[
-    subscription("psubscribe", Topic::Pattern, true).for_strangers(),
+    subscription("psubscribe", Topic::Pattern, true).for_unauthenticated(),
     Spec { publishes: true, ..write("publish", 3, PUBLISHES, publish) },
     container("pubsub", PUBSUB),
-    subscription("punsubscribe", Topic::Pattern, false).for_strangers(),
+    subscription("punsubscribe", Topic::Pattern, false).for_unauthenticated(),
     Spec { publishes: true, ..write("spublish", 3, PUBLISHES, spublish) }
         .keys_at(&[key(1, "not_key")]),
     subscription("ssubscribe", Topic::ShardChannel, true).keys_at(SHARD_CHANNELS),
-    subscription("subscribe", Topic::Channel, true).for_strangers(),
+    subscription("subscribe", Topic::Channel, true).for_unauthenticated(),
     subscription("sunsubscribe", Topic::ShardChannel, false).keys_at(SHARD_CHANNELS),
-    subscription("unsubscribe", Topic::Channel, false).for_strangers(),
+    subscription("unsubscribe", Topic::Channel, false).for_unauthenticated(),
 ];
 
 const PUBSUB: &[Spec] = &[

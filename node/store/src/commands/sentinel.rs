@@ -13,13 +13,13 @@ const NO_SENTINEL: &str = "ERR a gateway is no Sentinel: use it like a single Re
 const FLAGS: &str = "admin only_sentinel";
 
 const SUBCOMMANDS: &[Spec] = &[
-    answer("sentinel|get-master-addr-by-name", 3, FLAGS, address).for_strangers(),
-    answer("sentinel|master", 3, FLAGS, master).for_strangers(),
-    answer("sentinel|masters", 2, FLAGS, masters).for_strangers(),
-    answer("sentinel|replicas", 3, FLAGS, replicas).for_strangers(),
-    answer("sentinel|sentinels", 3, FLAGS, sentinels).for_strangers(),
-    answer("sentinel|slaves", 3, FLAGS, replicas).for_strangers(),
-    help("sentinel|help", "loading stale only_sentinel").for_strangers(),
+    answer("sentinel|get-master-addr-by-name", 3, FLAGS, address).for_unauthenticated(),
+    answer("sentinel|master", 3, FLAGS, master).for_unauthenticated(),
+    answer("sentinel|masters", 2, FLAGS, masters).for_unauthenticated(),
+    answer("sentinel|replicas", 3, FLAGS, replicas).for_unauthenticated(),
+    answer("sentinel|sentinels", 3, FLAGS, sentinels).for_unauthenticated(),
+    answer("sentinel|slaves", 3, FLAGS, replicas).for_unauthenticated(),
+    help("sentinel|help", "loading stale only_sentinel").for_unauthenticated(),
 ];
 
 /// Most clients ask for the master by this name. They can also use the name of the cluster.

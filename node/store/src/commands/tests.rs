@@ -45,8 +45,8 @@ fn the_shortest_call_is_validated() {
 
 /// Every host that reaches the port can run these commands. Think twice before you add another.
 #[test]
-fn strangers_may_run_only_a_few_commands() {
-    let open = with_subcommands().filter(|spec| spec.serves_strangers).map(|spec| spec.name);
+fn unauthenticated_clients_may_run_only_a_few_commands() {
+    let open = with_subcommands().filter(|spec| spec.serves_unauthenticated).map(|spec| spec.name);
     let open: Vec<_> = open.filter(|name| !name.starts_with("sentinel|")).collect();
     let expected = "auth client|setinfo client|setname hello ping psubscribe punsubscribe quit reset \
                     subscribe unsubscribe";

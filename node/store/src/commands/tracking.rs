@@ -67,7 +67,7 @@ fn redirect_target(context: &CommandContext<'_>, id: &[u8]) -> Result<u64, Reply
             "ERR The client ID you want redirect to does not exist at this node: open both \
              connections to the same node",
         )),
-        Some(it) if it.is_stranger() || it.user_name() != context.connection.user_name() => {
+        Some(it) if it.is_unauthenticated() || it.user_name() != context.connection.user_name() => {
             Err(Reply::error("ERR a client can redirect only to a connection of the same user"))
         }
         Some(_) => Ok(id),

@@ -103,12 +103,12 @@ impl ConnectionState {
         }
     }
 
-    /// Whether this client has not logged in. Such a client is called a *stranger*.
+    /// Whether this client has not logged in. Such a client is *unauthenticated*.
     /// It gets only a small share of the node's memory, time and connections, because anybody who
-    /// reaches the port can be a stranger. With the setting `clients = "open"`,
-    /// there are no strangers: everybody may read and write all data, so a limit for connections
-    /// without login would protect nothing.
-    pub fn is_stranger(&self) -> bool {
+    /// reaches the port can be such a client. With the setting `clients = "open"`,
+    /// there are no unauthenticated clients: everybody may read and write all data, so a limit for
+    /// connections without login would protect nothing.
+    pub fn is_unauthenticated(&self) -> bool {
         self.identity.is_none()
     }
 

@@ -1,4 +1,4 @@
-//! Clients that have not logged in (strangers) attack the node. They must get only little of its
+//! Unauthenticated clients attack the node. They must get only little of its
 //! memory, time and connections.
 
 use std::net::SocketAddr;
@@ -45,18 +45,19 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 /// 150 clients send commands without a pause, and never read the replies. The node must stop
 /// reading from each of them after a few replies, must then close them, and must still serve a user.
 #[test]
-fn strangers_that_never_read_get_few_replies() {
-    const STRANGERS: usize = 150;
-    const BYTES_MAX: usize = STRANGERS * (8 << 10);
+fn unauthenticated_clients_that_never_read_get_few_replies() {
+    const UNAUTHENTICATED_CLIENTS: usize = 150;
+    const BYTES_MAX: usize = UNAUTHENTICATED_CLIENTS * (8 << 10);
     let requests = "COMMAND INFO\r\nHELLO\r\nHELLO\r\nHELLO\r\n".repeat(200);
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
-        let mut strangers = Vec::new();
-        for _ in 0..STRANGERS {
-            strangers.push(connect(address).await);
+        let mut unauthenticated_clients = Vec::new();
+        for _ in 0..UNAUTHENTICATED_CLIENTS {
+            unauthenticated_clients.push(connect(address).await);
         }
         until(&alone.handle, |thread| {
-            thread.data.clients.statistics.activity.totals.connections_received == STRANGERS as u64
+            thread.data.clients.statistics.activity.totals.connections_received
+                == UNAUTHENTICATED_CLIENTS as u64
         })
         .await;
         let are_closed = || {
@@ -64,12 +65,17 @@ fn strangers_that_never_read_get_few_replies() {
             let clients = thread.data.clients.table.iter();
             let bytes: usize = clients.map(|(_, client)| client.reply_bytes()).sum();
             assert_eq!(thread.data.clients.table.memory.bytes(), 0, "they take memory from users");
-            assert!(bytes < BYTES_MAX, "{STRANGERS} strangers hold {bytes} bytes");
+            assert!(
+                bytes < BYTES_MAX,
+                "{UNAUTHENTICATED_CLIENTS} unauthenticated clients hold {bytes} bytes"
+            );
             thread.connections.sockets.is_empty()
         };
         while !are_closed() {
             // A write fails if the socket is full or closed.
-            strangers.iter().for_each(|stranger| drop(stranger.try_write(requests.as_bytes())));
+            unauthenticated_clients.iter().for_each(|unauthenticated_client| {
+                drop(unauthenticated_client.try_write(requests.as_bytes()))
+            });
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(ask(&mut log_in(address).await, "PING\r\n").await, "+PONG\r\n");
@@ -77,11 +83,11 @@ fn strangers_that_never_read_get_few_replies() {
 }
 
 /// The kernel enlarges a receive buffer by itself, even for bytes behind a missing segment, which the
-/// node cannot read. So the buffer of a stranger must have a fixed size. After the login it must grow
-/// again, or long values would arrive slowly.
+/// node cannot read. So the buffer of an unauthenticated client must have a fixed size. After the login
+/// it must grow again, or long values would arrive slowly.
 #[expect(unsafe_code, reason = "no socket library has a function for `SO_BUF_LOCK`")]
 #[test]
-fn kernel_keeps_few_bytes_of_a_stranger() {
+fn kernel_keeps_few_bytes_of_an_unauthenticated_client() {
     use libc::{SO_BUF_LOCK, SOL_SOCKET, getsockopt};
     use std::os::fd::AsRawFd;
 
@@ -151,7 +157,8 @@ fn remove_user_with_waiting_requests(last_request: &str) {
 }
 
 /// One address opens more connections within a second than there are places. It must lose its own
-/// ones, and not push out an old client of Sentinel, also if only a few places are left for strangers.
+/// ones, and not push out an old client of Sentinel, also if only a few places are left for
+/// unauthenticated clients.
 #[test]
 fn many_new_connections_do_not_displace_an_old_one_of_another_address() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
@@ -207,36 +214,36 @@ fn user_can_read_the_error_after_a_too_long_command() {
     });
 }
 
-/// All places are taken. A new client must get the place of the oldest stranger, but never the
-/// place of a user.
+/// All places are taken. A new client must get the place of the oldest unauthenticated client, but
+/// never the place of a user.
 #[test]
-fn strangers_never_take_the_places_of_users() {
+fn unauthenticated_clients_never_take_the_places_of_users() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         alone.handle.thread.borrow_mut().behaviour.connections_max = 3;
         let mut users = vec![log_in(address).await];
-        let mut strangers = [connect(address).await, connect(address).await];
-        for stranger in &mut strangers {
+        let mut unauthenticated_clients = [connect(address).await, connect(address).await];
+        for unauthenticated_client in &mut unauthenticated_clients {
             users.push(log_in(address).await);
-            assert!(is_closed(stranger).await, "it made room for a user");
+            assert!(is_closed(unauthenticated_client).await, "it made room for a user");
         }
         let refused = ask(&mut connect(address).await, "").await;
         assert!(refused.starts_with("-ERR max number of clients reached: 3"), "{refused}");
         for user in &mut users {
             assert_eq!(ask(user, "PING\r\n").await, "+PONG\r\n");
         }
-        // A user who logs out becomes a stranger.
+        // A user who logs out becomes an unauthenticated client.
         assert_eq!(ask(&mut users[1], "RESET\r\n").await, "+RESET\r\n");
         log_in(address).await;
         assert!(is_closed(&mut users[1]).await);
     });
 }
 
-/// Idle strangers from several addresses have all places. A program opens its connections at once, so
-/// its address is the busiest one. They must get the places of the strangers anyway, because they need
-/// only a quarter of the places.
+/// Idle unauthenticated clients from several addresses have all places. A program opens its connections
+/// at once, so its address is the busiest one. They must get the places of the unauthenticated clients
+/// anyway, because they need only a quarter of the places.
 #[test]
-fn new_connections_displace_idle_strangers_and_not_each_other() {
+fn new_connections_displace_idle_unauthenticated_clients_and_not_each_other() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         alone.handle.thread.borrow_mut().behaviour.connections_max = 16;
@@ -252,17 +259,17 @@ fn new_connections_displace_idle_strangers_and_not_each_other() {
         .await;
         tokio::time::sleep(Duration::from_millis(1_100)).await;
         let _pool = [(); 4].map(|()| std::net::TcpStream::connect(address).expect("it listens"));
-        for stranger in &mut idle[..4] {
-            assert!(is_closed(stranger).await);
+        for unauthenticated_client in &mut idle[..4] {
+            assert!(is_closed(unauthenticated_client).await);
         }
     });
 }
 
-/// One stranger is silent, and one sends an endless request byte by byte. Both must be
-/// disconnected. A stranger that sends complete requests stays connected, and so does a silent
-/// user.
+/// One unauthenticated client is silent, and one sends an endless request byte by byte. Both must be
+/// disconnected. An unauthenticated client that sends complete requests stays connected, and so does a
+/// silent user.
 #[test]
-fn stranger_without_a_complete_request_is_disconnected() {
+fn unauthenticated_client_without_a_complete_request_is_disconnected() {
     const IDLE_MAX: Duration = Duration::from_secs(2);
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
@@ -296,9 +303,10 @@ fn stranger_without_a_complete_request_is_disconnected() {
 }
 
 /// Many new connections wait at once. The node must accept them only while the scheduler lets
-/// connections work, so that the event loop runs in between. And it must use the turn of a stranger.
+/// connections work, so that the event loop runs in between. And it must use the turn of an
+/// unauthenticated client.
 #[test]
-fn new_connections_wait_for_the_event_loop_and_for_other_strangers() {
+fn new_connections_wait_for_the_event_loop_and_for_other_unauthenticated_clients() {
     const CONNECTIONS: u64 = 100;
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let (address, scheduler) = (listen_with_user(alone).await, &alone.handle.scheduler);
@@ -316,15 +324,15 @@ fn new_connections_wait_for_the_event_loop_and_for_other_strangers() {
         };
         let pass = scheduler.enter().await;
         let connect = |_| std::net::TcpStream::connect(address).expect("it listens");
-        let stranger = async {
-            let _pass = scheduler.enter_as_stranger(&Default::default()).await;
+        let unauthenticated_client = async {
+            let _pass = scheduler.enter_as_unauthenticated(&Default::default()).await;
             assert_eq!(received(), 0);
         };
         let flood = async {
             let flood: Vec<_> = (0..CONNECTIONS).map(connect).collect();
             tokio::time::sleep(Duration::from_millis(50)).await;
             assert_eq!(received(), 0);
-            // This user waits behind the stranger, and must not wait for the flood too.
+            // This user waits behind the unauthenticated client, and must not wait for the flood too.
             let mut user = std::pin::pin!(scheduler.enter());
             let waker = &mut std::task::Context::from_waker(std::task::Waker::noop());
             assert!(user.as_mut().poll(waker).is_pending());
@@ -333,7 +341,7 @@ fn new_connections_wait_for_the_event_loop_and_for_other_strangers() {
             assert_eq!(received(), 0);
             flood
         };
-        let ((), _flood) = tokio::join!(biased; stranger, flood);
+        let ((), _flood) = tokio::join!(biased; unauthenticated_client, flood);
         until(&alone.handle, |thread| {
             thread.data.clients.statistics.activity.totals.connections_received == CONNECTIONS
         })
@@ -342,9 +350,10 @@ fn new_connections_wait_for_the_event_loop_and_for_other_strangers() {
 }
 
 /// A password has arrived before the node accepts its connection. It must not wait behind the other
-/// strangers of its address. Otherwise, the connections of a large pool would displace each other.
+/// unauthenticated clients of its address. Otherwise, the connections of a large pool would displace
+/// each other.
 #[test]
-fn login_that_has_arrived_passes_the_strangers_of_its_address() {
+fn login_that_has_arrived_passes_the_unauthenticated_clients_of_its_address() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         let _other = connect(address).await;
@@ -360,15 +369,15 @@ fn login_that_has_arrived_passes_the_strangers_of_its_address() {
     });
 }
 
-/// Users who log out count as strangers, so they cannot exceed the limit for strangers.
+/// Users who log out count as unauthenticated clients, so they cannot exceed the limit for these.
 #[test]
-fn logout_displaces_a_stranger_if_there_are_too_many() {
+fn logout_displaces_an_unauthenticated_client_if_there_are_too_many() {
     crate::os::descriptors::raise_limit().expect("enough open files");
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
-        let (mut user, mut strangers) = (log_in(address).await, Vec::new());
+        let (mut user, mut unauthenticated_clients) = (log_in(address).await, Vec::new());
         for _ in 0..1_000 {
-            strangers.push(connect(address).await);
+            unauthenticated_clients.push(connect(address).await);
         }
         until(&alone.handle, |thread| {
             thread.data.clients.statistics.activity.totals.connections_received == 1_001
@@ -382,10 +391,10 @@ fn logout_displaces_a_stranger_if_there_are_too_many() {
 /// Clients of Redis Sentinel send no password. They must get the address of the master, but no
 /// information about other clients.
 #[test]
-fn strangers_learn_nothing_about_other_clients() {
+fn unauthenticated_clients_learn_nothing_about_other_clients() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
-        let mut stranger = connect(address).await;
+        let mut unauthenticated_client = connect(address).await;
         for (request, expected) in [
             ("HELLO 3", "%7\r\n"),
             ("CLIENT SETNAME s", "+OK"),
@@ -402,7 +411,7 @@ fn strangers_learn_nothing_about_other_clients() {
             ("CLIENT LIST ID 1", "-NOAUTH"),
             ("COMMAND INFO", "-NOAUTH"),
         ] {
-            let answer = ask(&mut stranger, &format!("{request}\r\n")).await;
+            let answer = ask(&mut unauthenticated_client, &format!("{request}\r\n")).await;
             assert!(answer.starts_with(expected), "{request}: {answer}");
         }
         let mut user = log_in(address).await;

@@ -3,10 +3,10 @@
 
 use super::*;
 
-/// A stranger sends random bytes, nothing, or half a hello. Its connection is closed, and no member
-/// is affected.
+/// An unauthenticated client sends random bytes, nothing, or half a hello. Its connection is closed,
+/// and no member is affected.
 #[test]
-fn connections_of_strangers_are_closed() {
+fn connections_of_unauthenticated_clients_are_closed() {
     run(async {
         for security in [PeerSecurity::Tls, PeerSecurity::Plain] {
             let ([one, two], listed) = format_cluster();
@@ -21,12 +21,20 @@ fn connections_of_strangers_are_closed() {
             half_a_hello.truncate(half_a_hello.len() / 2);
             let garbage = (0..200_000_u32).map(|n| ((n * 7919) >> 3) as u8).collect::<Vec<_>>();
             for bytes in [&garbage[..], &[], &half_a_hello, b"GET / HTTP/1.1\r\n\r\n", &[0; 64]] {
-                let mut stranger = TcpStream::connect(one.config.listen.peer).await.expect("dial");
-                let _ = stranger.write_all(bytes).await;
+                let mut unauthenticated_client =
+                    TcpStream::connect(one.config.listen.peer).await.expect("dial");
+                let _ = unauthenticated_client.write_all(bytes).await;
                 let mut answer = Vec::new();
-                let closed = tokio::time::timeout(PATIENCE, stranger.read_to_end(&mut answer));
-                let _ = closed.await.expect("the connection of the stranger was not closed");
-                assert!(answer.len() < 1000, "a stranger got {} bytes", answer.len());
+                let closed =
+                    tokio::time::timeout(PATIENCE, unauthenticated_client.read_to_end(&mut answer));
+                let _ = closed
+                    .await
+                    .expect("the connection of the unauthenticated client was not closed");
+                assert!(
+                    answer.len() < 1000,
+                    "an unauthenticated client got {} bytes",
+                    answer.len()
+                );
             }
             assert_eq!(end_two.send(NodeId(1), &Message::Ping), Sent::Queued);
             assert_eq!(end_one.until_message(NodeId(2)).await, Message::Ping);
@@ -35,39 +43,41 @@ fn connections_of_strangers_are_closed() {
     });
 }
 
-/// A stranger begins a TLS hello of 60 KB, which takes milliseconds to parse. The node must close the
-/// connection without waiting for the rest.
+/// An unauthenticated client begins a TLS hello of 60 KB, which takes milliseconds to parse. The node
+/// must close the connection without waiting for the rest.
 #[test]
-fn long_tls_hello_of_a_stranger_is_not_read() {
+fn long_tls_hello_of_an_unauthenticated_client_is_not_read() {
     run(async {
         let ([one, _two], listed) = format_cluster();
         let mut settings = one.settings(PeerSecurity::Tls);
         settings.limits.handshake = PATIENCE * 3;
         let _end_one = one.start_as(one.begin_process(), &listed, settings);
-        let mut stranger = TcpStream::connect(one.config.listen.peer).await.expect("dial");
+        let mut unauthenticated_client =
+            TcpStream::connect(one.config.listen.peer).await.expect("dial");
         // A handshake record of 16 KiB, with the beginning of a ClientHello of 60 KiB.
         let mut record = vec![22, 3, 1, 0x40, 0, 1, 0, 0xf0, 0];
         record.resize(5 + (16 << 10), 0);
-        let _ = stranger.write_all(&record).await;
-        is_closed(&mut stranger).await;
+        let _ = unauthenticated_client.write_all(&record).await;
+        is_closed(&mut unauthenticated_client).await;
     });
 }
 
 /// A handshake takes time from the consensus thread, so the node begins only one in 2 ms. A slow
 /// machine only makes the test take longer.
 #[test]
-fn strangers_get_their_handshakes_one_after_the_other() {
+fn unauthenticated_clients_get_their_handshakes_one_after_the_other() {
     run(async {
         let ([one, _two], listed) = format_cluster();
         let _end_one = one.start(&listed, PeerSecurity::Tls);
-        let (began, mut strangers) = (std::time::Instant::now(), Vec::new());
+        let (began, mut unauthenticated_clients) = (std::time::Instant::now(), Vec::new());
         for _ in 0..50 {
-            let mut stranger = TcpStream::connect(one.config.listen.peer).await.expect("dial");
-            stranger.write_all(&[0; 64]).await.expect("write");
-            strangers.push(stranger);
+            let mut unauthenticated_client =
+                TcpStream::connect(one.config.listen.peer).await.expect("dial");
+            unauthenticated_client.write_all(&[0; 64]).await.expect("write");
+            unauthenticated_clients.push(unauthenticated_client);
         }
-        for stranger in &mut strangers {
-            is_closed(stranger).await;
+        for unauthenticated_client in &mut unauthenticated_clients {
+            is_closed(unauthenticated_client).await;
         }
         assert!(began.elapsed() >= 50 * Duration::from_millis(2));
     });
@@ -76,40 +86,41 @@ fn strangers_get_their_handshakes_one_after_the_other() {
 /// Unknown clients open many connections and send nothing. The node closes the oldest of them, so
 /// that a member can still connect.
 #[test]
-fn silent_strangers_cannot_keep_a_member_out() {
+fn silent_unauthenticated_clients_cannot_keep_a_member_out() {
     run(async {
         let ([one, two], listed) = format_cluster();
         let mut settings = one.settings(PeerSecurity::Tls);
         settings.limits.half_open_max = 8;
-        // No stranger reaches the handshake timeout while this test runs.
+        // No unauthenticated client reaches the handshake timeout while this test runs.
         settings.limits.handshake = PATIENCE * 3;
         let mut end_one = one.start_as(one.begin_process(), &listed, settings);
-        let mut strangers = Vec::new();
+        let mut unauthenticated_clients = Vec::new();
         for _ in 0..40 {
-            strangers.push(TcpStream::connect(one.config.listen.peer).await.expect("dial"));
+            unauthenticated_clients
+                .push(TcpStream::connect(one.config.listen.peer).await.expect("dial"));
         }
         let mut end_two = two.start(&listed, PeerSecurity::Tls);
         end_two.until(LinkEvent::Connected(NodeId(1))).await;
         end_one.until(LinkEvent::Connected(NodeId(2))).await;
         // If the node does not close these connections, the test fails after its time limit.
-        while strangers.len() > 8 {
+        while unauthenticated_clients.len() > 8 {
             let mut open = Vec::new();
-            for mut stranger in strangers {
+            for mut unauthenticated_client in unauthenticated_clients {
                 let mut byte = [0; 1];
-                let read = stranger.read(&mut byte);
+                let read = unauthenticated_client.read(&mut byte);
                 if tokio::time::timeout(Duration::from_millis(20), read).await.is_err() {
-                    open.push(stranger);
+                    open.push(unauthenticated_client);
                 }
             }
-            strangers = open;
+            unauthenticated_clients = open;
         }
     });
 }
 
-/// Strangers have many addresses in the network of the members. A connection from the address of a
-/// member must keep its place, although it is the oldest one.
+/// Unauthenticated clients have many addresses in the network of the members. A connection from the
+/// address of a member must keep its place, although it is the oldest one.
 #[test]
-fn strangers_do_not_take_the_places_of_members() {
+fn unauthenticated_clients_do_not_take_the_places_of_members() {
     run(async {
         let ([one, two], listed) = format_cluster();
         let mut settings = one.settings(PeerSecurity::Plain);
@@ -132,8 +143,9 @@ fn strangers_do_not_take_the_places_of_members() {
     });
 }
 
-/// The kernel would connect from 127.0.0.1, so the peer would take the node for a stranger. The node
-/// must use the address at which the peer has reached it. If that fails, it must try the other one.
+/// The kernel would connect from 127.0.0.1, so the peer would take the node for an unauthenticated
+/// client. The node must use the address at which the peer has reached it. If that fails, it must try
+/// the other one.
 #[test]
 fn member_connects_from_the_address_that_its_peer_knows() {
     run(async {
