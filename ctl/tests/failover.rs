@@ -1,4 +1,4 @@
-//! Measures how long no write succeeds after the leader has failed. The figures depend on the
+//! Measures how long no write succeeds after the leader has failed. The numbers depend on the
 //! machine. So the tests print them, and only `make measures` checks them against limits. The tests
 //! always check that writes succeed again.
 

@@ -2,7 +2,7 @@
 //! stop. The tests print how long no write succeeded. They check that clients get no errors, that
 //! no write is lost or has an unknown outcome, and that the requested node leads.
 //!
-//! `make measures` measures the figures for a report.
+//! `make measures` measures the numbers for a report.
 
 use std::collections::BTreeMap;
 use std::process::Command;

@@ -92,10 +92,10 @@ pub(crate) fn is_strict() -> bool {
 }
 
 /// Panics if [`is_strict`] and the measured time exceeds its limit.
-pub(crate) fn within(what: &str, figure: Duration, promised: Duration) {
+pub(crate) fn within(what: &str, measured: Duration, promised: Duration) {
     assert!(
-        !is_strict() || figure <= promised,
-        "{what}: {figure:?}, but at most {promised:?} are allowed"
+        !is_strict() || measured <= promised,
+        "{what}: {measured:?}, but at most {promised:?} are allowed"
     );
 }
 

@@ -1,9 +1,9 @@
 //! Measures a large store: snapshots under load, an empty node that joins, and restarts from a
-//! snapshot or from the journal alone. The figures are printed, not checked. The tests check that
+//! snapshot or from the journal alone. The numbers are printed, not checked. The tests check that
 //! each step happened, that nothing was lost, and that the leader did not change.
 //!
-//! `make measures` produces the figures for a report, with a million keys and a release build. It
-//! also runs the ignored tests. A normal test run uses a small store, so its figures mean nothing.
+//! `make measures` produces the numbers for a report, with a million keys and a release build. It
+//! also runs the ignored tests. A normal test run uses a small store, so its numbers mean nothing.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -58,7 +58,7 @@ fn keys() -> u64 {
     number_from_env("KEYS").unwrap_or(20_000)
 }
 
-/// Duration of each observation. It is longer for a large store, because only the figures of a
+/// Duration of each observation. It is longer for a large store, because only the numbers of a
 /// large store matter.
 fn watched() -> Duration {
     Duration::from_secs(if keys() >= 100_000 { 15 } else { 2 })

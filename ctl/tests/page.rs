@@ -172,7 +172,7 @@ async fn page_of_a_restarted_leader_draws_the_time_before_its_start() {
         const { width, height } = graph.querySelector('path').getBBox();
         return [graph.querySelector('h2').textContent, width > 0, height > 0];
     })";
-    until("the graphs show the figures of the status", async || {
+    until("the graphs show the statistics of the status", async || {
         let status = status_of(&cluster, leader).await;
         let graphs = browser.evaluate(script);
         graphs[0] == json!([format!("Leader changes {}", status.leader_changes), true, true])

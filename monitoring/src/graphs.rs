@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub const STEP_MS: u64 = 5_000;
 const POINTS_MAX: usize = 720;
 
-/// The highest values during one step. All are figures of the whole cluster.
+/// The highest values during one step. All are statistics of the whole cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "[Option<u64>; 3]", into = "[Option<u64>; 3]")]
 pub struct Point {

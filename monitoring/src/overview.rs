@@ -1,4 +1,4 @@
-//! The state of the cluster for people who look at the page `/` of a node. All words and figures
+//! The state of the cluster for people who look at the page `/` of a node. All words and statistics
 //! are made here, and the script of the page only shows them.
 
 mod terms;
@@ -47,11 +47,12 @@ pub struct Node {
     pub reason: Option<String>,
     /// The version of this node, if most nodes run another one.
     pub other_version: Option<String>,
-    pub figures: Vec<Figure>,
+    #[serde(rename = "figures")]
+    pub stats: Vec<Stat>,
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub struct Figure {
+pub struct Stat {
     pub name: &'static str,
     pub text: String,
     /// The highest value of the other nodes, if the value of this node is much higher.
@@ -212,20 +213,20 @@ fn nodes(samples: &[Sample], rows: &[Row]) -> Vec<Node> {
         state_text: row.state_text(),
         reason: row.reason.clone(),
         other_version: row.version.clone().filter(|_| row.version_drift),
-        figures: columns.iter().map(|(values, measure)| measure.figure(values, index)).collect(),
+        stats: columns.iter().map(|(values, measure)| measure.stat(values, index)).collect(),
     };
     rows.iter().enumerate().map(node).collect()
 }
 
 impl Measure {
-    fn figure(&self, values: &[Option<u64>], index: usize) -> Figure {
+    fn stat(&self, values: &[Option<u64>], index: usize) -> Stat {
         let value = values[index];
         let others = values.iter().enumerate().filter(|(other, _)| *other != index);
         let highest = others.filter_map(|(_, value)| *value).max();
         let is_unlike = |highest: &u64| {
             value.is_some_and(|value| value >= self.least.max(highest.saturating_mul(self.factor)))
         };
-        Figure {
+        Stat {
             name: self.name,
             text: value.map_or("-".to_owned(), self.text),
             others: highest.filter(is_unlike).map(self.text),
@@ -256,7 +257,7 @@ mod tests {
 
     fn marked(name: &str, values: &[Option<u64>]) -> Vec<usize> {
         let measure = MEASURES.iter().find(|measure| measure.name == name).unwrap();
-        let is_marked = |index: &usize| measure.figure(values, *index).others.is_some();
+        let is_marked = |index: &usize| measure.stat(values, *index).others.is_some();
         (0..values.len()).filter(is_marked).collect()
     }
 

@@ -3,7 +3,7 @@
 
 pub mod admin;
 mod append;
-pub mod cluster_figures;
+pub mod cluster_stats;
 mod event_trace;
 pub mod fault_injection;
 mod isolation;
@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 
 use self::admin::AdminRequest;
 use self::append::SyncedJournal;
-use self::cluster_figures::ClusterFigures;
+use self::cluster_stats::ClusterStats;
 use self::fault_injection::Faults;
 use self::leadership_transfer::RequestedTransfer;
 use self::membership::Membership;
@@ -85,7 +85,7 @@ pub struct ConsensusThread {
     shutdown: NodeShutdown,
     pub memory_guard: MemoryGuard,
     pub restarts: Restarts,
-    pub figures: ClusterFigures,
+    pub stats: ClusterStats,
     faults: Faults,
 }
 
@@ -121,7 +121,7 @@ impl ConsensusThread {
             shutdown: NodeShutdown::default(),
             memory_guard: MemoryGuard::default(),
             restarts: Restarts::default(),
-            figures: ClusterFigures::default(),
+            stats: ClusterStats::default(),
             faults: Faults::new(),
             consensus,
             log_writer,
@@ -174,7 +174,7 @@ impl ConsensusThread {
                     self.send_states();
                 }
             }
-            Frame::Figures(figures) => self.figures.receive(from, figures),
+            Frame::Stats(stats) => self.stats.receive(from, stats),
             _ => unreachable!("a connection handles all other frames itself"),
         }
     }
@@ -325,13 +325,13 @@ impl ConsensusThread {
         self.consensus.ask_for_confirmation();
         self.send_states();
         if let Some(ballot) = self.consensus.replica.leader_ballot() {
-            self.figures.observe_leader(ballot);
+            self.stats.observe_leader(ballot);
         }
         self.publish_metrics(now);
         let status = self.status(now);
         let own_lag_slots = status.largest_lag_slots.filter(|_| status.leader == Some(status.id));
-        if let Some(figures) = self.figures.take_due(now.mono_us, own_lag_slots) {
-            self.links.send_figures(figures);
+        if let Some(stats) = self.stats.take_due(now.mono_us, own_lag_slots) {
+            self.links.send_stats(stats);
         }
         self.tracker.next_publish_us = now.mono_us + PUBLISH_US;
         self.setup.latest_status.store(status);

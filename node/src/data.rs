@@ -74,7 +74,7 @@ pub use self::users::Deferred;
 use self::write_trace::WriteTrace;
 use crate::exchange::{Event, Lease, Report, Standing, ToConsensus, ToData};
 use crate::os::{crash, memory};
-use store::commands::TrackingFigures;
+use store::commands::TrackingStats;
 use store::resp::{Reply, ReplyWriter};
 use store::{Store, Users};
 
@@ -278,8 +278,8 @@ impl Data {
         self.messages.announce_master(&mut self.clients.table, text);
     }
 
-    pub fn tracking_figures(&self) -> TrackingFigures {
-        self.trackers.figures()
+    pub fn tracking_stats(&self) -> TrackingStats {
+        self.trackers.stats()
     }
 
     /// Returns the number of batches and read rounds that are in progress.
@@ -349,7 +349,7 @@ impl Data {
             at_us: now.mono_us,
             first_unapplied: self.first_unapplied,
             has_dropped_store: self.has_dropped_store,
-            store: self.store.figures(),
+            store: self.store.stats(),
             next_deadline_ms: self.store.next_deadline_ms(),
             last_closed_round: self.reads.last_closed_round(),
             client_bytes: self.clients.table.memory.bytes() as u64,

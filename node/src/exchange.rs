@@ -21,7 +21,7 @@ use paxos::{NodeId, Slot};
 use crate::log::batch::{Batch, BatchBuilder};
 use crate::log::entry::Head;
 use crate::log::time::LogClock;
-use store::{LoginId, Store, StoreFigures, Users, UsersRefusal};
+use store::{LoginId, Store, StoreStats, Users, UsersRefusal};
 
 /// A slot, and the hash of a node's state after this slot was applied.
 pub type State = (Slot, u128);
@@ -158,7 +158,7 @@ pub struct Report {
     pub first_unapplied: Slot,
     /// True from [`Event::DropStore`] to [`Event::Install`].
     pub has_dropped_store: bool,
-    pub store: StoreFigures,
+    pub store: StoreStats,
     /// The earliest deadline of a key, in log time.
     pub next_deadline_ms: Option<u64>,
     /// No read waits for this round or an earlier one.

@@ -40,7 +40,7 @@ use crate::consensus::Consensus;
 use crate::peers::Links;
 use crate::status::metrics::{Metrics, SnapshotKind};
 use crate::wire::{FileId, TransferMessage};
-use store::StoreFigures;
+use store::StoreStats;
 
 pub(crate) use self::file::set_aside_foreign;
 pub use self::file::{
@@ -125,8 +125,8 @@ enum Check {
 struct Writing {
     below: Slot,
     store_version: u32,
-    /// The figures of the copy of the store that the snapshot thread writes.
-    copy: StoreFigures,
+    /// The statistics of the copy of the store that the snapshot thread writes.
+    copy: StoreStats,
     /// See [`NewSnapshot::written_bytes`].
     written_bytes: Arc<AtomicUsize>,
 }
@@ -379,7 +379,7 @@ impl Snapshots {
         if let Some(state) = consensus.take_snapshot() {
             let writing = self.writing.as_mut().expect("this node has asked for the copy");
             tracing::info!(below = %state.below, records = state.store.len(), "writing a snapshot");
-            writing.copy = state.store.figures();
+            writing.copy = state.store.stats();
             let (started_us, written_bytes) = (now.mono_us, Arc::clone(&writing.written_bytes));
             let snapshot = NewSnapshot { state, started_us, written_bytes };
             self.order(Job::Write(Box::new(snapshot)));

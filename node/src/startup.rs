@@ -13,7 +13,7 @@ use paxos::NodeId;
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::client_tls::ClientTls;
-use crate::consensus_thread::cluster_figures::ClusterFigures;
+use crate::consensus_thread::cluster_stats::ClusterStats;
 use crate::consensus_thread::membership::Membership;
 use crate::consensus_thread::{self, ConsensusThread, Setup, admin};
 use crate::data_thread;
@@ -228,7 +228,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
         setup, consensus, links, log_writer, log_reader, snapshots, membership,
     );
     (thread.memory_guard, thread.restarts) = (MemoryGuard::of_this_process(), restarts);
-    thread.figures = ClusterFigures::new(stored_changes, changes_file);
+    thread.stats = ClusterStats::new(stored_changes, changes_file);
     data_thread::start(of_data, orders, listener)?;
     stop_on_signals(admin_requests)?;
     // Do not run the event loop as the main future of the runtime. Before each run of the main

@@ -19,9 +19,9 @@
 //! The received bytes may come from an attacker. So the decoder never panics, and it limits the
 //! memory that a frame can use.
 
-mod figures;
 mod hello;
 mod record;
+mod stats;
 mod transfer;
 
 use borsh::{BorshDeserialize, BorshSerialize, io};
@@ -29,19 +29,19 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use paxos::{Ballot, Message, Slot, Value};
 use smallvec::{SmallVec, smallvec};
 
-pub use self::figures::{Figures, LeaderChanges};
 pub use self::hello::{Hello, Lane, Led, Pulse, Refusal, RefusalCode};
 pub use self::record::{
     JournalRecord, PeerDisk, PeerDisks, RECORD_VERSION, decode_records, encode_records,
 };
+pub use self::stats::{LeaderChanges, Stats};
 pub use self::transfer::{FileId, TransferMessage};
 
 pub const WIRE_VERSION: u8 = 10;
 /// The oldest frame version that this release reads. If a release raises [`WIRE_VERSION`], it must
 /// still read the version of the release before it.
 pub const WIRE_VERSION_OLDEST: u8 = 9;
-/// The first frame version that has [`Frame::Figures`].
-pub const FIGURES_SINCE: u8 = 10;
+/// The first frame version that has [`Frame::Stats`].
+pub const STATS_SINCE: u8 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -121,7 +121,7 @@ pub enum Frame {
     /// Sent with each heartbeat, to detect that a member runs twice (`peers/duplicates.rs`).
     Pulse { own: Pulse, heard: Vec<Pulse> },
     /// What the sender knows about the whole cluster, for monitoring.
-    Figures(Figures),
+    Stats(Stats),
     /// The first frame on a connection, from the node that opened it.
     Hello(Hello) = 16,
     /// The answer to a `Hello`, with the same fields.

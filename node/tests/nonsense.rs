@@ -7,7 +7,7 @@
 //!
 //! The fuzzer uses the same parsers: `make fuzz TARGET=wire SECONDS=60`.
 
-#![expect(clippy::print_stderr, reason = "figures are shown")]
+#![expect(clippy::print_stderr, reason = "statistics are shown")]
 #![allow(unreachable_pub, reason = "the fuzzer uses these modules as a library")]
 
 pub(crate) mod memory;

@@ -40,13 +40,13 @@ const SHAPES: [(u32, u32, &str); 27] = [
 ];
 
 /// Returns the number behind `words`, and the word behind this number.
-fn figure<'a>(text: &'a str, words: &str) -> (f64, &'a str) {
+fn number_in<'a>(text: &'a str, words: &str) -> (f64, &'a str) {
     let mut rest = text.split_once(words).expect(text).1.split([' ', ',']);
     (rest.next().unwrap().parse().unwrap(), rest.next().unwrap())
 }
 
 fn estimate(cluster: &Cluster, verb: &str, redis: &Redis, pattern: &str) -> f64 {
-    match figure(
+    match number_in(
         &cluster.ctl(&[verb, &redis.url, "--dry-run", "--match", pattern]).stdout,
         "need about ",
     ) {
@@ -71,7 +71,7 @@ fn estimate_of_the_dry_run_is_not_too_low_for_any_type() {
     cluster.ctl(&["import", &old.url]).expect(0);
     // Redis 7.0 has no expiry of fields.
     cluster.ctl(&["export", &new.url, "--skip-unsupported"]).expect(0);
-    let used_bytes = || figure(&cluster.call("DBSIZE\nINFO memory"), "used_memory:").0;
+    let used_bytes = || number_in(&cluster.call("DBSIZE\nINFO memory"), "used_memory:").0;
     for (index, shape) in SHAPES.iter().enumerate() {
         let pattern = format!("{index}:*");
         let sum = |call: &str| {

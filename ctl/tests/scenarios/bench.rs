@@ -63,12 +63,12 @@ fn path() -> String {
 fn gateway_is_compared_with_haproxy() {
     let dir = tempfile::tempdir().unwrap();
     let report = json(&bench(&path(), dir.path(), "one socket", &["--duration=1s", "--rounds=1"]));
-    let figures = row(&report["gateway"], "gateway: 64 on one socket", "paxos-gateway").unwrap();
-    assert!(number(&figures["per_second"]["median"]) > 0.0, "{figures}");
+    let numbers = row(&report["gateway"], "gateway: 64 on one socket", "paxos-gateway").unwrap();
+    assert!(number(&numbers["per_second"]["median"]) > 0.0, "{numbers}");
     if report["versions"]["paxos-haproxy"].is_null() {
         return crate::skipped("haproxy is not installed (Debian: haproxy)");
     }
-    assert!(number(&figures["of_haproxy"]["median"]) > 0.0, "{figures}");
+    assert!(number(&numbers["of_haproxy"]["median"]) > 0.0, "{numbers}");
     assert_eq!(left_behind(dir.path()), [""; 0]);
 }
 
@@ -85,14 +85,14 @@ fn all_installed_servers_are_measured_in_turns() {
         let installed = program.is_none_or(|program| {
             Command::new(program).arg("--version").output().is_ok_and(|o| o.status.success())
         });
-        let Some(figures) = row(&report["comparison"], "1 client", server) else {
+        let Some(numbers) = row(&report["comparison"], "1 client", server) else {
             assert!(!installed && said.contains(&format!("skipped {server}: ")), "{said}");
             continue;
         };
-        assert!(number(&figures["per_second"]["max"]) > 0.0, "{figures}");
-        assert!(number(&figures["p50_ms"]) <= number(&figures["p99_ms"]), "{figures}");
-        assert!(number(&figures["wakes_per_command"]) > 0.0, "{figures}");
-        assert!(number(&figures["leader_us"]) > 0.0, "{figures}");
+        assert!(number(&numbers["per_second"]["max"]) > 0.0, "{numbers}");
+        assert!(number(&numbers["p50_ms"]) <= number(&numbers["p99_ms"]), "{numbers}");
+        assert!(number(&numbers["wakes_per_command"]) > 0.0, "{numbers}");
+        assert!(number(&numbers["leader_us"]) > 0.0, "{numbers}");
         assert!(report["versions"][server].as_str().unwrap().contains('.'), "{report}");
     }
     let ours = row(&report["comparison"], "1 client", "paxos").unwrap();
@@ -168,8 +168,8 @@ fn commands_on_collections_are_compared_with_redis() {
         &["--duration=20ms", CURRENT_SERVERS],
     ));
     if report["versions"]["redis"].is_string() {
-        let figures = row(&report["collections"], "SUNION set other", "paxos").unwrap();
-        assert!(number(&figures["of_redis"]) > 0.0, "{figures}");
+        let numbers = row(&report["collections"], "SUNION set other", "paxos").unwrap();
+        assert!(number(&numbers["of_redis"]) > 0.0, "{numbers}");
     }
 }
 
@@ -191,15 +191,15 @@ fn queues_and_messages_are_measured() {
     let [alone, rivals, single, steady, backlog, idle, message] = ours[..] else {
         panic!("{report}")
     };
-    for figures in [alone, rivals] {
-        assert!(figures["of_set"].as_f64().unwrap() > 0.0, "{figures}");
+    for numbers in [alone, rivals] {
+        assert!(numbers["of_set"].as_f64().unwrap() > 0.0, "{numbers}");
     }
-    for figures in [single, steady, backlog] {
-        let shares = figures["shares"].as_array().unwrap().iter();
+    for numbers in [single, steady, backlog] {
+        let shares = numbers["shares"].as_array().unwrap().iter();
         let sum: f64 = shares.map(|share| share.as_f64().unwrap()).sum();
-        assert!((sum - 1.0).abs() < 1e-9, "{figures}");
+        assert!((sum - 1.0).abs() < 1e-9, "{numbers}");
     }
-    // These two figures do not depend on the speed of the machine.
+    // These two numbers do not depend on the speed of the machine.
     assert_eq!(idle["log_entries"], 0, "{idle}");
     assert_eq!(message["log_entries"], 1, "{message}");
     assert_eq!(left_behind(dir.path()), Vec::<String>::new());

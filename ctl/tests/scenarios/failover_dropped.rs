@@ -3,7 +3,7 @@
 //! the total time and its parts, which depend on the machine. It checks that the packets were
 //! really dropped, that writes succeed again every time, and that no acknowledged write is lost.
 //!
-//! `make measures` measures the figures for a report, with the default timeouts.
+//! `make measures` measures the numbers for a report, with the default timeouts.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
@@ -64,12 +64,12 @@ async fn writes_come_back_after_the_leaders_packets_are_dropped() {
         }
         seen.push(drop_the_leader(&site, &inventory, &load).await);
     }
-    let figures =
+    let numbers =
         |what: &str, of: fn(&Round) -> Duration| show_times(what, seen.iter().map(of).collect());
     show("packets of the leader dropped:");
-    figures("  until phase 1 of the next leader began", |round| round.phase1_began);
-    figures("  until it led", |round| round.led);
-    let (median, worst) = figures("  time without a write", |round| round.gap);
+    numbers("  until phase 1 of the next leader began", |round| round.phase1_began);
+    numbers("  until it led", |round| round.led);
+    let (median, worst) = numbers("  time without a write", |round| round.gap);
     within("median without a leader", median, Duration::from_millis(300));
     within("worst without a leader", worst, Duration::from_millis(800));
 

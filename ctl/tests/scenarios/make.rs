@@ -102,7 +102,7 @@ fn bad_servers_and_taken_ports_get_one_clear_line() {
 }
 
 #[test]
-fn bench_and_greedy_show_their_figures() {
+fn bench_and_greedy_show_their_numbers() {
     let (port, _leftovers) = own_port();
     // A benchmark fails if the leader changes, so the cluster gets long timeouts.
     let config = format!("CONFIG={PATIENT}");

@@ -91,7 +91,7 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
     let answer = std::io::read_to_string(browser).unwrap();
     assert!(!answer.contains("Access-Control-Allow-Origin"), "a web site may read: {answer}");
     drop(load.stop().await);
-    status_page_and_overview_show_the_same_figures(&watched, &leader);
+    status_page_and_overview_show_the_same_stats(&watched, &leader);
     watched.monitor("down").expect(0).says("stopped prometheus");
     assert!(TcpStream::connect(("127.0.0.1", watched.prometheus_port)).is_err());
 }
@@ -125,23 +125,23 @@ fn overview_names_the_dead_node(watched: &Watched<'_>, dead: &str) {
 }
 
 /// The clients have ended, and `dead` has missed their last writes.
-fn status_page_and_overview_show_the_same_figures(watched: &Watched<'_>, dead: &str) {
+fn status_page_and_overview_show_the_same_stats(watched: &Watched<'_>, dead: &str) {
     let alive = if dead == "n1" { "n2" } else { "n1" };
     let in_overview = |title: &str| {
         let result = watched.result_of(&panel(title)["targets"][0]);
         let values = result.iter().map(|sample| sample["value"][1].as_str()?.parse::<u64>().ok());
         values.max().flatten()
     };
-    let [changes, _, lag] = eventually("the three figures are equal in all places", || {
+    let [changes, _, lag] = eventually("the three statistics are equal in all places", || {
         let status = watched.site.status(&watched.inventory);
         let row = status["rows"].as_array()?.iter().find(|row| row["node"] == dead)?;
         let slot = status["chosen_slot"].as_str()?.parse().ok()?;
-        let figures = [status["leader_changes"].as_u64()?, slot, row["lag_slots"].as_u64()?];
+        let stats = [status["leader_changes"].as_u64()?, slot, row["lag_slots"].as_u64()?];
         let page = exchange(&format!("{}:7381", watched.site.address(alive)), "/cluster").1;
         let page: Value = serde_json::from_str(&page).unwrap();
         let on_page = [0, 1, 2].map(|graph| page["graphs"][graph]["values"][0].as_u64());
         let queried = ["Leader changes", "Chosen slots", "Replication lag"].map(in_overview);
-        (on_page == figures.map(Some) && queried == on_page).then_some(figures)
+        (on_page == stats.map(Some) && queried == on_page).then_some(stats)
     });
     assert!(changes > 0 && lag > 0, "{changes} changes, lag {lag}");
 

@@ -167,7 +167,7 @@ async fn endless_overwrites_leave_memory_and_disk_flat() {
     let dirs: Vec<PathBuf> = cluster.nodes.iter().map(|node| node.data_dir()).collect();
     let newest = |dir: &PathBuf| snapshots(dir).last().map_or(0, |file| slot_of(file));
     let mut seen = vec![(0, 0); dirs.len()];
-    let mut figures = Vec::new();
+    let mut numbers = Vec::new();
     let mut written_mib = 0;
     for stretch in 1..=STRETCHES {
         let mut held = [Held::default(); 3];
@@ -189,27 +189,27 @@ async fn endless_overwrites_leave_memory_and_disk_flat() {
                 }
             }
         }
-        figures.push(held);
+        numbers.push(held);
     }
     show(&format!(
         "{written_mib} MiB over {} KiB of keys, {} snapshots on each node; least and most of memory, \
          journal, snapshots in KiB, in each stretch: {:?}",
         (KEYS * VALUE_BYTES) >> 10,
         STRETCHES * SNAPSHOTS_A_STRETCH,
-        figures.iter().map(|held| held.map(|h| (h.least >> 10, h.most >> 10))).collect::<Vec<_>>()
+        numbers.iter().map(|held| held.map(|h| (h.least >> 10, h.most >> 10))).collect::<Vec<_>>()
     ));
     // Number of bytes written after the first `WARM` parts of the test. A node that never freed old
     // data would have grown by this much.
     let written = written_mib * MIB as u64 * (STRETCHES - WARM as u64) / STRETCHES;
     assert!(written > 200 << 20, "{written} bytes are too few to show anything");
-    let (warm, later) = figures.split_at(WARM);
+    let (warm, later) = numbers.split_at(WARM);
     let most = |held: &[[Held; 3]], kind: usize| {
         held.iter().map(|held: &[Held; 3]| held[kind].most).max().unwrap()
     };
     let once = [0, 1, 2].map(|kind| most(warm, kind));
     for (kind, name) in ["memory", "journal", "snapshots"].into_iter().enumerate() {
         let (once, most) = (once[kind], most(later, kind));
-        assert!(most <= once + written / 4, "{name} grows, {once} bytes, then {most}: {figures:?}");
+        assert!(most <= once + written / 4, "{name} grows, {once} bytes, then {most}: {numbers:?}");
     }
     // The disk use varies, because the nodes keep the log after their second newest snapshot. So
     // repeat this check until it succeeds. The allocator may keep some freed memory, so allow a

@@ -1,4 +1,4 @@
-//! Turns the figures that the nodes report into findings: what is wrong, how bad it is, and what
+//! Turns the statistics that the nodes report into findings: what is wrong, how bad it is, and what
 //! the operator can do. A comment names the alert that has the same limit.
 
 use api::format::{counted, duration, mebibytes, millis, used_percent};

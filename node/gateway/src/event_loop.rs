@@ -159,8 +159,7 @@ impl EventLoop {
         self.report.begin_stop(&self.gateway);
         self.gateway.stop();
         let deadline = Instant::now() + STOP_WITHIN;
-        while self.client_count + self.gateway.figures().client_count > 0
-            && Instant::now() < deadline
+        while self.client_count + self.gateway.stats().client_count > 0 && Instant::now() < deadline
         {
             self.run_one_tick(&mut events);
         }

@@ -53,30 +53,29 @@ impl Metrics {
     }
 
     pub(crate) fn publish(&self, gateway: &Gateway, readiness: Result<(), &'static str>) {
-        let figures = gateway.figures();
+        let stats = gateway.stats();
         let mut serving = Vec::from_iter(gateway.conditions().filter(|(_, it)| it.serves()));
         serving.sort_by_key(|(_, condition)| **condition != Condition::Leads);
         let nodes = Vec::from_iter(serving.into_iter().map(|(address, _)| address.to_owned()));
         for (metric, value) in [
             (table::SERVING_NODES, nodes.len()),
-            (table::CLIENTS, figures.client_count),
-            (table::MOVING_CLIENTS, figures.moving_count),
-            (table::SHARED_LINKS, figures.shared_link_count),
-            (table::MEMORY, figures.memory_bytes),
+            (table::CLIENTS, stats.client_count),
+            (table::MOVING_CLIENTS, stats.moving_count),
+            (table::SHARED_LINKS, stats.shared_link_count),
+            (table::MEMORY, stats.memory_bytes),
         ] {
             self.exposition.gauge(&metric).set(value as f64);
         }
-        for (metric, count) in [
-            (table::COMMANDS, figures.answered_count),
-            (table::SHARED_COMMANDS, figures.shared_count),
-        ] {
+        for (metric, count) in
+            [(table::COMMANDS, stats.answered_count), (table::SHARED_COMMANDS, stats.shared_count)]
+        {
             let counter = self.exposition.counter(&metric);
             counter.inc_by(count - counter.get());
         }
         let health = Health {
             published_at: Instant::now(),
             readiness,
-            client_count: figures.client_count,
+            client_count: stats.client_count,
             nodes,
         };
         *self.latest.lock().expect("no holder of this lock panics") = health;

@@ -256,13 +256,13 @@ impl Report {
 
     pub(crate) fn begin_stop(&mut self, gateway: &Gateway) {
         self.phase = Phase::Stopping;
-        let clients = gateway.figures().client_count;
+        let clients = gateway.stats().client_count;
         info!(clients, "stopping; the commands that have arrived are still answered");
     }
 
     pub(crate) fn end_stop(&mut self, gateway: &Gateway) {
         self.trace_summary();
-        match gateway.figures().client_count {
+        match gateway.stats().client_count {
             0 => info!("stopped"),
             clients => warn!(
                 clients,

@@ -269,10 +269,10 @@ impl Disk for RealDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let figures = statvfs(&self.directory)?;
+        let stats = statvfs(&self.directory)?;
         // A file system that creates inodes on demand reports that it has none.
-        let lacks_inodes = figures.f_files > 0 && figures.f_favail == 0;
-        Ok(if lacks_inodes { 0 } else { figures.f_bavail.saturating_mul(figures.f_frsize) })
+        let lacks_inodes = stats.f_files > 0 && stats.f_favail == 0;
+        Ok(if lacks_inodes { 0 } else { stats.f_bavail.saturating_mul(stats.f_frsize) })
     }
 
     fn random_u64(&self) -> u64 {

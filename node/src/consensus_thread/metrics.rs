@@ -67,7 +67,7 @@ impl ConsensusThread {
         for (metric, total) in [
             (&table::SLOTS_CHOSEN, self.consensus.replica.first_unchosen().0 - first_slot),
             (&table::SLOTS_APPLIED, self.consensus.first_unapplied().0 - first_slot),
-            (&table::LEADER_CHANGES, self.figures.leader_changes()),
+            (&table::LEADER_CHANGES, self.stats.leader_changes()),
             (&table::FAILOVERS, self.consensus.replica.failover_count()),
             (&table::JOURNAL_WRITTEN_BYTES, self.log_writer.state.written_bytes.load(Relaxed)),
             (&table::REPAIRED_FILES, self.setup.scrubber.repaired_count),

@@ -164,7 +164,7 @@ impl ConsensusThread {
 
     fn largest_lag_slots(&self, leader: NodeId, peers: &[status::Peer]) -> Option<u64> {
         if leader != self.setup.identity.id {
-            return self.figures.lag_slots(leader);
+            return self.stats.lag_slots(leader);
         }
         let is_known = peers.iter().all(|peer| !peer.lag_is_unknown);
         is_known.then(|| peers.iter().map(|peer| peer.lag_slots).max().unwrap_or(0))

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use paxos::Slot;
 use rules::rule;
-use store::commands::{Tracking, TrackingFigures, TrackingMode};
+use store::commands::{Tracking, TrackingMode, TrackingStats};
 use store::resp::{Protocol, ReplyWriter};
 use store::{KeyList, Store};
 
@@ -63,9 +63,9 @@ impl Trackers {
         }
     }
 
-    pub(super) fn figures(&self) -> TrackingFigures {
+    pub(super) fn stats(&self) -> TrackingStats {
         let Trackers { ids, keys, prefixes, .. } = self;
-        TrackingFigures {
+        TrackingStats {
             clients: ids.len(),
             keys: keys.name_count(),
             items: keys.entry_count(),

@@ -12,7 +12,7 @@ use super::DataThread;
 use crate::data::clients::{Client, ClientId};
 use store::Users;
 use store::commands::{
-    ClusterView, ConnectionState, MemberView, ServerFigures, ServerView, split_address,
+    ClusterView, ConnectionState, MemberView, ServerStats, ServerView, split_address,
     switch_master_texts,
 };
 
@@ -87,18 +87,18 @@ impl ServerView for NodeView<'_> {
         connections
     }
 
-    fn figures(&self) -> ServerFigures {
+    fn stats(&self) -> ServerStats {
         let DataThread { data, behaviour, latest_status, .. } = self.thread;
         let (subscriber_count, subscribed_names) = data.subscriber_counts();
         let usage = ProcessUsage::read();
-        ServerFigures {
+        ServerStats {
             settings: config::Behaviour {
                 command_bytes_max: data.command_bytes_max() as u64,
                 redirect: behaviour.redirect && !data.clients.table.is_link(self.client_id),
                 ..behaviour.clone()
             },
-            store: data.store.figures(),
-            databases: data.store.database_figures(),
+            store: data.store.stats(),
+            databases: data.store.database_stats(),
             scripts: data.store.script_counts(),
             event_flags: data.store.event_flags(),
             process_id: std::process::id(),
@@ -112,7 +112,7 @@ impl ServerView for NodeView<'_> {
             subscriber_count,
             watcher_count: data.clients.table.listed().filter(|it| it.watches.count() > 0).count(),
             subscribed_names,
-            tracking: data.tracking_figures(),
+            tracking: data.tracking_stats(),
             clients_bytes: data.clients.table.memory.bytes(),
             clients_evicted: data.clients.table.memory.evictions(),
             uptime: latest_status.started.elapsed(),

@@ -71,7 +71,7 @@ pub(crate) fn is_bloated(stream: &TcpStream) -> bool {
 #[expect(unsafe_code, reason = "no socket library has a function for `SO_MEMINFO`")]
 fn received_memory_bytes(stream: &TcpStream) -> usize {
     let (fd, mut bytes, mut size) = (stream.as_raw_fd(), 0_u32, 4);
-    // SAFETY: the kernel writes at most `size` bytes, which are the first of its figures.
+    // SAFETY: the kernel writes at most `size` bytes, which are the first of its statistics.
     unsafe {
         libc::getsockopt(fd, libc::SOL_SOCKET, libc::SO_MEMINFO, (&raw mut bytes).cast(), &mut size)
     };

@@ -13,7 +13,7 @@ pub enum LinkEvent {
     Disconnected(NodeId),
     /// Another process of this peer has connected. This event comes before its state hashes.
     Restarted(NodeId),
-    /// The messages, parts of snapshots, state hashes and figures that arrived with one read, in order.
+    /// The messages, parts of snapshots, state hashes and statistics that arrived with one read, in order.
     Received { from: NodeId, frames: Vec<Frame> },
 }
 

@@ -202,14 +202,14 @@ impl Arrival {
             }
             match frame {
                 Frame::Paxos(ref message) if !peer.may_say(message) => {}
-                Frame::Snapshot(_) | Frame::States(_) | Frame::Figures(_) | Frame::Pulse { .. }
+                Frame::Snapshot(_) | Frame::States(_) | Frame::Stats(_) | Frame::Pulse { .. }
                     if peer.is_removed() => {}
                 Frame::Paxos(ref message) => {
                     peer.counters.received[kind_index(message)].update(|count| count + 1);
                     peer.disk.heard(message);
                     frames.push(frame);
                 }
-                Frame::Snapshot(_) | Frame::States(_) | Frame::Figures(_) => frames.push(frame),
+                Frame::Snapshot(_) | Frame::States(_) | Frame::Stats(_) => frames.push(frame),
                 Frame::KeepAlive => {}
                 Frame::Durable { promised, last_slot } => peer.disk.stated(promised, last_slot),
                 Frame::Pulse { own, heard } => shared.hear_pulse(peer.id, own, &heard)?,

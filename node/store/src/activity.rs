@@ -1,4 +1,4 @@
-//! What a node has executed: the figures of `INFO`, the entries of `SLOWLOG`, and the lines of
+//! What a node has executed: the statistics of `INFO`, the entries of `SLOWLOG`, and the lines of
 //! `MONITOR`. None of it is replicated state, and none of it affects a command on data.
 //!
 //! A node executes the writes of the whole cluster, and the other commands of its own clients. The

@@ -66,8 +66,8 @@ use crate::resp::{Command, Reply, ReplyWriter};
 use crate::spec::{Access, shown, wrong_number_of_arguments};
 pub use crate::spec::{
     AuthenticatedUser, ClusterView, CommandContext, ConnectionEffect, ConnectionState, Handler,
-    MemberView, ServerFigures, ServerView, Spec, SubscriptionChange, Tracking, TrackingFigures,
-    TrackingMode, TransactionStep, database,
+    MemberView, ServerStats, ServerView, Spec, SubscriptionChange, Tracking, TrackingMode,
+    TrackingStats, TransactionStep, database,
 };
 use crate::state::Stop;
 

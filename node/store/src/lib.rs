@@ -37,8 +37,8 @@ pub use rights::Categories;
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::subscribers::match_channel;
 pub use state::{
-    Applying, BRIEF_STEPS, CHUNK_LIMITS, ChunkLimits, DatabaseFigures, Digest, EventFlags, Joined,
+    Applying, BRIEF_STEPS, CHUNK_LIMITS, ChunkLimits, DatabaseStats, Digest, EventFlags, Joined,
     Limits, LoadError, Loader, LoginId, Part, PastDeadline, Reading, STORE_VERSION_NEWEST,
-    STORE_VERSION_OLDEST, ScriptCounts, Sender, Settled, SnapshotHead, Store, StoreFigures,
+    STORE_VERSION_OLDEST, ScriptCounts, Sender, Settled, SnapshotHead, Store, StoreStats,
     TooManySessions, Unfinished, User, UserChange, Users, UsersRefusal, UsersRequest,
 };

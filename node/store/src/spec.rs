@@ -11,8 +11,8 @@ pub(crate) use access::Access;
 pub use arguments::database;
 pub(crate) use arguments::{has_option, keyword, shown, syntax_error, wrong_number_of_arguments};
 pub use context::{
-    AuthenticatedUser, ClusterView, CommandContext, ConnectionState, MemberView, ServerFigures,
-    ServerView, Tracking, TrackingFigures, TrackingMode,
+    AuthenticatedUser, ClusterView, CommandContext, ConnectionState, MemberView, ServerStats,
+    ServerView, Tracking, TrackingMode, TrackingStats,
 };
 pub(crate) use keys::{Begin, Find, Keys, key, keys};
 

@@ -6,7 +6,7 @@
 //!
 //! **Copies.** A clone of the store is cheap, because it shares all records with the original
 //! (`keyspace/tree.rs`). Snapshots and long reads work on such a copy, on another thread. While the copy
-//! lives, it keeps the old values of changed keys in memory ([`StoreFigures::kept_by_copy_bytes`]).
+//! lives, it keeps the old values of changed keys in memory ([`StoreStats::kept_by_copy_bytes`]).
 //!
 //! **Time.** Log time is the highest time stamp in the log so far. A key expires when log time
 //! reaches its deadline. Its memory may be freed later (`state/expired.rs`). The same applies to
@@ -109,7 +109,7 @@ pub enum Unfinished {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct StoreFigures {
+pub struct StoreStats {
     /// Number of keys, including expired keys that are still in memory.
     pub keys: usize,
     pub expiring: usize,
@@ -124,7 +124,7 @@ pub struct StoreFigures {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct DatabaseFigures {
+pub struct DatabaseStats {
     pub keys: usize,
     /// The number of keys with a deadline, and an estimate of the mean time until their deadlines.
     pub expiring: usize,
@@ -142,10 +142,10 @@ pub struct ScriptCounts {
     pub functions: usize,
 }
 
-impl StoreFigures {
+impl StoreStats {
     /// Returns an upper estimate of the memory that only a copy of the store needs. `self` are the
-    /// current figures of the store, and `copy` are those of the copy.
-    pub fn kept_by_copy_bytes(&self, copy: &StoreFigures) -> u64 {
+    /// current statistics of the store, and `copy` are those of the copy.
+    pub fn kept_by_copy_bytes(&self, copy: &StoreStats) -> u64 {
         /// A change copies one leaf with records, and perhaps one with deadlines. Branches are few.
         const LEAF_BYTES: u64 = 8 << 10;
         let leaves = self.change_count.saturating_sub(copy.change_count) * LEAF_BYTES;
@@ -185,7 +185,7 @@ impl Store {
         Store::default()
     }
 
-    pub fn figures(&self) -> StoreFigures {
+    pub fn stats(&self) -> StoreStats {
         let Keyspace { change_count, left_to_copies_bytes, .. } = self.keyspace;
         let (mut keys, mut expiring, mut entry_count) = (0, 0, 0);
         let mut expiring_fields = 0;
@@ -198,7 +198,7 @@ impl Store {
         }
         let tree_bytes = ((entry_count + expiring) * ENTRY_BYTES) as u64;
         let memory_bytes = self.memory_bytes();
-        StoreFigures {
+        StoreStats {
             keys,
             expiring,
             expiring_fields,
@@ -210,14 +210,14 @@ impl Store {
         }
     }
 
-    pub fn database_figures(&self) -> Vec<DatabaseFigures> {
-        let figures = |database: &Database| DatabaseFigures {
+    pub fn database_stats(&self) -> Vec<DatabaseStats> {
+        let stats = |database: &Database| DatabaseStats {
             keys: database.table.len(),
             expiring: database.deadlines.len(),
             expiring_hashes: database.expiring_hashes,
             mean_ttl_ms: database.deadlines.mean_left_ms(self.time_ms, self.behind_ms),
         };
-        self.keyspace.visible().iter().map(figures).collect()
+        self.keyspace.visible().iter().map(stats).collect()
     }
 
     /// Sets what [`Store::take_changed_keys`] returns about further changes.

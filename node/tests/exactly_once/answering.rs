@@ -8,7 +8,7 @@ use node::data::clients::ClientId;
 use paxos::Now;
 use store::Users;
 use store::commands::{
-    self, ClusterView, CommandContext, ConnectionState, ServerFigures, ServerView, Spec,
+    self, ClusterView, CommandContext, ConnectionState, ServerStats, ServerView, Spec,
 };
 use store::resp::Command;
 
@@ -31,8 +31,8 @@ impl ServerView for Server<'_> {
     fn wall_clock(&self) -> Duration {
         Duration::ZERO
     }
-    fn figures(&self) -> ServerFigures {
-        ServerFigures::default()
+    fn stats(&self) -> ServerStats {
+        ServerStats::default()
     }
     fn followers_with_last_write(&self) -> usize {
         0

@@ -150,7 +150,7 @@ fn tracked_keys_count_as_memory_and_are_evicted_with_an_invalidation() {
         invalidated += replies.matches("invalidate").count();
     }
     let data = &mut cluster.nodes[leader].data;
-    assert_eq!(data.tracking_figures().keys + invalidated, 3_000);
+    assert_eq!(data.tracking_stats().keys + invalidated, 3_000);
     data.clients.table.recount(client);
     assert!(
         (250 << 10..=256 << 10).contains(&data.clients.table.memory.bytes()),
@@ -158,7 +158,7 @@ fn tracked_keys_count_as_memory_and_are_evicted_with_an_invalidation() {
         data.clients.table.memory.bytes()
     );
     data.close(client);
-    assert_eq!((data.clients.table.memory.bytes(), data.tracking_figures().keys), (0, 0));
+    assert_eq!((data.clients.table.memory.bytes(), data.tracking_stats().keys), (0, 0));
 }
 
 #[test]

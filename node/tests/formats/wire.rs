@@ -7,9 +7,9 @@ use node::log::entry::{Entry, Head};
 use node::log::order::BatchName;
 use node::log::order::ProcessId;
 use node::wire::{
-    FIGURES_SINCE, FRAME_BYTES_MAX, Figures, FileId, Frame, FrameDecoder, Hello, Lane,
-    LeaderChanges, Led, Pulse, Refusal, RefusalCode, TransferMessage, Versions, WIRE_VERSION,
-    WIRE_VERSION_OLDEST, WireError,
+    FRAME_BYTES_MAX, FileId, Frame, FrameDecoder, Hello, Lane, LeaderChanges, Led, Pulse, Refusal,
+    RefusalCode, STATS_SINCE, Stats, TransferMessage, Versions, WIRE_VERSION, WIRE_VERSION_OLDEST,
+    WireError,
 };
 use paxos::{NodeId, Slot};
 use store::Limits;
@@ -64,9 +64,9 @@ fn one_of_each_frame(version: u8) -> Vec<(&'static str, Frame)> {
         ("welcome", Frame::Welcome(hello())),
         ("refused", Frame::Refused(Refusal::new(RefusalCode::WrongIncarnation, "who are you?"))),
     ]);
-    if version >= FIGURES_SINCE {
+    if version >= STATS_SINCE {
         let leader_changes = LeaderChanges { ballot: ballot(7), count: 3 };
-        frames.push(("figures", Frame::Figures(Figures { leader_changes, lag_slots: Some(12) })));
+        frames.push(("figures", Frame::Stats(Stats { leader_changes, lag_slots: Some(12) })));
     }
     frames
 }

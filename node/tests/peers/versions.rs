@@ -57,7 +57,7 @@ fn newer_node_uses_the_version_of_an_older_peer() {
 
 /// Release 0.1 closes a connection on which it gets a kind of frame that it does not know.
 #[test]
-fn figures_go_only_to_peers_that_know_them() {
+fn stats_go_only_to_peers_that_know_them() {
     run(async {
         let (disks, configuration) = format_cluster::<3>();
         let first = Versions { oldest: 9, newest: 9 };
@@ -67,22 +67,22 @@ fn figures_go_only_to_peers_that_know_them() {
                 let settings = LinkSettings { versions, ..disk.settings(PeerSecurity::Tls) };
                 disk.start_as(disk.begin_process(), &configuration, settings)
             });
-        let (figures, states) = (wire::Figures::default(), [(Slot(64), 7)]);
+        let (stats, states) = (wire::Stats::default(), [(Slot(64), 7)]);
         for to in [2, 3].map(NodeId) {
             while sender.send(to, &accept(1, 100)) != Sent::Queued {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }
-        sender.links.send_figures(figures);
+        sender.links.send_stats(stats);
         sender.links.send_states(NodeId(2), &states);
         sender.links.flush();
-        new.until_frame(NodeId(1), &Frame::Figures(figures)).await;
+        new.until_frame(NodeId(1), &Frame::Stats(stats)).await;
         let mut received = Vec::new();
         while !received.contains(&Frame::States(states.to_vec())) {
             if let LinkEvent::Received { frames, .. } = old.next().await {
                 received.extend(frames);
             }
         }
-        assert!(!received.contains(&Frame::Figures(figures)));
+        assert!(!received.contains(&Frame::Stats(stats)));
     });
 }

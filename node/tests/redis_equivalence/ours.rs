@@ -10,7 +10,7 @@ use node::data::clients::ClientId;
 use node::engine::Engine;
 use node::log::order::ProcessId;
 use paxos::{Configuration, Member, NodeId, Now, OnDisk, Output, Replica, Settings};
-use store::commands::{self, CommandContext, ConnectionState, ServerFigures, ServerView};
+use store::commands::{self, CommandContext, ConnectionState, ServerStats, ServerView};
 use store::resp::{Command, RequestLimits, RequestParser};
 use store::{Loader, STORE_VERSION_NEWEST, Users};
 
@@ -34,15 +34,15 @@ impl ServerView for Alone {
     fn connections(&self) -> Vec<ConnectionState> {
         Vec::new()
     }
-    fn figures(&self) -> ServerFigures {
-        ServerFigures {
+    fn stats(&self) -> ServerStats {
+        ServerStats {
             connection_count: 1,
             settings: config::Behaviour {
                 connections_max: 10_000,
                 command_bytes_max: 512 << 20,
                 ..Default::default()
             },
-            ..ServerFigures::default()
+            ..ServerStats::default()
         }
     }
     fn wall_clock(&self) -> Duration {

@@ -40,12 +40,12 @@ impl Simulation {
         }
         self.read_everything();
         self.expect("not all keys expired", |simulation| {
-            simulation.up().all(|(_, process)| process.node.data.store.figures().expiring == 0)
+            simulation.up().all(|(_, process)| process.node.data.store.stats().expiring == 0)
         });
         // Some fields have deadlines in wall time, which may have gone far back.
         if !self.plan.wild_wall_clock {
             self.expect("not all fields expired", |simulation| {
-                simulation.up().all(|(_, it)| it.node.data.store.figures().expiring_fields == 0)
+                simulation.up().all(|(_, it)| it.node.data.store.stats().expiring_fields == 0)
             });
         }
         self.expect_peace();
@@ -154,7 +154,7 @@ impl Simulation {
                 replica.leading(),
                 node.data.pending_count(),
                 process.state.is_full(),
-                node.data.store.figures().expiring,
+                node.data.store.stats().expiring,
             )
         });
         let waiting = (0..self.clients.all.len()).filter(|index| self.clients.waits(*index));

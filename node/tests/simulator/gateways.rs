@@ -170,13 +170,13 @@ impl Simulation {
         self.gateways.hosts.iter().all(|Host { gateway, .. }| {
             let serving = gateway.conditions().filter(|(_, condition)| condition.serves());
             serving.count() == self.checker.configuration().members.len()
-                && gateway.figures().moving_count == 0
+                && gateway.stats().moving_count == 0
         })
     }
 
     /// Whether the gateways keep nothing for clients that have left.
     pub(super) fn are_gateways_tidy(&self) -> bool {
-        let kept = self.gateways.hosts.iter().map(|host| host.gateway.figures().client_count);
+        let kept = self.gateways.hosts.iter().map(|host| host.gateway.stats().client_count);
         kept.sum::<usize>() == self.gateways.wires.values().filter(|wire| wire.has_client()).count()
     }
 

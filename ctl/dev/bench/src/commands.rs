@@ -105,7 +105,7 @@ struct Totals {
     took_us: usize,
 }
 
-/// Returns the figures of the command in `line`, with all its subcommands.
+/// Returns the numbers of the command in `line`, with all its subcommands.
 async fn totals(connection: &mut Connection, line: &str) -> Result<Totals> {
     let Reply::Bulk(info) = connection.call(&[b"INFO", b"commandstats"]).await? else {
         return Err("the server has refused `INFO commandstats`".into());

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 
 class Failure(Exception):
-    """The run cannot continue, or its figures would mean nothing."""
+    """The run cannot continue, or its statistics would mean nothing."""
 
 
 def exit_on_signals():

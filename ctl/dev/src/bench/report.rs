@@ -145,7 +145,7 @@ impl Report<'_> {
                 p.note { (curve.text) }
                 div.plots { @for plot in &plots { (plot.svg()) } }
                 details {
-                    summary { "The figures" }
+                    summary { "The numbers" }
                     div.table { table {
                         tr { @for title in head { th { (title) } } }
                         @for it in self.loads_of(curve) {

@@ -146,7 +146,7 @@ fn comparison(results: &Results) -> Table {
             };
             let ratio = ratio(&results.loads, name, server.name, rival.name);
             let ratio = ratio.filter(|_| server.name != rival.name);
-            let figures = [
+            let numbers = [
                 ("p50_ms", 2, median(|it| Some(it.p50_ms))),
                 ("p99_ms", 2, median(|it| Some(it.p99_ms))),
                 ("processor_us", 1, median(|it| Some(it.processor_us))),
@@ -161,7 +161,7 @@ fn comparison(results: &Results) -> Table {
                 grouped(speed.median as u64),
                 or_dash(ratio.map(Summary::with_range)),
             ];
-            for (key, decimals, number) in figures {
+            for (key, decimals, number) in numbers {
                 json[key] = json!(number);
                 cells.push(or_dash(number.map(|number| format!("{number:.decimals$}"))));
             }
@@ -188,7 +188,7 @@ fn comparison(results: &Results) -> Table {
             "waits with",
         ],
         legend: &[
-            "Each figure is the median of the rounds. A ratio compares the servers within a round, and has its range.",
+            "Each number is the median of the rounds. A ratio compares the servers within a round, and has its range.",
             "paxos: three nodes, clients at the leader. -spread: clients at all nodes. -tls: TLS between the nodes.",
             "paxos-gateway: the clients use `paxosctl gateway`.",
             "redis-replicated, valkey-replicated: three processes that sync every write. Clients wait for one replica.",

@@ -141,14 +141,14 @@ fn row(name: &str, listen: &Listen, status: Option<&NodeStatus>, reading: &Readi
     let page = format!("http://{}", listen.http);
     let mut row = vec![name.into(), state, listen.client.to_string().into(), page.into()];
     if let Some(status) = status {
-        let figures = [
+        let numbers = [
             status.ballot.to_string(),
             grouped(status.chosen_slot),
             grouped(status.applied_slot),
             reading.lag(status).to_string(),
             status.sync_p99_us.map_or("-".to_owned(), millis),
         ];
-        row.extend(figures.map(Cell::from));
+        row.extend(numbers.map(Cell::from));
     }
     row
 }

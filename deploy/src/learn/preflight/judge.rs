@@ -305,17 +305,17 @@ fn syncs(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     let p99_ms = parts.min_by(f64::total_cmp).unwrap_or_default() * 1_000.0;
     syncs.sort_by(f64::total_cmp);
     let median_ms = syncs[syncs.len() / 2] * 1_000.0;
-    let figures = format!("p99 {p99_ms:.2} ms, median {median_ms:.2} ms of {} syncs", syncs.len());
+    let numbers = format!("p99 {p99_ms:.2} ms, median {median_ms:.2} ms of {} syncs", syncs.len());
     let data_dir = host.data_dir.display();
     vec![if p99_ms >= SYNC_FAIL_MS {
         fail(format!(
-            "{figures}: the disk is too slow, because every write waits for a sync. Put {data_dir} \
+            "{numbers}: the disk is too slow, because every write waits for a sync. Put {data_dir} \
              on a faster disk"
         ))
     } else if p99_ms >= SYNC_WARN_MS {
-        warn(format!("{figures}: writes will be slow. A separate disk for {data_dir} helps"))
+        warn(format!("{numbers}: writes will be slow. A separate disk for {data_dir} helps"))
     } else {
-        pass(figures)
+        pass(numbers)
     }]
 }
 

@@ -26,7 +26,7 @@ pub struct Settings {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Figures {
+pub struct Stats {
     pub client_count: usize,
     /// The number of clients that are looking for a node.
     pub moving_count: usize,
@@ -234,7 +234,7 @@ impl Gateway {
 
     /// Begins a stop: the gateway answers the commands that have arrived, ends blocking commands,
     /// and closes each client. The caller must accept no more clients, and continue until
-    /// [`Figures::client_count`] is 0.
+    /// [`Stats::client_count`] is 0.
     pub fn stop(&mut self) {
         for socket in self.clients.sockets_where(|_| true) {
             self.change(socket, |client, _| client.end_input());
@@ -256,8 +256,8 @@ impl Gateway {
         self.shared.nodes.conditions()
     }
 
-    pub fn figures(&self) -> Figures {
-        Figures {
+    pub fn stats(&self) -> Stats {
+        Stats {
             client_count: self.clients.iter().len(),
             moving_count: self.clients.iter().filter(|client| client.is_searching()).count(),
             memory_bytes: self.memory_bytes(),

@@ -35,7 +35,7 @@ mod sockets;
 mod state;
 
 pub use events::{Condition, Event, Reason};
-pub use gateway::{Figures, Gateway, Settings};
+pub use gateway::{Gateway, Settings, Stats};
 pub use nodes::TICK_US;
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};

@@ -87,7 +87,7 @@ pub(super) struct KeptCall {
     pub(super) took_us: u64,
 }
 
-/// The figures of one command in `INFO commandstats`.
+/// The statistics of one command in `INFO commandstats`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CommandTotals {
     pub(crate) calls: u64,

@@ -56,7 +56,7 @@ impl Store {
         log: &CallLog,
         reply: &mut ReplyWriter,
     ) -> Option<Cost> {
-        let figures = self.figures_if_expired();
+        let stats = self.stats_if_expired();
         let steps_max = self.steps_for_write().min(postponed_at_steps);
         let request = Request::new(self.budget_for_write(steps_max), login, log);
         let execution = Execution::new(db, self.time_ms(), seed, &request);
@@ -81,7 +81,7 @@ impl Store {
             }
             Err(stop) => unreachable!("a write has ended with {stop:?}"),
         }
-        self.replace_expired(figures);
+        self.replace_expired(stats);
         let steps = steps_max - request.budget.steps_left();
         Some(Cost { steps, peak_bytes: request.budget.peak_bytes() })
     }

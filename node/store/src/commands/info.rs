@@ -1,4 +1,4 @@
-//! `INFO`: the state and the figures of this node, with the names that Redis uses.
+//! `INFO`: the state and the statistics of this node, with the names that Redis uses.
 //!
 //! Every node describes itself as a standalone master without replicas, because it serves reads and
 //! writes.
@@ -9,15 +9,15 @@ use super::cluster::node_name;
 use super::connection::REDIS_VERSION;
 use crate::activity::{Activity, CommandTotals, Totals};
 use crate::resp::Reply;
-use crate::spec::{ClusterView, CommandContext, ServerFigures, Spec, answer, has_option};
-use crate::state::{DatabaseFigures, Store};
+use crate::spec::{ClusterView, CommandContext, ServerStats, Spec, answer, has_option};
+use crate::state::{DatabaseStats, Store};
 
 pub(super) const COMMANDS: &[Spec] = &[answer("info", -1, "loading stale @dangerous", info)
     .tips("nondeterministic_output request_policy:all_shards response_policy:special")];
 
 /// What the sections show.
 struct Facts<'a> {
-    figures: ServerFigures,
+    stats: ServerStats,
     cluster: ClusterView,
     activity: &'a Activity,
     unix_us: u128,
@@ -37,7 +37,7 @@ const SECTIONS: [(&str, Section); 11] = [
     ("Commandstats", command_stats),
     ("Errorstats", error_stats),
     ("Cluster", cluster),
-    ("Keyspace", |facts| keyspace(&facts.figures.databases)),
+    ("Keyspace", |facts| keyspace(&facts.stats.databases)),
 ];
 
 /// The fields that are equal on all nodes. A script can store them, so a change needs a new store version.
@@ -53,13 +53,13 @@ const SCRIPT_SECTIONS: [(&str, ScriptSection); 6] = [
     ("Persistence", |_| persistence()),
     ("Replication", |_| lines(&[("role", &"master"), ("connected_slaves", &0)])),
     ("Cluster", |_| lines(&[("cluster_enabled", &0)])),
-    ("Keyspace", |store| keyspace(&store.database_figures())),
+    ("Keyspace", |store| keyspace(&store.database_stats())),
 ];
 
 /// `INFO [section …]`
 fn info(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let facts = Facts {
-        figures: context.server.figures(),
+        stats: context.server.stats(),
         cluster: context.server.cluster(),
         activity: context.activity,
         unix_us: context.server.wall_clock().as_micros(),
@@ -98,48 +98,47 @@ fn human(bytes: u64) -> String {
     }
 }
 
-fn server(Facts { figures, cluster, unix_us, .. }: &Facts<'_>) -> String {
+fn server(Facts { stats, cluster, unix_us, .. }: &Facts<'_>) -> String {
     lines(&[
         ("redis_version", &REDIS_VERSION),
         ("redis_mode", &"standalone"),
         ("paxos_node_version", &env!("CARGO_PKG_VERSION")),
-        ("os", &figures.system),
+        ("os", &stats.system),
         ("arch_bits", &usize::BITS),
-        ("process_id", &figures.process_id),
+        ("process_id", &stats.process_id),
         ("run_id", &node_name(cluster, cluster.own_id)),
         ("tcp_port", &cluster.own_port()),
         ("server_time_usec", unix_us),
-        ("uptime_in_seconds", &figures.uptime.as_secs()),
-        ("uptime_in_days", &(figures.uptime.as_secs() / 86_400)),
+        ("uptime_in_seconds", &stats.uptime.as_secs()),
+        ("uptime_in_days", &(stats.uptime.as_secs() / 86_400)),
     ])
 }
 
-fn clients(Facts { figures, .. }: &Facts<'_>) -> String {
+fn clients(Facts { stats, .. }: &Facts<'_>) -> String {
     lines(&[
-        ("connected_clients", &figures.connection_count),
-        ("maxclients", &figures.settings.connections_max),
-        ("blocked_clients", &figures.blocked_count),
-        ("tracking_clients", &figures.tracking.clients),
-        ("pubsub_clients", &figures.subscriber_count),
-        ("watching_clients", &figures.watcher_count),
+        ("connected_clients", &stats.connection_count),
+        ("maxclients", &stats.settings.connections_max),
+        ("blocked_clients", &stats.blocked_count),
+        ("tracking_clients", &stats.tracking.clients),
+        ("pubsub_clients", &stats.subscriber_count),
+        ("watching_clients", &stats.watcher_count),
     ])
 }
 
-fn memory(Facts { figures, .. }: &Facts<'_>) -> String {
-    let (used_bytes, bytes_max) =
-        (figures.store.memory_bytes as u64, figures.settings.store_bytes_max);
+fn memory(Facts { stats, .. }: &Facts<'_>) -> String {
+    let (used_bytes, bytes_max) = (stats.store.memory_bytes as u64, stats.settings.store_bytes_max);
     lines(&[
         ("used_memory", &used_bytes),
         ("used_memory_human", &human(used_bytes)),
-        ("used_memory_rss", &figures.resident_bytes),
-        ("used_memory_rss_human", &human(figures.resident_bytes)),
-        ("used_memory_peak", &figures.resident_peak_bytes),
-        ("used_memory_peak_human", &human(figures.resident_peak_bytes)),
+        ("used_memory_rss", &stats.resident_bytes),
+        ("used_memory_rss_human", &human(stats.resident_bytes)),
+        ("used_memory_peak", &stats.resident_peak_bytes),
+        ("used_memory_peak_human", &human(stats.resident_peak_bytes)),
         ("used_memory_dataset", &used_bytes),
-        ("number_of_cached_scripts", &figures.scripts.scripts),
-        ("number_of_functions", &figures.scripts.functions),
-        ("number_of_libraries", &figures.scripts.libraries),
-        ("mem_clients_normal", &figures.clients_bytes),
+        ("number_of_cached_scripts", &stats.scripts.scripts),
+        ("number_of_functions", &stats.scripts.functions),
+        ("number_of_libraries", &stats.scripts.libraries),
+        ("mem_clients_normal", &stats.clients_bytes),
         ("maxmemory", &bytes_max),
         ("maxmemory_human", &human(bytes_max)),
         ("maxmemory_policy", &"noeviction"),
@@ -158,9 +157,9 @@ fn persistence() -> String {
     ])
 }
 
-fn stats(Facts { figures, activity, .. }: &Facts<'_>) -> String {
+fn stats(Facts { stats, activity, .. }: &Facts<'_>) -> String {
     let totals = &activity.totals;
-    let [channels, patterns, shard_channels] = figures.subscribed_names;
+    let [channels, patterns, shard_channels] = stats.subscribed_names;
     lines(&[
         ("total_connections_received", &totals.connections_received),
         ("total_commands_processed", &totals.calls),
@@ -171,15 +170,15 @@ fn stats(Facts { figures, activity, .. }: &Facts<'_>) -> String {
         ("expired_subkeys", &totals.expired_fields),
         ("expired_keys", &totals.expired_keys),
         ("evicted_keys", &0),
-        ("evicted_clients", &figures.clients_evicted),
+        ("evicted_clients", &stats.clients_evicted),
         ("keyspace_hits", &totals.hits),
         ("keyspace_misses", &totals.misses),
         ("pubsub_channels", &channels),
         ("pubsub_patterns", &patterns),
         ("pubsubshard_channels", &shard_channels),
-        ("tracking_total_keys", &figures.tracking.keys),
-        ("tracking_total_items", &figures.tracking.items),
-        ("tracking_total_prefixes", &figures.tracking.prefixes),
+        ("tracking_total_keys", &stats.tracking.keys),
+        ("tracking_total_items", &stats.tracking.items),
+        ("tracking_total_prefixes", &stats.tracking.prefixes),
         ("total_error_replies", &totals.error_replies),
     ])
 }
@@ -195,10 +194,10 @@ fn replication(Facts { cluster, .. }: &Facts<'_>) -> String {
     ])
 }
 
-fn cpu(Facts { figures, .. }: &Facts<'_>) -> String {
+fn cpu(Facts { stats, .. }: &Facts<'_>) -> String {
     lines(&[
-        ("used_cpu_sys", &format!("{:.6}", figures.system_seconds)),
-        ("used_cpu_user", &format!("{:.6}", figures.user_seconds)),
+        ("used_cpu_sys", &format!("{:.6}", stats.system_seconds)),
+        ("used_cpu_user", &format!("{:.6}", stats.user_seconds)),
     ])
 }
 
@@ -222,13 +221,13 @@ fn error_stats(facts: &Facts<'_>) -> String {
 /// Many programs switch to a cluster client if they read 1, and lose `SELECT` and commands with several
 /// keys. Only the setting `redirect` needs such a client. Current cluster clients ignore the field.
 fn cluster(facts: &Facts<'_>) -> String {
-    lines(&[("cluster_enabled", &u8::from(facts.figures.settings.redirect))])
+    lines(&[("cluster_enabled", &u8::from(facts.stats.settings.redirect))])
 }
 
-fn keyspace(databases: &[DatabaseFigures]) -> String {
+fn keyspace(databases: &[DatabaseStats]) -> String {
     let used = databases.iter().enumerate().filter(|(_, it)| it.keys > 0);
-    let line = |(db, figures): (usize, &DatabaseFigures)| {
-        let DatabaseFigures { keys, expiring, mean_ttl_ms, expiring_hashes: hashes } = figures;
+    let line = |(db, stats): (usize, &DatabaseStats)| {
+        let DatabaseStats { keys, expiring, mean_ttl_ms, expiring_hashes: hashes } = stats;
         format!(
             "db{db}:keys={keys},expires={expiring},avg_ttl={mean_ttl_ms},subexpiry={hashes}\r\n"
         )

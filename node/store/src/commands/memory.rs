@@ -34,17 +34,16 @@ fn usage(mut args: Args<'_>, view: Access<View<'_>>, reply: &mut ReplyWriter) ->
 
 /// `MEMORY STATS`. The total is the resident memory of the process, which includes the log.
 fn stats(context: &mut CommandContext<'_>, _argv: &[&[u8]]) -> Result<Reply, Reply> {
-    let figures = context.server.figures();
-    let (total_bytes, peak_bytes) = (figures.resident_bytes, figures.resident_peak_bytes);
-    let (data_bytes, clients_bytes) =
-        (figures.store.memory_bytes as u64, figures.clients_bytes as u64);
+    let stats = context.server.stats();
+    let (total_bytes, peak_bytes) = (stats.resident_bytes, stats.resident_peak_bytes);
+    let (data_bytes, clients_bytes) = (stats.store.memory_bytes as u64, stats.clients_bytes as u64);
     let number = |number: u64| Reply::Integer(number as i64);
     let ratio = |part: u64, whole: u64| Reply::Double(part as f64 / whole.max(1) as f64);
     Ok(Reply::map([
         ("peak.allocated", number(peak_bytes)),
         ("total.allocated", number(total_bytes)),
         ("clients.normal", number(clients_bytes)),
-        ("keys.count", number(figures.store.keys as u64)),
+        ("keys.count", number(stats.store.keys as u64)),
         ("dataset.bytes", number(data_bytes)),
         ("dataset.percentage", ratio(100 * data_bytes, total_bytes)),
         ("peak.percentage", ratio(100 * total_bytes, peak_bytes)),

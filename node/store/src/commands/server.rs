@@ -103,26 +103,26 @@ fn waitaof(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Re
 
 /// Returns the parameters that `CONFIG GET` supports, sorted by name.
 fn parameters(context: &CommandContext<'_>) -> Vec<(&'static str, String)> {
-    let (figures, slow_log) = (context.server.figures(), &context.activity.slow_log);
+    let (stats, slow_log) = (context.server.stats(), &context.activity.slow_log);
     let parameters = [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
         ("client-output-buffer-limit", ""),
-        ("cluster-enabled", if figures.settings.redirect { "yes" } else { "no" }),
+        ("cluster-enabled", if stats.settings.redirect { "yes" } else { "no" }),
         ("cluster-require-full-coverage", "yes"),
         ("databases", &*crate::DATABASES.to_string()),
         ("hash-max-listpack-entries", "128"),
         ("latency-monitor-threshold", "0"),
         ("latency-tracking", "no"),
         ("lazyfree-lazy-user-del", "yes"),
-        ("maxclients", &*figures.settings.connections_max.to_string()),
-        ("maxmemory", &*figures.settings.store_bytes_max.to_string()),
-        ("maxmemory-clients", &*figures.settings.clients_bytes_max.to_string()),
+        ("maxclients", &*stats.settings.connections_max.to_string()),
+        ("maxmemory", &*stats.settings.store_bytes_max.to_string()),
+        ("maxmemory-clients", &*stats.settings.clients_bytes_max.to_string()),
         ("maxmemory-policy", "noeviction"),
         ("min-replicas-to-write", "0"),
-        (EVENTS, &*figures.event_flags.to_string()),
+        (EVENTS, &*stats.event_flags.to_string()),
         ("port", &*context.server.cluster().own_port().to_string()),
-        ("proto-max-bulk-len", &*figures.settings.command_bytes_max.to_string()),
+        ("proto-max-bulk-len", &*stats.settings.command_bytes_max.to_string()),
         ("replica-read-only", "yes"),
         ("replica-serve-stale-data", "no"),
         ("save", ""),

@@ -7,7 +7,7 @@ use config::Behaviour;
 
 use crate::activity::{Activity, Caller};
 use crate::resp::{Protocol, Reply};
-use crate::state::{DatabaseFigures, EventFlags, LoginId, ScriptCounts, StoreFigures, Users};
+use crate::state::{DatabaseStats, EventFlags, LoginId, ScriptCounts, StoreStats, Users};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthenticatedUser {
@@ -203,10 +203,10 @@ impl ClusterView {
 
 /// The values that `INFO` and `CONFIG` show.
 #[derive(Debug, Default)]
-pub struct ServerFigures {
+pub struct ServerStats {
     pub settings: Behaviour,
-    pub store: StoreFigures,
-    pub databases: Vec<DatabaseFigures>,
+    pub store: StoreStats,
+    pub databases: Vec<DatabaseStats>,
     pub scripts: ScriptCounts,
     pub event_flags: EventFlags,
     pub process_id: u32,
@@ -224,7 +224,7 @@ pub struct ServerFigures {
     pub watcher_count: usize,
     /// The number of names that the clients of this node have subscribed to, for each topic.
     pub subscribed_names: [usize; 3],
-    pub tracking: TrackingFigures,
+    pub tracking: TrackingStats,
     pub clients_bytes: usize,
     /// Number of connections that were closed because all connections together took too much
     /// memory.
@@ -234,7 +234,7 @@ pub struct ServerFigures {
 
 /// The numbers of clients with `CLIENT TRACKING`, and of the names that they track.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct TrackingFigures {
+pub struct TrackingStats {
     pub clients: usize,
     pub keys: usize,
     /// Like `keys`, but a key counts once for each of its clients.
@@ -253,7 +253,7 @@ pub trait ServerView {
     fn connections(&self) -> Vec<ConnectionState>;
     /// Time since 1970, which is only shown to clients.
     fn wall_clock(&self) -> Duration;
-    fn figures(&self) -> ServerFigures;
+    fn stats(&self) -> ServerStats;
     /// Number of followers that are known to have accepted the last write of this connection.
     fn followers_with_last_write(&self) -> usize;
 }

@@ -4,7 +4,7 @@
 //! So it takes a small share of log time, and each write removes keys in proportion to what it adds.
 //! An expired field of a hash counts like a key. A hash without other fields is removed as a whole.
 
-use super::{Class, Store, StoreFigures};
+use super::{Class, Store, StoreStats};
 use crate::budget::Budget;
 use crate::keyspace::{Collection, DATABASES, Kind, Unexpired};
 
@@ -28,14 +28,14 @@ impl Store {
     }
 
     /// Returns the argument for [`Store::replace_expired`]. `None` if no key has expired.
-    pub(crate) fn figures_if_expired(&self) -> Option<StoreFigures> {
-        self.has_expired_keys().then(|| self.figures())
+    pub(crate) fn stats_if_expired(&self) -> Option<StoreStats> {
+        self.has_expired_keys().then(|| self.stats())
     }
 
     /// Removes expired keys in exchange for the data that a write has added.
-    pub(crate) fn replace_expired(&mut self, before: Option<StoreFigures>) {
+    pub(crate) fn replace_expired(&mut self, before: Option<StoreStats>) {
         let Some(before) = before else { return };
-        let after = self.figures();
+        let after = self.stats();
         let added_deadlines = after.expiring.saturating_sub(before.expiring)
             + after.expiring_fields.saturating_sub(before.expiring_fields);
         let added_bytes = after.memory_bytes.saturating_sub(before.memory_bytes);

@@ -311,8 +311,8 @@ impl commands::ServerView for OnlyUsers {
     fn wall_clock(&self) -> std::time::Duration {
         std::time::Duration::from_millis(NOW_MS)
     }
-    fn figures(&self) -> commands::ServerFigures {
-        commands::ServerFigures::default()
+    fn stats(&self) -> commands::ServerStats {
+        commands::ServerStats::default()
     }
     fn followers_with_last_write(&self) -> usize {
         0

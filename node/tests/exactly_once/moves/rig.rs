@@ -111,7 +111,7 @@ impl Rig {
 
     /// Returns the number of commands that were sent on shared links.
     pub(crate) fn shared_count(&self) -> u64 {
-        self.gateway.figures().shared_count
+        self.gateway.stats().shared_count
     }
 
     /// Like [`Rig::ask_both`], but the own link of the client breaks when the commands are sent. The neighbour
@@ -174,7 +174,7 @@ impl Rig {
     /// Runs until the client has this many bytes and nothing else happens, but not for ever.
     pub(crate) fn await_bytes(&mut self, count: usize) {
         for _ in 0..STEPS_MAX {
-            let is_busy = self.step() || self.gateway.figures().moving_count > 0;
+            let is_busy = self.step() || self.gateway.stats().moving_count > 0;
             if !is_busy && self.received.len() >= count {
                 return;
             }

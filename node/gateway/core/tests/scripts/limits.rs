@@ -16,13 +16,13 @@ fn client_that_never_reads_is_closed_alone() {
     assert!(!stage.gateway.may_read(link));
     for _ in 0..MEMORY_BYTES_MAX / 64 {
         stage.send(greedy, "GET large");
-        assert!(stage.gateway.figures().memory_bytes <= MEMORY_BYTES_MAX);
+        assert!(stage.gateway.stats().memory_bytes <= MEMORY_BYTES_MAX);
     }
     assert!(stage.is_closed(greedy));
     assert_eq!(stage.reasons(), [Reason::Memory]);
     stage.expect("link; GET k", &[Reply(OK)]);
     assert_eq!(stage.replies(modest), "+OK\r\n");
-    assert_eq!(stage.gateway.figures().memory_bytes, 0);
+    assert_eq!(stage.gateway.stats().memory_bytes, 0);
 }
 
 #[test]

@@ -139,7 +139,7 @@ fn stopping_gateway_answers_the_commands_that_have_arrived() {
     stage.expect("", &[Executed(b"a"), End]);
     stage.expect("GET n", &[Reply(b"b")]);
     assert_eq!(stage.replies(client), "ab");
-    assert_eq!(stage.gateway.figures().client_count, 0);
+    assert_eq!(stage.gateway.stats().client_count, 0);
 }
 
 #[test]

@@ -176,7 +176,7 @@ fn reply_on_a_shared_link_counts_for_the_memory_limit() {
     Executed(&vec![b'x'; 2 * MEMORY_BYTES_MAX]).put(&mut frame);
     for piece in frame.chunks(64 << 10) {
         crowd.stage.receive(crowd.shared, piece);
-        assert!(crowd.stage.gateway.figures().memory_bytes <= MEMORY_BYTES_MAX);
+        assert!(crowd.stage.gateway.stats().memory_bytes <= MEMORY_BYTES_MAX);
     }
     assert!(crowd.stage.is_closed(crowd.shared));
 }

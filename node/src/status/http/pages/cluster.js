@@ -86,8 +86,8 @@ function showVerdict(verdict, word, meaning) {
 }
 
 function showNode(element, node) {
-  const unlike = node.figures.filter((figure) => figure.others)
-    .map((figure) => `${figure.name} ${figure.text}, elsewhere at most ${figure.others}`);
+  const unlike = node.figures.filter((stat) => stat.others)
+    .map((stat) => `${stat.name} ${stat.text}, elsewhere at most ${stat.others}`);
   if (node.other_version) unlike.push(`version ${node.other_version}`);
   const texts = {
     name: node.name,
@@ -99,10 +99,10 @@ function showNode(element, node) {
   writeWithTerms(element.querySelector(".state"), node.state_text);
   element.dataset.state = node.state;
   element.classList.toggle("is-marked", Boolean(texts.reason || texts.unlike));
-  fill(element.querySelector("dl"), node.figures, () => copyOf("figure"), (row, figure) => {
-    row.classList.toggle("is-marked", Boolean(figure.others));
-    writeWithTerms(row.querySelector("dt"), figure.name);
-    write(row.querySelector("dd"), figure.text);
+  fill(element.querySelector("dl"), node.figures, () => copyOf("stat"), (row, stat) => {
+    row.classList.toggle("is-marked", Boolean(stat.others));
+    writeWithTerms(row.querySelector("dt"), stat.name);
+    write(row.querySelector("dd"), stat.text);
   });
 }
 

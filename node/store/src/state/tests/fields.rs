@@ -156,7 +156,7 @@ fn hash_follows_a_model_while_both_clocks_move() {
             check_reads(&store, &model, &name);
         }
         mark_time(&mut store, 1 << 40);
-        assert_eq!((store.next_deadline_ms(), store.figures().expiring_fields), (None, 0));
+        assert_eq!((store.next_deadline_ms(), store.stats().expiring_fields), (None, 0));
     }
     assert!(hidden_count > 300, "{hidden_count}");
 }
@@ -199,7 +199,7 @@ fn hash_ends_with_its_last_field() {
     add_fields(&mut store, "PX 10", 300);
     run(&mut store, "EXPIRE h 99");
     run(&mut store, "CONFIG SET notify-keyspace-events KAn");
-    assert_eq!(store.database_figures()[0].expiring_hashes, 1);
+    assert_eq!(store.database_stats()[0].expiring_hashes, 1);
     store.time_ms = 1_010;
     for (line, event) in [("HSET h a 1", "hset"), ("RPUSH h a", "rpush"), ("SETNX h a", "set")] {
         let mut store = store.clone();
@@ -207,7 +207,7 @@ fn hash_ends_with_its_last_field() {
         assert_eq!(ask(&store, "TTL h"), ["-1"]);
         assert_eq!(take_events(&mut store), ["hexpired", "del", "new", event]);
         assert_eq!((store.take_expired_count(), store.take_expired_field_count()), (0, 300));
-        assert_eq!(store.database_figures()[0].expiring_hashes, 0);
+        assert_eq!(store.database_stats()[0].expiring_hashes, 0);
     }
 }
 
@@ -263,9 +263,9 @@ fn many_fields_with_one_deadline_leave_slowly_and_keep_commands_cheap() {
         );
         assert!(cost.steps < 200, "{line}: {cost:?}");
     }
-    let before = store.figures().expiring_fields;
+    let before = store.stats().expiring_fields;
     run(&mut store, "HSETEX h PX 1 FIELDS 3 a 1 b 2 c 3");
-    assert!(store.figures().expiring_fields <= before, "a write removes as many as it adds");
+    assert!(store.stats().expiring_fields <= before, "a write removes as many as it adds");
 
     for entry in 1..=COUNT as u64 / 2_000 {
         assert!(store.take_expired_field_count() < 2_100);

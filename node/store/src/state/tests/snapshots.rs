@@ -94,7 +94,7 @@ fn memory_that_a_copy_keeps_is_estimated() {
     };
     set_all(&mut store, 100);
     let copy = store.clone();
-    let kept_values = |store: &Store| store.figures().kept_by_copy_bytes(&copy.figures()) / 114_688;
+    let kept_values = |store: &Store| store.stats().kept_by_copy_bytes(&copy.stats()) / 114_688;
     assert_eq!(kept_values(&store), 0);
     (0..5).for_each(|_| set_all(&mut store, 10));
     assert_eq!(kept_values(&store), 10);
@@ -152,7 +152,7 @@ fn snapshot_keeps_no_old_values_of_keys_that_it_has_written() {
     };
     let mut store = Store::new();
     overwrite_all(&mut store);
-    let (at_start, mut chunk_count) = (store.figures(), 0);
+    let (at_start, mut chunk_count) = (store.stats(), 0);
     let Ok(()) = store.clone().snapshot_chunks(|_| {
         chunk_count += 1;
         if chunk_count == 3 {
@@ -162,6 +162,6 @@ fn snapshot_keeps_no_old_values_of_keys_that_it_has_written() {
     });
     // Three of four chunks were written before the change.
     assert_eq!(chunk_count, 4);
-    let kept_bytes = store.figures().kept_by_copy_bytes(&at_start);
+    let kept_bytes = store.stats().kept_by_copy_bytes(&at_start);
     assert!((400_000..800_000).contains(&kept_bytes), "{kept_bytes}");
 }

@@ -1,28 +1,28 @@
-//! Keeps the [`Figures`] about the whole cluster, so that every node reports the same ones.
+//! Keeps the [`Stats`] about the whole cluster, so that every node reports the same ones.
 
 use std::sync::mpsc::Sender;
 
 use paxos::{Ballot, NodeId};
 
-use crate::wire::{Figures, LeaderChanges};
+use crate::wire::{LeaderChanges, Stats};
 
-/// Unchanged figures are sent again after this time, for a peer that has missed them.
+/// Unchanged statistics are sent again after this time, for a peer that has missed them.
 const REPEAT_US: u64 = 1_000_000;
 
 #[derive(Default)]
-pub struct ClusterFigures {
+pub struct ClusterStats {
     leader_changes: LeaderChanges,
     /// Takes each new value of `leader_changes` to the disk.
     file: Option<Sender<LeaderChanges>>,
     /// The last lag that a leader has reported, with this leader.
     lag_slots: Option<(NodeId, u64)>,
-    sent: Figures,
+    sent: Stats,
     repeat_at_us: u64,
 }
 
-impl ClusterFigures {
-    pub fn new(stored: LeaderChanges, file: Sender<LeaderChanges>) -> ClusterFigures {
-        ClusterFigures { leader_changes: stored, file: Some(file), ..ClusterFigures::default() }
+impl ClusterStats {
+    pub fn new(stored: LeaderChanges, file: Sender<LeaderChanges>) -> ClusterStats {
+        ClusterStats { leader_changes: stored, file: Some(file), ..ClusterStats::default() }
     }
 
     pub(super) fn leader_changes(&self) -> u64 {
@@ -38,23 +38,23 @@ impl ClusterFigures {
         self.set_leader_changes(self.leader_changes.with_leader(ballot));
     }
 
-    pub(super) fn receive(&mut self, from: NodeId, figures: Figures) {
-        self.set_leader_changes(self.leader_changes.merge(figures.leader_changes));
-        self.lag_slots = match figures.lag_slots {
+    pub(super) fn receive(&mut self, from: NodeId, stats: Stats) {
+        self.set_leader_changes(self.leader_changes.merge(stats.leader_changes));
+        self.lag_slots = match stats.lag_slots {
             Some(slots) => Some((from, slots)),
             None => self.lag_slots.filter(|(leader, _)| *leader != from),
         };
     }
 
-    /// Returns the figures if the peers should get them now. Only a leader has a `lag_slots`.
-    pub(super) fn take_due(&mut self, now_us: u64, lag_slots: Option<u64>) -> Option<Figures> {
-        let figures = Figures { leader_changes: self.leader_changes, lag_slots };
-        if figures == self.sent && now_us < self.repeat_at_us {
+    /// Returns the statistics if the peers should get them now. Only a leader has a `lag_slots`.
+    pub(super) fn take_due(&mut self, now_us: u64, lag_slots: Option<u64>) -> Option<Stats> {
+        let stats = Stats { leader_changes: self.leader_changes, lag_slots };
+        if stats == self.sent && now_us < self.repeat_at_us {
             return None;
         }
-        self.sent = figures;
+        self.sent = stats;
         self.repeat_at_us = now_us + REPEAT_US;
-        Some(figures)
+        Some(stats)
     }
 
     fn set_leader_changes(&mut self, changes: LeaderChanges) {

@@ -1,4 +1,4 @@
-//! Figures about the whole cluster, which the nodes tell each other for monitoring. One node cannot
+//! Statistics about the whole cluster, which the nodes tell each other for monitoring. One node cannot
 //! find them alone, because it may have been down or cut off. The protocol does not use them.
 
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -6,7 +6,7 @@ use paxos::Ballot;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
-pub struct Figures {
+pub struct Stats {
     pub leader_changes: LeaderChanges,
     /// The largest lag of a follower, if the sender leads and knows the lag of all followers.
     pub lag_slots: Option<u64>,
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Each leader is seen by two of three nodes, which then exchange their figures. The third
+        /// Each leader is seen by two of three nodes, which then exchange their statistics. The third
         /// node gets only a late report of some earlier time.
         #[test]
         fn nodes_that_miss_leaders_count_like_an_observer(
