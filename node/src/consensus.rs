@@ -41,7 +41,7 @@ use self::read_rounds::ReadRounds;
 use self::replay_check::ReplayCheck;
 use self::service::Lag;
 pub use self::snapshots::RestoredState;
-use crate::exchange::{Event, Report, Standing, State, ToConsensus, ToData};
+use crate::exchange::{ConsensusStatus, Event, Report, State, ToConsensus, ToData};
 use crate::log::order::{BatchName, ProcessId};
 use crate::{settings, wire};
 
@@ -317,14 +317,14 @@ impl Consensus {
         (serves && self.replica.has_store()).then_some(ballot)
     }
 
-    fn standing(&self, now: Now) -> Standing {
+    fn consensus_status(&self, now: Now) -> ConsensusStatus {
         let redirects = self.behaviour.redirect && self.replica.leading().is_none();
         // Clients must not be sent to a dead leader (PITFALLS 39).
         let working = redirects.then(|| self.replica.happy_with(now)).flatten();
         let member = working.and_then(|leader| self.configuration().members.get(&leader));
-        Standing {
+        ConsensusStatus {
             service: self.service(now),
-            leader: self.replica.leader().or(self.to_data.standing.leader),
+            leader: self.replica.leader().or(self.to_data.consensus_status.leader),
             members: self.client_addresses(),
             redirect_to: member.map(|member| member.client_address.clone()),
             disks_are_full: self.refuses_growth(),
@@ -339,7 +339,7 @@ impl Consensus {
     fn client_addresses(&self) -> Arc<[(u32, String)]> {
         let members = self.configuration().members.iter();
         let current = members.map(|(id, member)| (id.0, &member.client_address));
-        let known = &self.to_data.standing.members;
+        let known = &self.to_data.consensus_status.members;
         if current.clone().eq(known.iter().map(|(id, address)| (*id, address))) {
             return Arc::clone(known);
         }
@@ -379,10 +379,11 @@ impl Consensus {
         self.record_marker(now, effects);
         self.report_chosen(&mut effects.sends);
         self.update_service(now);
-        let standing = self.standing(now);
-        effects.wakes_data |= standing != self.to_data.standing || self.has_slots_to_wake_for();
+        let consensus_status = self.consensus_status(now);
+        effects.wakes_data |=
+            consensus_status != self.to_data.consensus_status || self.has_slots_to_wake_for();
         effects.wakes_data |= std::mem::take(&mut self.wakes_data);
-        (self.to_data.standing, self.to_data.lease) = (standing, self.lease(now));
+        (self.to_data.consensus_status, self.to_data.lease) = (consensus_status, self.lease(now));
         effects.more = self.replica.has_more_chosen() && !self.store_lags();
         effects.position = self.position;
     }

@@ -72,7 +72,7 @@ use self::trials::Trials;
 pub use self::trials::{FinishedTrial, Trial};
 pub use self::users::Deferred;
 use self::write_trace::WriteTrace;
-use crate::exchange::{Event, Lease, Report, Standing, ToConsensus, ToData};
+use crate::exchange::{ConsensusStatus, Event, Lease, Report, ToConsensus, ToData};
 use crate::os::{crash, memory};
 use store::commands::TrackingStats;
 use store::resp::{Reply, ReplyWriter};
@@ -137,7 +137,7 @@ pub struct Data {
     pub store: Store,
     pub clients: Clients,
     pub to_consensus: ToConsensus,
-    pub standing: Standing,
+    pub consensus_status: ConsensusStatus,
     pub profile: Profile,
     /// The slot of the last write that has come from a gateway through this node.
     last_link_write_slot: u64,
@@ -180,7 +180,7 @@ impl Data {
             store: Store::new(),
             clients,
             to_consensus: ToConsensus::default(),
-            standing: Standing::default(),
+            consensus_status: ConsensusStatus::default(),
             profile: Profile::default(),
             last_link_write_slot: 0,
             first_unapplied: below,
@@ -295,7 +295,7 @@ impl Data {
             || self.reads.count() > 0
             || self.reads.has_waiting()
             || self.blocking.has_delays()
-            || (self.has_listeners() && !self.standing.service.serves());
+            || (self.has_listeners() && !self.consensus_status.service.serves());
         let tick_us = self.last_tick_us + if waits { TICK_US } else { IDLE_TICK_US };
         tick_us.min(self.blocking.next_due_us())
     }
@@ -304,16 +304,16 @@ impl Data {
     /// [`Data::command`], because they decide whether the lease confirms the reads.
     pub fn turn(&mut self, now: Now, news: &mut ToData, effects: &mut Effects) {
         self.clients.set_time(now);
-        if self.standing.service.serves() || news.standing.service.serves() {
+        if self.consensus_status.service.serves() || news.consensus_status.service.serves() {
             self.served_us = now.mono_us;
         }
-        self.standing.clone_from(&news.standing);
-        self.batches.limit_bytes(self.standing.batch_bytes_max);
+        self.consensus_status.clone_from(&news.consensus_status);
+        self.batches.limit_bytes(self.consensus_status.batch_bytes_max);
         for event in news.events.drain(..) {
             self.handle(now, event, effects);
         }
         self.wake_waiters();
-        if self.standing.service.serves() {
+        if self.consensus_status.service.serves() {
             self.messages.log_own_update(&self.clients.table, &mut self.batches);
         }
         self.retry_held();
@@ -370,7 +370,7 @@ impl Data {
         if waits || !self.reads.has_waiting() {
             return false;
         }
-        if !self.standing.service.serves() {
+        if !self.consensus_status.service.serves() {
             self.restart_unconfirmed_reads();
         } else if let Some(round) = self.reads.confirm_waiting(now, lease) {
             self.to_consensus.round = Some(round);
@@ -401,7 +401,7 @@ impl Data {
             Event::StoreVersion(version) => self.store.set_version(version),
             Event::NewLeader => self.restart_reads(),
             Event::RoundConfirmed { round, clock_ms } => {
-                self.reads.confirm_round(round, clock_ms, self.standing.service.leads())
+                self.reads.confirm_round(round, clock_ms, self.consensus_status.service.leads())
             }
             Event::RoundRefused(round) => {
                 if self.reads.waits_for_round(round) {
@@ -457,14 +457,14 @@ impl Data {
         self.last_tick_us = now.mono_us;
         self.write_trace.tick(now.mono_us);
         self.reads.confirmed.retry_set_aside();
-        if !self.standing.service.leads()
+        if !self.consensus_status.service.leads()
             && self.reads.has_overdue(&self.clients.table, &self.behaviour, now)
         {
             self.restart_reads();
         }
         self.blocking.end_overdue_turns(now.mono_us);
         self.refuse_overdue(now);
-        if self.standing.service.serves() {
+        if self.consensus_status.service.serves() {
             self.kept_replies.tick(now.mono_us, &mut self.clients.table.memory);
         }
         rule!(IdlePositionAdvances, self.messages.announce_position(&mut self.clients.table));

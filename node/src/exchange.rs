@@ -30,7 +30,7 @@ pub type State = (Slot, u128);
 pub struct ToData {
     pub events: Vec<Event>,
     /// The situation of this node after all `events`.
-    pub standing: Standing,
+    pub consensus_status: ConsensusStatus,
     pub lease: Option<Lease>,
     /// How much more memory the clients may take, judged by the free memory of the machine.
     pub spare_bytes: Option<u64>,
@@ -82,7 +82,7 @@ pub struct ValidEntry {
 
 /// What the data half must know to accept or refuse a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct ConsensusStatus {
     pub service: Service,
     /// The leader, or the last known leader.
     pub leader: Option<NodeId>,
@@ -231,7 +231,7 @@ impl ToData {
     /// Moves the events to the end of `other`, and replaces its older values.
     pub fn move_to(&mut self, other: &mut ToData) {
         other.events.append(&mut self.events);
-        other.standing.clone_from(&self.standing);
+        other.consensus_status.clone_from(&self.consensus_status);
         (other.lease, other.spare_bytes) = (self.lease, self.spare_bytes);
     }
 }

@@ -330,7 +330,7 @@ impl Acceptor {
 
     /// For the model checker: hashes the state that affects how the acceptor handles later
     /// messages. Ignores `chosen_below` if no later Accept can depend on it.
-    pub(crate) fn hash_standing<H: Hasher>(&self, first_unchosen: Slot, hasher: &mut H) {
+    pub(crate) fn hash_state<H: Hasher>(&self, first_unchosen: Slot, hasher: &mut H) {
         (self.promised, &self.entries, self.first_kept).hash(hasher);
         let (ballot, below) = self.chosen_below;
         let matters = ballot > self.promised || ballot == self.promised && below > first_unchosen;

@@ -42,7 +42,7 @@ struct Followed {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum ProposerState {
     Following,
     Preparing,
     Leading,

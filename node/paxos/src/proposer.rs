@@ -62,12 +62,12 @@ impl Proposer {
     }
 
     /// For the model checker: hashes the state of the proposer without its timestamps.
-    pub(crate) fn hash_standing<H: Hasher>(&self, hasher: &mut H) {
+    pub(crate) fn hash_state<H: Hasher>(&self, hasher: &mut H) {
         std::mem::discriminant(self).hash(hasher);
         match self {
             Proposer::Following => {}
-            Proposer::Preparing(preparing) => preparing.hash_standing(hasher),
-            Proposer::Leading(leading) => leading.hash_standing(hasher),
+            Proposer::Preparing(preparing) => preparing.hash_state(hasher),
+            Proposer::Leading(leading) => leading.hash_state(hasher),
         }
     }
 }

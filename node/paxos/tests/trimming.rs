@@ -115,7 +115,7 @@ const END: u64 = 6;
 /// The part of the log that a node has. `known` is the first slot that the node does not know to be
 /// chosen. `kept` is the first slot that it has not trimmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Standing {
+struct LogRange {
     known: u64,
     kept: u64,
 }
@@ -125,23 +125,23 @@ struct Standing {
 /// other up to date, either as the leader or in its answer to a Prepare.
 #[test]
 fn node_that_is_behind_catches_up_from_any_trimmed_log() {
-    let standings = |known| (1..=known).map(move |kept| Standing { known, kept });
+    let log_ranges = |known| (1..=known).map(move |kept| LogRange { known, kept });
     let (mut met, mut had) = (0, BTreeSet::new());
-    for source in standings(END) {
-        for behind in (1..=END).flat_map(standings) {
+    for source in log_ranges(END) {
+        for behind in (1..=END).flat_map(log_ranges) {
             for candidate in [SOURCE, BEHIND] {
                 let names = format!("{candidate} leads: {source:?}, {behind:?}");
                 let mut cluster = left_behind(source, behind);
-                for (id, standing) in [(SOURCE, source), (BEHIND, behind)] {
+                for (id, log_range) in [(SOURCE, source), (BEHIND, behind)] {
                     let replica = cluster.replica(id).expect("it runs");
                     let (known, kept) = (replica.first_unchosen().0, replica.first_kept().0);
-                    let has = Standing { known, kept };
+                    let has = LogRange { known, kept };
                     // The node may keep one slot more than expected: if it starts from a snapshot
                     // and has learned that the last slot of this snapshot is chosen, it keeps the
                     // entry of this slot.
-                    let keeps_last = standing.kept == standing.known && kept + 1 == known;
+                    let keeps_last = log_range.kept == log_range.known && kept + 1 == known;
                     assert!(
-                        known == standing.known && (kept == standing.kept || keeps_last),
+                        known == log_range.known && (kept == log_range.kept || keeps_last),
                         "{id} {has:?}, {names}"
                     );
                     had.insert((id, known, kept));
@@ -199,7 +199,7 @@ fn candidate_that_lacks_much_of_the_log_catches_up_first() {
 
 /// Returns a cluster after the crash of its leader n1. The arguments say how much of the log n2 and
 /// n3 know and keep.
-fn left_behind(source: Standing, behind: Standing) -> Cluster {
+fn left_behind(source: LogRange, behind: LogRange) -> Cluster {
     let mut cluster = Cluster::new((3, 0, 0), |id| Settings::new(id, 0, u64::from(id.0)));
     cluster.ids().into_iter().for_each(|id| cluster.start(id));
     let mut isolated = Vec::new();
@@ -212,7 +212,7 @@ fn left_behind(source: Standing, behind: Standing) -> Cluster {
         if first_unchosen > 1 {
             cluster.run(50, 5, &isolated);
         }
-        for (id, Standing { known, kept }) in [(SOURCE, source), (BEHIND, behind)] {
+        for (id, LogRange { known, kept }) in [(SOURCE, source), (BEHIND, behind)] {
             if first_unchosen == kept || first_unchosen == known {
                 let snapshot = cluster.snapshot(id).expect("it runs");
                 cluster.snapshot_synced(id, snapshot);
@@ -223,7 +223,7 @@ fn left_behind(source: Standing, behind: Standing) -> Cluster {
         }
     }
     cluster.crash(LEADER, 0);
-    for (id, Standing { known, kept }) in [(SOURCE, source), (BEHIND, behind)] {
+    for (id, LogRange { known, kept }) in [(SOURCE, source), (BEHIND, behind)] {
         // This node must have trimmed its whole log. Restart it, because a node that starts from
         // its snapshot loads no entries below the snapshot.
         if known == kept {

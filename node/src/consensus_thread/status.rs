@@ -85,7 +85,13 @@ impl ConsensusThread {
             largest_lag_slots: leader.and_then(|id| self.largest_lag_slots(NodeId(id), &peers)),
             writers_slowed: status::writers_slowed(&peers),
             peers,
-            cannot_serve: self.consensus.to_data.standing.service.why_not().map(str::to_lowercase),
+            cannot_serve: self
+                .consensus
+                .to_data
+                .consensus_status
+                .service
+                .why_not()
+                .map(str::to_lowercase),
             is_ready_to_serve: replica.is_ready_to_serve(),
             can_accept: can_accept_reason.is_none(),
             can_accept_reason,
@@ -233,7 +239,8 @@ impl ConsensusThread {
 
     fn user_count(&self) -> Option<u32> {
         let report = &self.consensus.report;
-        let serves = self.consensus.to_data.standing.service.serves() && !report.has_dropped_store;
+        let serves =
+            self.consensus.to_data.consensus_status.service.serves() && !report.has_dropped_store;
         serves.then_some(report.store.users as u32)
     }
 

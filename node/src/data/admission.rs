@@ -23,7 +23,7 @@ impl Data {
     ) -> Result<bool, Limit> {
         let may_grow = growth.produces || growth.publishes || growth.runs_script;
         let may_consume = growth.consumes || growth.runs_script;
-        if may_grow && self.standing.disks_are_full {
+        if may_grow && self.consensus_status.disks_are_full {
             // A long request would use up the reserve of the journal.
             let is_long = parts.iter().map(|part| part.len()).sum::<usize>() > BATCH_BYTES_MAX;
             let is_producer = !may_consume
@@ -52,12 +52,12 @@ impl Data {
 
     fn memory_is_full(&self) -> bool {
         let is_reached = |max: u64| self.store.memory_bytes() as u64 >= max;
-        self.standing.own_bytes_max.is_some_and(is_reached)
-            || self.standing.others_bytes_max.is_some_and(is_reached)
+        self.consensus_status.own_bytes_max.is_some_and(is_reached)
+            || self.consensus_status.others_bytes_max.is_some_and(is_reached)
     }
 
     /// Returns the lowest `command_bytes_max` of the members, because each of them executes each write.
     pub fn command_bytes_max(&self) -> usize {
-        self.standing.command_bytes_max.unwrap_or(self.behaviour.command_bytes()) as usize
+        self.consensus_status.command_bytes_max.unwrap_or(self.behaviour.command_bytes()) as usize
     }
 }

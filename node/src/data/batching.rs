@@ -82,7 +82,7 @@ pub(super) struct Batches {
     /// The commands of the open batch.
     commands: BatchBuilder,
     open: Contents,
-    /// See [`Standing::batch_bytes_max`](crate::exchange::Standing::batch_bytes_max).
+    /// See [`ConsensusStatus::batch_bytes_max`](crate::exchange::ConsensusStatus::batch_bytes_max).
     bytes_max: usize,
     long_write: Option<LongWrite>,
     /// The batches that are not executed yet, oldest first.

@@ -86,7 +86,7 @@ impl Data {
             return None;
         }
         // The admission would run each script on a copy, and delay the other clients.
-        if spec.runs_script && self.standing.disks_are_full {
+        if spec.runs_script && self.consensus_status.disks_are_full {
             return None;
         }
         let may_grow = self.admit(Growth::of(spec), mode.sender(), &[command.encoded()]).ok()?;

@@ -173,7 +173,7 @@ impl Data {
         // A blocking pop has only looked.
         if call.spec.is_write() {
             self.blocking.learn_time(self.clients.table.now_us, reading.clock_ms);
-            let disks_are_full = self.standing.disks_are_full;
+            let disks_are_full = self.consensus_status.disks_are_full;
             self.blocking.end_look(&mut self.clients, &self.store, read.id, disks_are_full);
             return Ok(command.len());
         }

@@ -104,16 +104,16 @@ impl Data {
     fn status(&self, with_commands: bool) -> Status {
         let Profile { cluster_uuid, cluster_name, node, is_open, is_consensus_silent } =
             self.profile.clone();
-        let serves = self.standing.service.is_ready() && !is_consensus_silent;
+        let serves = self.consensus_status.service.is_ready() && !is_consensus_silent;
         Status {
             cluster_uuid,
             cluster_name,
             node,
             serves,
-            leads: serves && self.standing.service.leads(),
+            leads: serves && self.consensus_status.service.leads(),
             is_open,
             command_bytes_max: self.command_bytes_max() as u64,
-            members: self.standing.members.to_vec(),
+            members: self.consensus_status.members.to_vec(),
             repeatable: if with_commands { commands::repeatable_names() } else { Vec::new() },
             shareable: if with_commands { commands::shareable_names() } else { Vec::new() },
         }

@@ -70,7 +70,7 @@ impl Data {
                 self.clients.table.get(client_id).is_some_and(|client| !client.is_at_work());
             match requests.front_mut().filter(|_| is_idle).and_then(|first| why(self, first)) {
                 Some(reason) => {
-                    let reply = reason.refusal(self.standing.service);
+                    let reply = reason.refusal(self.consensus_status.service);
                     for held in &requests {
                         self.refuse_held(held, &reply);
                     }
@@ -88,7 +88,7 @@ impl Data {
         }
         self.counts.held_refused += 1;
         self.clients.table.end_link(id.client_id);
-        if self.standing.service.sends_clients_away() {
+        if self.consensus_status.service.sends_clients_away() {
             self.sent_away.insert(id.client_id);
         }
         match request {
@@ -150,7 +150,7 @@ impl Data {
     /// Refuses requests that will certainly not be executed, and the requests that wait behind
     /// them.
     fn refuse_batched(&mut self, requests: Vec<BatchedRequest>) {
-        let reply = Hold::NoLeader.refusal(self.standing.service);
+        let reply = Hold::NoLeader.refusal(self.consensus_status.service);
         for request in requests {
             self.give_up(request.kind);
             let id = request.id;

@@ -136,7 +136,7 @@ impl Data {
     }
 
     fn check_batch(&self, id: RequestId, bytes: usize) -> Result<(), Hold> {
-        let (batches, serves) = (&self.batches, self.standing.service.serves());
+        let (batches, serves) = (&self.batches, self.consensus_status.service.serves());
         hold_if(batches.holds_back(bytes), Hold::LargeWrites)?;
         if batches.is_long(bytes) {
             let is_behind_other =
@@ -193,7 +193,7 @@ impl Data {
         if rule!(ReadWaitsForEarlierWrites, client.count_in_batches() > 0) {
             return self.route_read_behind_write(id, client, call);
         }
-        if !self.standing.service.serves() {
+        if !self.consensus_status.service.serves() {
             return Err(hold_of_unconfirmed(id, client));
         }
         Ok(Route::Read(Some(call)))
@@ -269,11 +269,13 @@ impl Data {
 
     /// Whether this node leaves a client to the leader, because of the setting `redirect`.
     fn redirects(&self, client: &Client) -> bool {
-        self.behaviour.redirect && !self.standing.service.leads() && !client.connection.is_link
+        self.behaviour.redirect
+            && !self.consensus_status.service.leads()
+            && !client.connection.is_link
     }
 
     fn route_to_leader<'a>(&self, hash_slot: impl FnOnce() -> u16, is_watch: bool) -> Routed<'a> {
-        let address = self.standing.redirect_to.as_ref().ok_or(Hold::NoLeader)?;
+        let address = self.consensus_status.redirect_to.as_ref().ok_or(Hold::NoLeader)?;
         Ok(Route::Redirect { reply: commands::moved(hash_slot(), address), is_watch })
     }
 }

@@ -38,7 +38,7 @@ impl Data {
     /// Adds an operator's request about users to the open batch. The request does not count as new
     /// data, so it also works with full disks.
     pub fn request_users(&mut self, request: &UsersRequest, answer: UsersAnswer) {
-        if let Some(why) = self.standing.service.why_not() {
+        if let Some(why) = self.consensus_status.service.why_not() {
             return answer.send(Err(UsersRefusal::TryAgain(why.to_lowercase())));
         }
         let command = request.command();

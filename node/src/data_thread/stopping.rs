@@ -28,7 +28,7 @@ impl DataThread {
         let Some(since_us) = self.stopping_since_us else { return false };
         let closing_us = now.mono_us.saturating_sub(since_us);
         let has_no_leader = matches!(
-            self.news.standing.service.contact,
+            self.news.consensus_status.service.contact,
             Contact::Electing | Contact::NoLeader | Contact::Removed
         );
         if has_no_leader || closing_us >= REFUSES_AFTER_US {

@@ -28,10 +28,10 @@ impl DataThread {
     }
 
     fn cluster(&self) -> ClusterView {
-        let (status, standing) = (self.status(), &self.data.standing);
+        let (status, consensus_status) = (self.status(), &self.data.consensus_status);
         // If the consensus thread hangs, this node knows nothing about the cluster.
         let is_current = self.latest_status.check_age().is_ok();
-        let is_usable = is_current && !standing.service.sends_clients_away();
+        let is_usable = is_current && !consensus_status.service.sends_clients_away();
         let members = status.configuration.members.iter().map(|member| {
             let (id, (host, port)) = (member.id, split_address(&member.client));
             let is_connected = status.peers.iter().any(|peer| peer.id == id && peer.connected);
@@ -40,7 +40,7 @@ impl DataThread {
             MemberView { id, host: host.to_owned(), port, peer_port, reachable }
         });
         let mut members: Vec<_> = members.collect();
-        let last_leader = standing.leader.map(|id| id.0);
+        let last_leader = consensus_status.leader.map(|id| id.0);
         members.sort_by_key(|member| {
             (member.id == status.id && !is_usable, Some(member.id) != last_leader, member.id)
         });
@@ -57,8 +57,11 @@ impl DataThread {
 
     /// Tells the Sentinel clients if this node serves under another leader than before.
     pub(super) fn announce_new_leader(&mut self) {
-        let standing = &self.data.standing;
-        let Some(leader) = standing.leader.filter(|_| standing.service.serves()) else { return };
+        let consensus_status = &self.data.consensus_status;
+        let Some(leader) = consensus_status.leader.filter(|_| consensus_status.service.serves())
+        else {
+            return;
+        };
         if let Some(former) = self.announced_leader.replace(leader).filter(|id| *id != leader) {
             for text in switch_master_texts(&self.cluster(), former.0, leader.0) {
                 self.data.announce_master(&text);

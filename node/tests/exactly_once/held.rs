@@ -83,13 +83,13 @@ pub(crate) fn lease_in_the_mailbox_ends_by_the_clock() {
     assert_eq!(cluster.ask(leader, client, "SET k old"), "+OK");
     cluster.wait(100);
     let lease = cluster.nodes[leader].to_data.lease;
-    let standing = cluster.nodes[leader].to_data.standing.clone();
+    let consensus_status = cluster.nodes[leader].to_data.consensus_status.clone();
     cluster.held.insert(leader);
     cluster.lose_power(leader);
     let (next, writer) = cluster.client_of_leader();
     assert_eq!(cluster.ask(next, writer, "SET k new"), "+OK");
     cluster.send(leader, client, "GET k");
-    let mut news = node::exchange::ToData { lease, standing, ..Default::default() };
+    let mut news = node::exchange::ToData { lease, consensus_status, ..Default::default() };
     let now = cluster.now(leader);
     cluster.nodes[leader].data.turn(now, &mut news, &mut Default::default());
     assert!(lease.is_some());
@@ -114,12 +114,12 @@ fn node_with_a_silent_data_half_is_not_ready_but_loses_no_request() {
     cluster.held.insert(follower);
     cluster.send(follower, client, "GET k");
     cluster.wait(6_000);
-    let service = cluster.nodes[follower].to_data.standing.service;
+    let service = cluster.nodes[follower].to_data.consensus_status.service;
     assert_eq!(service.why_not(), Some("The data thread does not answer"));
     cluster.held.clear();
     cluster.wait(100);
     assert_eq!(cluster.replies(follower, client), "$-1");
-    assert!(cluster.nodes[follower].data.standing.service.is_ready());
+    assert!(cluster.nodes[follower].data.consensus_status.service.is_ready());
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn stopping_node_sends_clients_away_but_executes_their_requests() {
     let client = cluster.client(follower);
     cluster.nodes[follower].consensus.announce_stop();
     cluster.wait(100);
-    let service = cluster.nodes[follower].data.standing.service;
+    let service = cluster.nodes[follower].data.consensus_status.service;
     assert!(service.sends_clients_away() && !service.is_ready());
     assert_eq!(cluster.ask(follower, client, "INCR k"), ":1");
 }

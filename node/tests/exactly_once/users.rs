@@ -78,7 +78,7 @@ pub(super) fn change_unseen(
     change(cluster, leader, unseen);
     cluster.lose(|_| false);
     let data = &cluster.nodes[follower].data;
-    assert!(data.standing.service.serves());
+    assert!(data.consensus_status.service.serves());
     assert!(data.users().revision() < cluster.nodes[leader].data.users().revision());
 }
 

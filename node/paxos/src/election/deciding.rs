@@ -2,7 +2,7 @@
 
 use rules::{required, rule};
 
-use super::{Decision, Election, Peer, Standing};
+use super::{Decision, Election, Peer, ProposerState};
 use crate::ballot::NodeId;
 use crate::configuration::Configuration;
 use crate::output::Deposed;
@@ -16,22 +16,22 @@ impl Election {
         &mut self,
         now_us: u64,
         configuration: &Configuration,
-        standing: Standing,
+        proposer_state: ProposerState,
         stalled: bool,
         bound: bool,
     ) -> Decision {
         if rule!(RemovedMembersTakeNoPart, !configuration.is_voter(self.settings.id)) {
-            return match standing {
-                Standing::Following => Decision::Stay,
+            return match proposer_state {
+                ProposerState::Following => Decision::Stay,
                 _ => Decision::StepDown(Deposed::NewConfiguration),
             };
         }
         match self.settings.election {
             ElectionStrategy::Ballot => {
-                self.decide_by_ballot(now_us, configuration, standing, stalled, bound)
+                self.decide_by_ballot(now_us, configuration, proposer_state, stalled, bound)
             }
             ElectionStrategy::HighestId => {
-                self.decide_by_id(now_us, configuration, standing, stalled, bound)
+                self.decide_by_id(now_us, configuration, proposer_state, stalled, bound)
             }
         }
     }
@@ -40,7 +40,7 @@ impl Election {
         &mut self,
         now_us: u64,
         configuration: &Configuration,
-        standing: Standing,
+        proposer_state: ProposerState,
         stalled: bool,
         bound: bool,
     ) -> Decision {
@@ -48,8 +48,8 @@ impl Election {
         if quorum_connected {
             self.quorum_connected_us = now_us;
         }
-        match standing {
-            Standing::Leading => {
+        match proposer_state {
+            ProposerState::Leading => {
                 let cut_off_us = now_us.saturating_sub(self.quorum_connected_us);
                 if stalled || cut_off_us >= self.settings.timing.silence_us {
                     return Decision::StepDown(Deposed::LostQuorum);
@@ -59,8 +59,8 @@ impl Election {
                     false => Decision::Stay,
                 }
             }
-            Standing::Preparing => Decision::Stay,
-            Standing::Following => {
+            ProposerState::Preparing => Decision::Stay,
+            ProposerState::Following => {
                 let has_no_leader =
                     |(_, peer): (NodeId, &Peer)| peer.heartbeat.happy_with.is_none();
                 let nothing_works = self.happy_with(now_us).is_none()
@@ -91,7 +91,7 @@ impl Election {
         &mut self,
         now_us: u64,
         configuration: &Configuration,
-        standing: Standing,
+        proposer_state: ProposerState,
         stalled: bool,
         bound: bool,
     ) -> Decision {
@@ -136,14 +136,16 @@ impl Election {
         let just_started = now_us.saturating_sub(self.started_us) < 2 * patience_us;
         let cut_off_us = now_us.saturating_sub(self.quorum_connected_us);
         let is_cut_off = cut_off_us >= self.settings.timing.silence_us;
-        match standing {
-            Standing::Following if higher || just_started || bound || waits => Decision::Stay,
-            Standing::Following if reaches_quorum && (self.health.can_accept || alone) => {
+        match proposer_state {
+            ProposerState::Following if higher || just_started || bound || waits => Decision::Stay,
+            ProposerState::Following if reaches_quorum && (self.health.can_accept || alone) => {
                 Decision::TakeOver
             }
-            Standing::Following => Decision::Stay,
+            ProposerState::Following => Decision::Stay,
             _ if higher => Decision::StepDown(Deposed::HigherId),
-            Standing::Leading if stalled || is_cut_off => Decision::StepDown(Deposed::LostQuorum),
+            ProposerState::Leading if stalled || is_cut_off => {
+                Decision::StepDown(Deposed::LostQuorum)
+            }
             _ if self.should_yield(configuration) => Decision::StepDown(Deposed::LostQuorum),
             _ => Decision::Stay,
         }

@@ -42,7 +42,7 @@ enum Waits {
 #[derive(Clone, Copy, Debug)]
 struct Case {
     strategy: ElectionStrategy,
-    standing: Standing,
+    proposer_state: ProposerState,
     /// False for a learner and for a removed node.
     is_voter: bool,
     /// This node is the only voter; n1 and n3 are learners.
@@ -83,12 +83,14 @@ impl Case {
         !self.can_accept && !self.is_alone
     }
 
-    fn by_ballot(&self, standing: Standing) -> bool {
-        self.is_voter && self.strategy == ElectionStrategy::Ballot && self.standing == standing
+    fn by_ballot(&self, proposer_state: ProposerState) -> bool {
+        self.is_voter
+            && self.strategy == ElectionStrategy::Ballot
+            && self.proposer_state == proposer_state
     }
 
     fn by_id(&self, is_following: bool) -> bool {
-        let follows = self.standing == Standing::Following;
+        let follows = self.proposer_state == ProposerState::Following;
         self.is_voter && self.strategy == ElectionStrategy::HighestId && follows == is_following
     }
 
@@ -130,23 +132,23 @@ type Row = (&'static str, fn(&Case) -> bool, Decision);
 const ROWS: [Row; 15] = [
     (
         "a follower without a vote starts no election",
-        |case| !case.is_voter && case.standing == Standing::Following,
+        |case| !case.is_voter && case.proposer_state == ProposerState::Following,
         Decision::Stay,
     ),
     (
         "a leader or candidate without a vote steps down",
-        |case| !case.is_voter && case.standing != Standing::Following,
+        |case| !case.is_voter && case.proposer_state != ProposerState::Following,
         Decision::StepDown(Deposed::NewConfiguration),
     ),
     (
         "a leader steps down if its entries are not chosen, or if it lost its quorum",
-        |case| case.by_ballot(Standing::Leading) && (case.is_stalled || case.is_lost()),
+        |case| case.by_ballot(ProposerState::Leading) && (case.is_stalled || case.is_lost()),
         Decision::StepDown(Deposed::LostQuorum),
     ),
     (
         "a leader that cannot accept proposals transfers its leadership",
         |case| {
-            case.by_ballot(Standing::Leading)
+            case.by_ballot(ProposerState::Leading)
                 && !(case.is_stalled || case.is_lost())
                 && case.is_in_the_way()
         },
@@ -155,25 +157,25 @@ const ROWS: [Row; 15] = [
     (
         "otherwise, a leader continues",
         |case| {
-            case.by_ballot(Standing::Leading)
+            case.by_ballot(ProposerState::Leading)
                 && !(case.is_stalled || case.is_lost() || case.is_in_the_way())
         },
         Decision::Stay,
     ),
-    ("a candidate continues", |case| case.by_ballot(Standing::Preparing), Decision::Stay),
+    ("a candidate continues", |case| case.by_ballot(ProposerState::Preparing), Decision::Stay),
     (
         "a follower stays if a condition for an election is not met",
-        |case| case.by_ballot(Standing::Following) && !case.is_free(),
+        |case| case.by_ballot(ProposerState::Following) && !case.is_free(),
         Decision::Stay,
     ),
     (
         "a follower waits for a candidate with a higher rank",
-        |case| case.by_ballot(Standing::Following) && case.is_free() && case.ranks_second(),
+        |case| case.by_ballot(ProposerState::Following) && case.is_free() && case.ranks_second(),
         Decision::Stay,
     ),
     (
         "otherwise, a follower starts an election",
-        |case| case.by_ballot(Standing::Following) && case.is_free() && !case.ranks_second(),
+        |case| case.by_ballot(ProposerState::Following) && case.is_free() && !case.ranks_second(),
         Decision::TakeOver,
     ),
     (
@@ -205,7 +207,8 @@ const ROWS: [Row; 15] = [
     (
         "by id: a node steps down if it cannot accept, or has led without a quorum or progress",
         |case| {
-            let fails = case.standing == Standing::Leading && (case.is_stalled || case.is_lost());
+            let fails = case.proposer_state == ProposerState::Leading
+                && (case.is_stalled || case.is_lost());
             case.by_id(false) && !case.hears_of_higher() && (fails || case.is_in_the_way())
         },
         Decision::StepDown(Deposed::LostQuorum),
@@ -213,7 +216,8 @@ const ROWS: [Row; 15] = [
     (
         "by id: otherwise, a leader or candidate continues",
         |case| {
-            let fails = case.standing == Standing::Leading && (case.is_stalled || case.is_lost());
+            let fails = case.proposer_state == ProposerState::Leading
+                && (case.is_stalled || case.is_lost());
             case.by_id(false) && !case.hears_of_higher() && !(fails || case.is_in_the_way())
         },
         Decision::Stay,
@@ -247,7 +251,11 @@ fn cases() -> impl Iterator<Item = Case> {
         let is = |at: usize| digits[at] == 1;
         Case {
             strategy: [ElectionStrategy::Ballot, ElectionStrategy::HighestId][digits[0]],
-            standing: [Standing::Following, Standing::Preparing, Standing::Leading][digits[1]],
+            proposer_state: [
+                ProposerState::Following,
+                ProposerState::Preparing,
+                ProposerState::Leading,
+            ][digits[1]],
             is_voter: is(2),
             is_alone: is(3),
             can_accept: is(4),
@@ -317,7 +325,7 @@ fn decide(case: &Case) -> Decision {
     let members = [LOWER, OWN, HIGHER].map(member).into();
     let configuration = Configuration { members, ..Configuration::default() };
     let (stalled, bound) = (case.is_stalled, case.is_bound);
-    election.decide(NOW_US, &configuration, case.standing, stalled, bound)
+    election.decide(NOW_US, &configuration, case.proposer_state, stalled, bound)
 }
 
 /// Returns the state of a peer whose heartbeat has just arrived. The peer has received a heartbeat

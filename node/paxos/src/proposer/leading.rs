@@ -293,7 +293,7 @@ impl Leading {
         self.in_flight.iter().for_each(|(slot, proposal)| (slot, &proposal.tally).hash(hasher));
     }
 
-    pub(super) fn hash_standing<H: Hasher>(&self, hasher: &mut H) {
+    pub(super) fn hash_state<H: Hasher>(&self, hasher: &mut H) {
         let Leading { ballot, next_configuration, next_slot, chosen_below, own_slot, .. } = self;
         (ballot, next_configuration, next_slot, chosen_below, own_slot).hash(hasher);
         self.configuration.number.hash(hasher);

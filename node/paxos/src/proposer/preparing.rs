@@ -123,7 +123,7 @@ impl Preparing {
         clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or(0)
     }
 
-    pub(super) fn hash_standing<H: Hasher>(&self, hasher: &mut H) {
+    pub(super) fn hash_state<H: Hasher>(&self, hasher: &mut H) {
         let Preparing { ballot, release, from_slot, answers, highest, .. } = self;
         (ballot, release, from_slot, answers, highest).hash(hasher);
         self.configuration.number.hash(hasher);

@@ -284,11 +284,11 @@ impl Replica {
     /// except for state that changes with time. Two replicas with the same hash behave alike.
     /// Clocks, random numbers, statistics and the entries that peers lack are left out. The highest
     /// ballot that this node has seen is included only if the node `begins` more ballots.
-    pub fn hash_standing<H: Hasher>(&self, begins: bool, hasher: &mut H) {
+    pub fn hash_state<H: Hasher>(&self, begins: bool, hasher: &mut H) {
         self.configuration.hash(hasher);
         self.membership.former.as_ref().map(|former| former.number).hash(hasher);
-        self.acceptor.hash_standing(self.learner.first_unchosen, hasher);
-        self.proposer.hash_standing(hasher);
+        self.acceptor.hash_state(self.learner.first_unchosen, hasher);
+        self.proposer.hash_state(hasher);
         self.learner.hash(hasher);
         self.read_index.hash(hasher);
         begins.then_some(self.ids.highest_seen).hash(hasher);

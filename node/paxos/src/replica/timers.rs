@@ -4,7 +4,7 @@ use rules::rule;
 
 use super::Replica;
 use crate::ballot::{NodeId, Slot};
-use crate::election::{Decision, Peer, Standing};
+use crate::election::{Decision, Peer, ProposerState};
 use crate::message::{Heartbeat, Message};
 use crate::output::Deposed;
 use crate::proposer::Proposer;
@@ -58,10 +58,10 @@ impl Replica {
 
     /// Asks the election what this node should do now, and does it.
     pub(super) fn run_election(&mut self) {
-        let standing = match &self.proposer {
-            Proposer::Following => Standing::Following,
-            Proposer::Preparing(_) => Standing::Preparing,
-            Proposer::Leading(_) => Standing::Leading,
+        let proposer_state = match &self.proposer {
+            Proposer::Following => ProposerState::Following,
+            Proposer::Preparing(_) => ProposerState::Preparing,
+            Proposer::Leading(_) => ProposerState::Leading,
         };
         let stalled_us = self.settings.timing.stalled_us;
         let leading = self.proposer.leading();
@@ -69,8 +69,13 @@ impl Replica {
             leading.is_some_and(|leading| leading.is_stalled(self.now.mono_us, stalled_us));
         let stalled = rule!(StalledLeaderStepsDown, is_stalled) || self.lacks_grants();
         let bound = self.candidacy_must_wait() || self.has_to_learn_first();
-        match self.election.decide(self.now.mono_us, &self.configuration, standing, stalled, bound)
-        {
+        match self.election.decide(
+            self.now.mono_us,
+            &self.configuration,
+            proposer_state,
+            stalled,
+            bound,
+        ) {
             Decision::Stay => self.transfer_to_better_connected(),
             Decision::TakeOver => self.begin_candidacy(None),
             Decision::TransferLeadership => self.transfer_before_stepping_down(),

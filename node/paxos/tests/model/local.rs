@@ -492,7 +492,7 @@ impl Lab {
         let mut print = Print::default();
         node.replica.id().hash(&mut print);
         let reduced = self.bounds.reduced;
-        node.replica.hash_standing(node.last.is_none(), &mut print);
+        node.replica.hash_state(node.last.is_none(), &mut print);
         (&node.disk, &node.unsynced, node.hung, node.last).hash(&mut print);
         if self.names_batches() || !reduced {
             node.incarnation.hash(&mut print);

@@ -16,7 +16,7 @@
 //! # What the search ignores
 //!
 //! Two states of the cluster are equivalent if every later event has the same effect in both. So
-//! the search ignores state that can no longer have an effect (`Replica::hash_standing`,
+//! the search ignores state that can no longer have an effect (`Replica::hash_state`,
 //! `Replica::hash_leases`, `World::forget_dead`):
 //! - *Absolute time.* No rule depends on the value of a clock, only on time differences. All times
 //!   are taken relative to the node's own clock. If a time limit has passed, it does not matter how

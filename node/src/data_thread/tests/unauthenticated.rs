@@ -14,7 +14,7 @@ const PASSWORD: &str = "5f0c8a7e2b914d36a1c07f5be8d2943610fb6c7d58e94a23b7160c9d
 /// Closes the node, adds a user, and returns the address of a new port.
 async fn listen_with_user(alone: &Alone) -> SocketAddr {
     let digest = hex::encode(ring::digest::digest(&ring::digest::SHA256, PASSWORD.as_bytes()));
-    until(&alone.handle, |thread| thread.data.standing.service.serves()).await;
+    until(&alone.handle, |thread| thread.data.consensus_status.service.serves()).await;
     let words = ["add", "0", "app", &digest, api::users::ALL_RIGHTS];
     alone.administer("user", &words).await.expect("a valid user");
     alone.handle.thread.borrow_mut().set_open(false);

@@ -81,7 +81,7 @@ fn batches_in_flight_stay_within_both_windows() {
             config::Behaviour { window_batches, window_bytes: 1 << 20, ..Default::default() };
         let mut node = TestNode::with(3, 0, behaviour);
         node.lead_under_a_lease();
-        node.engine.consensus.to_data.standing.batch_bytes_max = 100_000;
+        node.engine.consensus.to_data.consensus_status.batch_bytes_max = 100_000;
         node.turn_without_consensus();
         let client = node.connect();
         for _ in 0..20 {

@@ -505,7 +505,7 @@ fn watched_keys_of_a_waiting_transaction_are_counted() {
     let (mut node, client) = TestNode::single();
     node.ask(client, &[b"WATCH", &[b'k'; 60_000]]);
     node.turn();
-    node.engine.data.standing.service.contact = crate::exchange::Contact::NoLeader;
+    node.engine.data.consensus_status.service.contact = crate::exchange::Contact::NoLeader;
     for words in [&[&b"MULTI"[..]][..], &[b"GET", b"k"], &[b"EXEC"]] {
         node.ask(client, words);
     }
