@@ -257,7 +257,7 @@ fn files_of_the_data_half_call_each_other_in_one_direction() {
         "batching",
         "blocking",
         "clients",
-        "kept_replies",
+        "reply_cache",
         "messages",
         "monitors",
         "reads",

@@ -35,11 +35,11 @@ mod dispatch;
 mod gateway;
 mod held_requests;
 mod hold;
-mod kept_replies;
 mod messages;
 mod monitors;
 mod name_index;
 mod reads;
+mod reply_cache;
 mod requests;
 mod route;
 mod tracking;
@@ -63,10 +63,10 @@ use self::clients::{Client, ClientId, Clients, Stage};
 pub use self::confirmed_reads::{LongRead, ServedRead};
 pub use self::gateway::Profile;
 pub use self::hold::Hold;
-use self::kept_replies::KeptReplies;
 use self::messages::Messages;
 use self::monitors::Monitors;
 use self::reads::{PendingReads, ReadPath};
+use self::reply_cache::ReplyCache;
 use self::tracking::Trackers;
 use self::trials::Trials;
 pub use self::trials::{FinishedTrial, Trial};
@@ -147,7 +147,7 @@ pub struct Data {
     reads: PendingReads,
     last_tick_us: u64,
     pub counts: Counts,
-    kept_replies: KeptReplies,
+    reply_cache: ReplyCache,
     monitors: Monitors,
     write_trace: WriteTrace,
     blocking: Blocking,
@@ -189,7 +189,7 @@ impl Data {
             reads: PendingReads::default(),
             last_tick_us: 0,
             counts: Counts::default(),
-            kept_replies: KeptReplies::default(),
+            reply_cache: ReplyCache::default(),
             monitors: Monitors::default(),
             write_trace: WriteTrace::default(),
             blocking: Blocking::default(),
@@ -465,7 +465,7 @@ impl Data {
         self.blocking.end_overdue_turns(now.mono_us);
         self.refuse_overdue(now);
         if self.consensus_status.service.serves() {
-            self.kept_replies.tick(now.mono_us, &mut self.clients.table.memory);
+            self.reply_cache.tick(now.mono_us, &mut self.clients.table.memory);
         }
         rule!(IdlePositionAdvances, self.messages.announce_position(&mut self.clients.table));
         let has_waiting = self.has_listeners() || self.messages.has_unauthenticated();

@@ -79,9 +79,9 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     RestoreClearsOrder: order::restored_cluster_can_write,
     ReadIndexCarriesClock: follower_reads::follower_never_returns_a_key_that_is_due_at_the_leader,
     WritersAreThrottledForPeer: pace::throttled_writers_let_a_peer_catch_up_with_one_snapshot,
-    KeptRepliesBelongToOneNumber:
+    CachedRepliesBelongToOneNumber:
         chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
-    KeptRepliesUseFreeDataMemory: moves::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
+    CachedRepliesUseFreeDataMemory: moves::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
     LinkWithoutMemoryIsSettled: chunks::link_without_memory_for_popped_jobs_ends_so_that_they_are_settled,
     NewScriptIsTried:
         long_requests::endless_script_of_a_direct_client_stops_the_stores_only_if_known_and_only_once,

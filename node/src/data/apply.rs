@@ -20,7 +20,7 @@ use super::clients::{
     Call, Client, ClientId, ClientRequest, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REFUSE,
     OwnedCommand, RequestId,
 };
-use super::kept_replies::ChunkReplies;
+use super::reply_cache::ChunkReplies;
 use super::write_trace::WriteKind;
 use crate::exchange::ValidEntry;
 use crate::log::batch::{Batch, BatchedCommand};
@@ -98,7 +98,7 @@ impl Data {
             }
             self.note_changed_keys(None);
             self.count_expired_keys();
-            self.limit_kept_replies();
+            self.limit_reply_cache();
         }
         self.messages.end_slot(&mut self.clients.table, &mut self.store, slot);
         crash::note_applied(slot.0);
@@ -107,9 +107,9 @@ impl Data {
         self.to_consensus.states.push((slot, self.store.state_hash()));
     }
 
-    fn limit_kept_replies(&mut self) {
-        let unused_bytes = rule!(KeptRepliesUseFreeDataMemory, self.store.unused_bytes());
-        self.kept_replies.limit(unused_bytes, &mut self.clients.table.memory);
+    fn limit_reply_cache(&mut self) {
+        let unused_bytes = rule!(CachedRepliesUseFreeDataMemory, self.store.unused_bytes());
+        self.reply_cache.limit(unused_bytes, &mut self.clients.table.memory);
     }
 
     /// Returns the requests of this node's oldest batch, which the store executes now.
@@ -164,7 +164,7 @@ impl Data {
             if let ChunkKind::Tried(trial) = chunk.head.kind {
                 steps = trial.steps;
             }
-            current.chunk = Some(self.kept_replies.begin(chunk.head, &self.clients.table.memory));
+            current.chunk = Some(self.reply_cache.begin(chunk.head, &self.clients.table.memory));
         }
         let (id, mut run) = (current.id(), Run::new(current.origin, command));
         while let Some(name) = run.next_name() {
@@ -221,8 +221,8 @@ impl Data {
             Applied::Postponed(first) => self.send_to_trial(current, first),
             Applied::ChunkEnded => {
                 let replies = current.chunk.take().expect("only a chunk ends");
-                self.kept_replies.keep(replies, &self.clients.table.memory);
-                self.limit_kept_replies();
+                self.reply_cache.keep(replies, &self.clients.table.memory);
+                self.limit_reply_cache();
                 // No limit counts a long reply that stays in the writer.
                 self.reply.truncate(0);
                 self.clients.complete_with_end(id);
@@ -351,9 +351,9 @@ impl Data {
     }
 
     fn answer_settle(&mut self, id: RequestId, chunk: ChunkId, settled: Settled) {
-        match (settled, self.kept_replies.get(chunk)) {
+        match (settled, self.reply_cache.get(chunk)) {
             (Settled::Executed, Some(frames)) => self.clients.table.send_kept(id, frames),
-            (Settled::Void, _) => self.kept_replies.forget(chunk.session),
+            (Settled::Void, _) => self.reply_cache.forget(chunk.session),
             (Settled::Executed, None) | (Settled::Unknown, _) => {
                 return self.clients.complete_frame(id, &Frame::Unknown);
             }

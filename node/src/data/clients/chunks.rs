@@ -89,7 +89,7 @@ impl Clients {
         }
         if !reply.is_complete() || reply.len_bytes() > self.table.room_for_reply_bytes(id.client_id)
         {
-            // The gateway then settles the chunk. Kept replies need no further memory.
+            // The gateway then settles the chunk. Cached replies need no further memory.
             return rule!(
                 LinkWithoutMemoryIsSettled,
                 self.table.end_link(id.client_id),

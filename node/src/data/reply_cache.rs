@@ -22,7 +22,7 @@ const KEPT_SECONDS: u64 = 60;
 const ENTRY_BYTES: usize = 160;
 
 #[derive(Default)]
-pub(super) struct KeptReplies {
+pub(super) struct ReplyCache {
     by_session: BTreeMap<SessionId, Kept>,
     bytes: usize,
     /// The part of the data limit that the data does not use.
@@ -37,7 +37,7 @@ pub(super) struct KeptReplies {
 struct Kept {
     number: u64,
     second: u64,
-    /// The value of [`KeptReplies::chunk_count`] before this chunk.
+    /// The value of [`ReplyCache::chunk_count`] before this chunk.
     index: u64,
     frames: Arc<SharedBytes>,
 }
@@ -77,7 +77,7 @@ impl ChunkReplies {
     }
 }
 
-impl KeptReplies {
+impl ReplyCache {
     pub(super) fn begin(&self, head: ChunkHead, memory: &MemoryLimit) -> ChunkReplies {
         let frames = Some(Vec::new());
         ChunkReplies { head, frames, reply_bytes: 0, bytes_max: self.bytes_max(memory) }
@@ -91,11 +91,11 @@ impl KeptReplies {
 
     pub(super) fn get(&self, id: ChunkId) -> Option<&Arc<SharedBytes>> {
         let kept = self.by_session.get(&id.session)?;
-        rules::required!(KeptRepliesBelongToOneNumber, kept.number == id.number)
+        rules::required!(CachedRepliesBelongToOneNumber, kept.number == id.number)
             .then_some(&kept.frames)
     }
 
-    /// Replaces the frames of a session. Call [`KeptReplies::limit`] next.
+    /// Replaces the frames of a session. Call [`ReplyCache::limit`] next.
     pub(super) fn keep(&mut self, replies: ChunkReplies, memory: &MemoryLimit) {
         let id = replies.head.id;
         let Some(frames) = replies.frames else { return self.forget(id.session) };
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn long_replies_push_out_only_older_long_ones_and_all_end_after_a_minute() {
-        let (mut kept, mut memory) = (KeptReplies::default(), MemoryLimit::default());
+        let (mut kept, mut memory) = (ReplyCache::default(), MemoryLimit::default());
         memory.limit_bytes(4 << 20);
         kept.keep(replies(0, 1_000), &memory);
         for second in 1..=KEPT_SECONDS {
