@@ -6,7 +6,7 @@ use node::log::entry::Head;
 use paxos::{Ballot, Message, NodeId, Slot, Value};
 
 use crate::exactly_once::order::{entry, name};
-use crate::nonsense::memory::peak_of;
+use crate::fuzz_input::memory::peak_of;
 use crate::rules::follower::{Follower, NOW, TAIL_BYTES, members};
 
 const VALUE_BYTES: usize = 3_000;

@@ -197,7 +197,7 @@ fn two_stores_are_never_in_memory_at_once() {
     let mut behind = Machine::start(NodeId(2), &folders[1]);
     assert_eq!((behind.node.first_unapplied(), behind.node.data.store.len()), (OWN_BELOW, KEYS));
     let mut ticks = 0;
-    let peak = crate::nonsense::memory::peak_of(|| {
+    let peak = crate::fuzz_input::memory::peak_of(|| {
         while behind.node.first_unapplied() < BELOW {
             ticks += 1;
             assert!(ticks < 10_000, "it is not installed");

@@ -12,10 +12,10 @@ mod exactly_once;
 mod follower_reads;
 mod format_command;
 mod formats;
+mod fuzz_input;
 mod installing;
 #[cfg(feature = "mutants")]
 mod next_release;
-mod nonsense;
 mod outvoted;
 mod pages;
 mod peers;

@@ -191,7 +191,8 @@ fn lcs_of_the_longest_values_takes_little_memory() {
     let mut ours = Ours::new();
     ours.run(&[b"SET".to_vec(), b"a".to_vec(), vec![b'x'; 4_095]]);
     let lcs = ["LCS", "a", "a", "LEN"].map(Vec::from);
-    let peak_bytes = crate::nonsense::memory::peak_of(|| assert_eq!(ours.run(&lcs), b":4095\r\n"));
+    let peak_bytes =
+        crate::fuzz_input::memory::peak_of(|| assert_eq!(ours.run(&lcs), b":4095\r\n"));
     assert!((1 << 20..4 << 20).contains(&peak_bytes), "{peak_bytes}");
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::sync::Arc;
 
 use crate::eviction::set;
-use crate::nonsense::memory::peak_of;
+use crate::fuzz_input::memory::peak_of;
 use crate::processes::Site;
 use journal::{Group, Journal, Options, RealDisk};
 use node::disk::{JOURNAL_DIR, SNAPSHOT_DIR};

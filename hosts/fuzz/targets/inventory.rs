@@ -1,8 +1,8 @@
 #![no_main]
 
-#[path = "../../tests/nonsense/door.rs"]
+#[path = "../../tests/fuzz_input/door.rs"]
 mod door;
-#[path = "../../../node/tests/nonsense/memory.rs"]
+#[path = "../../../node/tests/fuzz_input/memory.rs"]
 mod memory;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {

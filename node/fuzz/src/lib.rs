@@ -1,8 +1,8 @@
-//! The parsers of `node/tests/nonsense`, as targets for a fuzzer.
+//! The parsers of `node/tests/fuzz_input`, as targets for a fuzzer.
 
-#[path = "../../tests/nonsense/memory.rs"]
+#[path = "../../tests/fuzz_input/memory.rs"]
 pub mod memory;
-#[path = "../../tests/nonsense/parsers.rs"]
+#[path = "../../tests/fuzz_input/parsers.rs"]
 pub mod parsers;
 /// `parsers.rs` needs this module of the node's tests, because it sends damaged parts of snapshots
 /// to the `Follower` that the module defines.

@@ -192,10 +192,10 @@ fn connection_with_an_invalid_frame_is_closed() {
         endless[..4].copy_from_slice(&u32::MAX.to_le_bytes());
         let half = bytes_of(&Frame::Paxos(accept(1, 1 << 20))).split_to(1000);
         let second_hello = bytes_of(&Frame::Hello(hello_of(&two, NodeId(1), 1)));
-        for nonsense in [&[0xaa; 300][..], &flipped, &newer, &endless, &half, &second_hello, &[]] {
+        for invalid in [&[0xaa; 300][..], &flipped, &newer, &endless, &half, &second_hello, &[]] {
             for lane in Lane::ALL {
                 let mut stream = welcomed(&one, hello_on(&two, lane)).await;
-                stream.write_all(&[&ping[..], nonsense].concat()).await.expect("write");
+                stream.write_all(&[&ping[..], invalid].concat()).await.expect("write");
                 is_closed(&mut stream).await;
                 let event = end_one.next().await;
                 let frames = vec![Frame::Paxos(Message::Ping)];

@@ -157,11 +157,9 @@ fn another_nodes_data_is_refused() {
     let other = NodeConfig { id: 4, ..config.clone() };
     let error = load(&other).expect_err("another id").to_string();
     assert!(error.contains("belongs to node n3 of") && error.contains("for node n4 of"), "{error}");
-    let nonsense = NodeConfig { cluster_uuid: "demo".to_owned(), ..config };
-    assert!(load(&nonsense).is_err_and(|error| error.to_string().contains("write 32 hex digits")));
-    assert!(
-        format(&nonsense).is_err_and(|error| error.to_string().contains("write 32 hex digits"))
-    );
+    let invalid = NodeConfig { cluster_uuid: "demo".to_owned(), ..config };
+    assert!(load(&invalid).is_err_and(|error| error.to_string().contains("write 32 hex digits")));
+    assert!(format(&invalid).is_err_and(|error| error.to_string().contains("write 32 hex digits")));
 }
 
 #[test]

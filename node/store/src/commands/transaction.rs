@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn it_reads_back_and_nonsense_is_refused() {
+    fn it_reads_back_and_invalid_input_is_refused() {
         let watches = [
             Watch { db: 0, key: b"k".to_vec(), slot: 7 },
             Watch { db: 0, key: Vec::new(), slot: 0 },

@@ -2,7 +2,7 @@
 //! they let heavy but ordinary requests pass.
 
 #[expect(unsafe_code, reason = "a global allocator counts the real memory")]
-#[path = "../../../tests/nonsense/memory.rs"]
+#[path = "../../../tests/fuzz_input/memory.rs"]
 mod allocator;
 mod heavy;
 mod memory;

@@ -4,9 +4,9 @@
 
 #![allow(unreachable_pub, reason = "modules of a test target, not of a library")]
 
-#[path = "nonsense/door.rs"]
+#[path = "fuzz_input/door.rs"]
 mod door;
-#[path = "../../node/tests/nonsense/memory.rs"]
+#[path = "../../node/tests/fuzz_input/memory.rs"]
 mod memory;
 
 use door::{read, within_bound};

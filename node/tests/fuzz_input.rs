@@ -35,7 +35,7 @@ fn from() -> u64 {
     std::env::var("FROM").ok().and_then(|number| number.parse().ok()).unwrap_or(0)
 }
 
-fn enter_with_nonsense(name: &str) {
+fn enter_with_fuzz_input(name: &str) {
     let parser = Parser::named(name);
     let seeds = seeds::of(name);
     for seed in &seeds {
@@ -73,47 +73,47 @@ fn enter_with_nonsense(name: &str) {
 
 #[test]
 fn damaged_requests_of_clients_cause_no_panic() {
-    enter_with_nonsense("resp");
+    enter_with_fuzz_input("resp");
 }
 
 #[test]
 fn damaged_frames_of_peers_cause_no_panic() {
-    enter_with_nonsense("wire");
+    enter_with_fuzz_input("wire");
 }
 
 #[test]
 fn damaged_records_and_checkpoints_cause_no_panic() {
-    enter_with_nonsense("record");
+    enter_with_fuzz_input("record");
 }
 
 #[test]
 fn damaged_batches_cause_no_panic() {
-    enter_with_nonsense("batch");
+    enter_with_fuzz_input("batch");
 }
 
 #[test]
 fn damaged_journals_cause_no_panic() {
-    enter_with_nonsense("journal");
+    enter_with_fuzz_input("journal");
 }
 
 #[test]
 fn damaged_snapshot_files_cause_no_panic() {
-    enter_with_nonsense("snapshot");
+    enter_with_fuzz_input("snapshot");
 }
 
 #[test]
 fn damaged_parts_of_a_snapshot_cause_no_panic() {
-    enter_with_nonsense("part");
+    enter_with_fuzz_input("part");
 }
 
 #[test]
 fn damaged_configurations_of_nodes_cause_no_panic() {
-    enter_with_nonsense("node_toml");
+    enter_with_fuzz_input("node_toml");
 }
 
 #[test]
 fn damaged_lists_of_members_cause_no_panic() {
-    enter_with_nonsense("members_toml");
+    enter_with_fuzz_input("members_toml");
 }
 
 /// Checks that the other tests would notice a parser that uses too much memory. The parser of this
