@@ -210,12 +210,12 @@ pub enum ClientSecurity {
 words!(ClientSecurity { Auth = "auth", Open = "open" });
 
 settings!(Trace {
-    /// Minimum level of the messages in the trace. A single module can have another level, as in
+    /// Minimum level of the messages in the log file. A single module can have another level, as in
     /// `info,node=debug`.
     filter: String = "info".to_owned(), parsed(validate::text);
-    /// Folder of the trace files. Defaults to `<data_dir>/trace`.
+    /// Folder of the log files. Defaults to `<data_dir>/trace`.
     dir: Option<PathBuf> = None, parsed(|text| validate::absolute_path(text).map(Some));
-    /// Maximum number of trace files. The oldest one is deleted before a new one is created.
+    /// Maximum number of log files. The oldest one is deleted before a new one is created.
     files_max: u64 = 8, integer(1..=10_000);
     file_bytes_max: u64 = 16 << 20, integer(64 << 10..=1 << 40);
     stderr: bool = true, boolean();

@@ -1,5 +1,5 @@
 //! A cluster of real node processes on this machine, for `paxosctl` and for tests. The folders
-//! `n1`, `n2`, … hold the settings, the data and the trace of each node.
+//! `n1`, `n2`, … hold the settings, the data and the log of each node.
 
 mod child_process;
 mod gateway;
@@ -45,7 +45,7 @@ pub struct Spec {
     /// Whether the nodes use TLS between each other. Without TLS, `address` must be on loopback.
     pub peers: PeerSecurity,
     pub clients: ClientSecurity,
-    /// Trace filter of the nodes, for example `info`.
+    /// Log filter of the nodes, for example `info`.
     pub trace: String,
     /// A rule of the protocol that the nodes break on purpose, to test the checks. The node program
     /// must be built with the feature `mutants`.

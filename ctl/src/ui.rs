@@ -384,28 +384,28 @@ async fn wait_for_signal() {
     }
 }
 
-/// Starts the trace output of `-v` and `-vv`. The trace never contains the data that a command
+/// Starts the log output of `-v` and `-vv`. The log never contains the data that a command
 /// transfers.
 pub fn start_tracing(verbose: u8) {
     let filter = match verbose {
         1 => "warn,ctl=info,paxosctl=info,deploy=info,hosts=info,gateway=info",
         _ => "info,ctl=debug,paxosctl=debug,deploy=debug,hosts=debug",
     };
-    let filter = monitoring::trace::filter(filter).expect("both filters are valid");
-    let _ = monitoring::trace::start(filter, || EscapedStderr);
+    let filter = monitoring::logging::filter(filter).expect("both filters are valid");
+    let _ = monitoring::logging::start(filter, || EscapedStderr);
 }
 
-/// Starts the trace of a command that serves clients. If nobody reads stderr, lines are lost, and the clients
+/// Starts the log of a command that serves clients. If nobody reads stderr, lines are lost, and the clients
 /// do not wait. Dropping the result writes the last lines.
 pub fn start_service_tracing() -> WorkerGuard {
     let queue = NonBlockingBuilder::default().buffered_lines_limit(1_024);
     let (queue, guard) = queue.thread_name("trace").finish(EscapedStderr);
-    let filter = monitoring::trace::filter("info").expect("the filter is valid");
-    let _ = monitoring::trace::start(filter, queue);
+    let filter = monitoring::logging::filter("info").expect("the filter is valid");
+    let _ = monitoring::logging::start(filter, queue);
     guard
 }
 
-/// Writes the lines of the trace, which may contain texts from hosts.
+/// Writes the lines of the log, which may contain texts from hosts.
 struct EscapedStderr;
 
 impl Write for EscapedStderr {

@@ -22,9 +22,9 @@ async fn start_allowing_chaos() -> TestCluster {
     start(3, |spec| spec.behaviour.chaos = true).await
 }
 
-/// Returns how often this node was elected as leader, according to its trace.
+/// Returns how often this node was elected as leader, according to its log.
 fn reigns(cluster: &mut TestCluster, id: u32) -> usize {
-    let said = std::fs::read_to_string(cluster.node(id).log_path()).expect("its trace");
+    let said = std::fs::read_to_string(cluster.node(id).log_path()).expect("its log");
     said.matches("this node leads").count()
 }
 

@@ -115,9 +115,9 @@ async fn snapshot_of_another_cluster_is_refused_by_name() {
         keys.assert_at(&cluster, id).await;
     }
     until("an error that names the file", async || {
-        let trace = fs::read_to_string(cluster.node(1).log_path()).unwrap();
+        let log_file = fs::read_to_string(cluster.node(1).log_path()).unwrap();
         let words = ["ERROR", name, "belongs to cluster"];
-        trace.lines().any(|line| words.iter().all(|word| line.contains(word)))
+        log_file.lines().any(|line| words.iter().all(|word| line.contains(word)))
     })
     .await;
     until("the repair", async || repaired_count(&cluster, 1).await > 0).await;

@@ -235,6 +235,6 @@ mod long_runs {
         }
         producer.call("LLEN jobs", ":1");
         gateway.says("have lost their links");
-        assert!(gateway.trace().lines().count() < 200);
+        assert!(gateway.log().lines().count() < 200);
     }
 }

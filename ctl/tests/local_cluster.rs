@@ -60,13 +60,13 @@ impl TestCluster {
 }
 
 impl Drop for TestCluster {
-    /// If the test has failed, prints the last lines of each node's trace, because the trace files
+    /// If the test has failed, prints the last lines of each node's log, because the log files
     /// are removed together with the cluster.
     fn drop(&mut self) {
         if std::thread::panicking() {
             for node in &self.cluster.nodes {
                 let end = last_lines(&node.log_path(), 15);
-                show(&format!("{}, the end of its trace:\n{end}", node.name));
+                show(&format!("{}, the end of its log:\n{end}", node.name));
             }
         }
     }

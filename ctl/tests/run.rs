@@ -156,7 +156,7 @@ pub(crate) fn connect_as_in_readme(page: &str, gateway_port: u16) {
 }
 
 /// Follows README: connects a program, then kills the leader. The cluster must elect another leader,
-/// and the end of the trace of the dead node must be shown. SIGTERM must end the run like Ctrl-C, with
+/// and the end of the log of the dead node must be shown. SIGTERM must end the run like Ctrl-C, with
 /// its summary.
 #[test]
 fn run_survives_its_leader_as_readme_says() {
@@ -185,7 +185,8 @@ fn run_survives_its_leader_as_readme_says() {
     talk += &lines_until(&mut stderr, "has exited");
     out += &lines_until(&mut stdout, &format!("{leader} down"));
     out += &lines_until(&mut stdout, "leader n");
-    let trace = std::fs::read_to_string(dir.join(format!("{port}/{leader}/stderr.log"))).unwrap();
+    let log_file =
+        std::fs::read_to_string(dir.join(format!("{port}/{leader}/stderr.log"))).unwrap();
     terminal.starts_the_dead_node(&leader);
     kill_process(Pid::from_raw(child.id() as i32).unwrap(), Signal::TERM).unwrap();
     stdout.read_to_string(&mut out).unwrap();
@@ -196,8 +197,8 @@ fn run_survives_its_leader_as_readme_says() {
     assert!(status.success(), "{status}\n{out}\n{talk}");
     assert!(talk.contains("has exited (signal: 9 (SIGKILL)); the end of"), "{talk}");
     assert!(
-        talk.contains(&format!("\n  {}\n", trace.lines().last().unwrap())),
-        "its last trace lines are shown: {talk}"
+        talk.contains(&format!("\n  {}\n", log_file.lines().last().unwrap())),
+        "its last log lines are shown: {talk}"
     );
     assert_eq!(nodes_of(&dir), Vec::<u32>::new(), "no process is left");
     terminal.finds_the_run_ended();

@@ -9,26 +9,26 @@ use crate::local_cluster::{SOON, TestCluster, admin, as_by_default, call, start,
 
 const LEADER_CHANGES: &str = "paxos_leader_changes_total";
 
-/// Counts the leader changes in the traces: each node logs when it begins to lead.
-fn traced_changes(cluster: &LocalCluster) -> u64 {
+/// Counts the leader changes in the logs: each node logs when it begins to lead.
+fn logged_changes(cluster: &LocalCluster) -> u64 {
     let mut leaders: Vec<(String, u32)> = Vec::new();
     for node in &cluster.nodes {
-        let trace = std::fs::read_to_string(node.log_path()).unwrap();
+        let log_file = std::fs::read_to_string(node.log_path()).unwrap();
         // Each line begins with its time.
-        let lines = trace.lines().filter(|line| line.contains("this node leads ballot="));
+        let lines = log_file.lines().filter(|line| line.contains("this node leads ballot="));
         leaders.extend(lines.map(|line| (line.to_owned(), node.id)));
     }
     leaders.sort();
     leaders.windows(2).filter(|pair| pair[0].1 != pair[1].1).count() as u64
 }
 
-/// Waits until all nodes report the count of the traces.
+/// Waits until all nodes report the count of the logs.
 async fn until_counts_agree(cluster: &mut TestCluster, after: &str) {
     cluster.wait_until_caught_up(SOON).await.unwrap();
-    until(&format!("all nodes count like the traces after {after}"), async || {
-        let traced = traced_changes(cluster);
+    until(&format!("all nodes count like their log files after {after}"), async || {
+        let logged = logged_changes(cluster);
         for node in &cluster.nodes {
-            if metric(node.listen.http, LEADER_CHANGES).await != Some(traced as f64) {
+            if metric(node.listen.http, LEADER_CHANGES).await != Some(logged as f64) {
                 return false;
             }
         }
@@ -57,7 +57,7 @@ async fn all_nodes_count_leader_changes_like_an_observer_through_cuts_and_restar
     }
 
     // A killed leader misses the change that it causes.
-    let before = traced_changes(&cluster);
+    let before = logged_changes(&cluster);
     for _ in 0..3 {
         let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
         cluster.node(leader).kill();
@@ -65,7 +65,7 @@ async fn all_nodes_count_leader_changes_like_an_observer_through_cuts_and_restar
         cluster.node(leader).start().unwrap();
         until_counts_agree(&mut cluster, "a killed leader").await;
     }
-    assert!(traced_changes(&cluster) >= before + 3);
+    assert!(logged_changes(&cluster) >= before + 3);
 
     cluster.stop(SOON).await;
     for node in &mut cluster.nodes {

@@ -176,7 +176,7 @@ async fn long_hello_of_an_unauthenticated_client_is_not_read() {
     unauthenticated_client.write_all(&[&head[..], &[0; 10_000]].concat()).await.unwrap();
     let _ = unauthenticated_client.read_to_end(&mut Vec::new()).await;
     let log = site.cluster.nodes[0].log_path();
-    let is_traced = async || fs::read_to_string(&log).unwrap().contains("client is too long");
-    until("the reason in the trace", is_traced).await;
+    let is_logged = async || fs::read_to_string(&log).unwrap().contains("client is too long");
+    until("the reason in the log", is_logged).await;
     assert!(works(&mut site.log_in(Some(&site.tls)).await).await);
 }

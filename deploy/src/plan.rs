@@ -209,12 +209,12 @@ pub fn stop(
         if needs_stop(found) {
             steps.push(Step::Stop);
         }
-        let traces = found.data != Data::Blank
+        let leftovers = found.data != Data::Blank
             || !found.files.is_empty()
             || found.has_orphaned_boot_entry
             || !found.old_data.is_empty()
             || found.backup.as_deref().is_some_and(layout::is_of_restore);
-        if wipe && traces {
+        if wipe && leftovers {
             let incarnation = found.identity().map(|identity| identity.incarnation.clone());
             steps.push(Step::BeginWipe);
             steps.push(Step::Wipe { incarnation, old_data: found.old_data.clone() });

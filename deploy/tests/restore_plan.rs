@@ -264,7 +264,7 @@ fn recover_does_not_read_a_disk_with_a_changed_program() {
 /// Files of an interrupted wipe, or of an abandoned `restore`, are on hosts without data. They must
 /// not stop `recover`.
 #[test]
-fn traces_on_blank_hosts_do_not_stop_recover() {
+fn leftovers_on_blank_hosts_do_not_stop_recover() {
     let changes: [&dyn Fn(&mut Facts); 4] = [
         &|facts| drop(facts.files.insert("wiping".to_owned(), digest::of_bytes(b""))),
         &|facts| facts.backup = Some("backup-unfinished".to_owned()),

@@ -5,13 +5,14 @@
 //! - [`health`]: judges the cluster. [`membership`]: compares the members with the inventory.
 //! - [`overview`]: the cluster for the page in the browser. [`timeline`], [`graphs`]: the last hour.
 //! - [`monitor`]: runs Prometheus and Grafana on the operator's machine.
-//! - [`trace`]: the trace output of our programs. [`date`]: formats dates.
+//! - [`logging`]: the log output of our programs. [`date`]: formats dates.
 
 pub mod date;
 pub mod exposition;
 pub mod graphs;
 pub mod health;
 pub mod http;
+pub mod logging;
 pub mod membership;
 pub mod metrics;
 pub mod monitor;
@@ -19,7 +20,6 @@ pub mod overview;
 pub mod sample;
 pub mod scrape;
 pub mod timeline;
-pub mod trace;
 
 /// What to do about each alert, as Markdown.
 pub const RUNBOOK: &str = include_str!("../RUNBOOK.md");

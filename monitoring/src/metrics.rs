@@ -293,7 +293,7 @@ table! {
     CLIENT_REJECTIONS = counter("paxos_client_rejections_total",
         "Client connections that the node refused, because it had too many.");
     FAILED_LOGINS = counter("paxos_failed_logins_total",
-        "Logins with a wrong name or password. The trace of the node has their addresses.");
+        "Logins with a wrong name or password. The log file of the node has their addresses.");
     BLOCKED_CLIENTS = gauge("paxos_blocked_clients",
         "Clients that wait for a key in a blocking command, such as BLPOP.");
     SUBSCRIBERS = gauge("paxos_subscribers", "Clients that have subscribed to a channel or a pattern.");

@@ -36,7 +36,7 @@ const SNAPSHOT_WITHIN: Duration = Duration::from_secs(3600);
 /// The job gives up if the progress of a snapshot stays at the same per cent for this long.
 const PROGRESS_WITHIN: Duration = Duration::from_secs(120);
 /// The pause between two requests grows from the first value to the second, because the node writes
-/// each request into its trace.
+/// each request into its log file.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 const NICENESS: i32 = 5;

@@ -4,7 +4,7 @@
 pub mod admin;
 mod append;
 pub mod cluster_stats;
-mod event_trace;
+mod event_logging;
 pub mod fault_injection;
 mod isolation;
 mod leadership_transfer;
@@ -308,7 +308,7 @@ impl ConsensusThread {
             if let Note::Deposed { led: true, reason, .. } = &note {
                 self.tracker.deposed = Some(*reason);
             }
-            event_trace::trace(&note);
+            event_logging::log(&note);
         }
         self.follow_configuration(now);
         let state =

@@ -46,7 +46,7 @@ mod tracking;
 mod transactions;
 mod trials;
 mod users;
-mod write_trace;
+mod write_logging;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -71,7 +71,7 @@ use self::tracking::Trackers;
 use self::trials::Trials;
 pub use self::trials::{FinishedTrial, Trial};
 pub use self::users::Deferred;
-use self::write_trace::WriteTrace;
+use self::write_logging::WriteLogging;
 use crate::exchange::{ConsensusStatus, Event, Lease, Report, ToConsensus, ToData};
 use crate::os::{crash, memory};
 use store::commands::TrackingStats;
@@ -149,7 +149,7 @@ pub struct Data {
     pub counts: Counts,
     reply_cache: ReplyCache,
     monitors: Monitors,
-    write_trace: WriteTrace,
+    write_logging: WriteLogging,
     blocking: Blocking,
     messages: Messages,
     /// See [`Effects::sent_away`].
@@ -191,7 +191,7 @@ impl Data {
             counts: Counts::default(),
             reply_cache: ReplyCache::default(),
             monitors: Monitors::default(),
-            write_trace: WriteTrace::default(),
+            write_logging: WriteLogging::default(),
             blocking: Blocking::default(),
             messages: Messages::new(memory::ring_bytes_max(&behaviour) as usize),
             sent_away: BTreeSet::new(),
@@ -455,7 +455,7 @@ impl Data {
 
     fn tick(&mut self, now: Now, spare_bytes: Option<u64>) {
         self.last_tick_us = now.mono_us;
-        self.write_trace.tick(now.mono_us);
+        self.write_logging.tick(now.mono_us);
         self.reads.confirmed.retry_set_aside();
         if !self.consensus_status.service.leads()
             && self.reads.has_overdue(&self.clients.table, &self.behaviour, now)

@@ -293,9 +293,9 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
 }
 
 fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<()> {
-    let trace_dir = config.trace.dir.clone().unwrap_or_else(|| config.data_dir.join("trace"));
-    node::disk::create_private(&trace_dir)?;
-    end_on_panic(node::status::trace::start(config, &trace_dir)?);
+    let log_dir = config.trace.dir.clone().unwrap_or_else(|| config.data_dir.join("trace"));
+    node::disk::create_private(&log_dir)?;
+    end_on_panic(node::status::logging::start(config, &log_dir)?);
     break_rule()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -307,7 +307,7 @@ fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<(
     if let Err(error) = &result {
         tracing::error!("{error:#}");
     }
-    // Drop the panic handler and its guard, which waits until the trace is written.
+    // Drop the panic handler and its guard, which waits until the log file is written.
     drop(std::panic::take_hook());
     result
 }
@@ -338,14 +338,14 @@ fn break_rule() -> Result<()> {
 /// Makes every panic end the process. Otherwise the async runtime would catch a panic in a task,
 /// and the node would continue without this task (PITFALLS 87).
 ///
-/// The panic handler owns the guard of the trace, to write the reason for the panic to the disk.
+/// The panic handler owns the guard of the log file, to write the reason for the panic to the disk.
 fn end_on_panic(guard: WorkerGuard) {
     let print = std::panic::take_hook();
     let guard = Mutex::new(Some(guard));
     std::panic::set_hook(Box::new(move |panic| {
         tracing::error!("{panic}");
         print(panic);
-        // If several threads panic, this lock makes the others wait until the trace is written.
+        // If several threads panic, this lock makes the others wait until the log file is written.
         let mut guard = guard.lock().expect("a panic in this handler ends the process");
         drop(guard.take());
         std::process::abort();
@@ -373,7 +373,7 @@ mod tests {
     /// PITFALLS 87: a panic must end the process, in every kind of task or thread that a node uses.
     /// Without the panic handler, the runtime would catch most of these panics. The test starts
     /// itself as another process, which panics instead of running a node. The reason must be in the
-    /// trace.
+    /// log file.
     #[test]
     fn a_panic_in_any_task_or_thread_ends_the_process() {
         if let Ok(place) = std::env::var(PANICS_IN) {

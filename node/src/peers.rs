@@ -57,7 +57,7 @@ use self::members::{Member, Peer};
 use self::reports::Reports;
 use crate::disk::identity::{Identity, Process};
 use crate::os::clock;
-use crate::status::trace::LogLimiter;
+use crate::status::logging::LogLimiter;
 use crate::tls::PeerTls;
 use crate::wire::{self, Frame, Hello, Lane, PeerDisk, PeerDisks, TransferMessage, Versions};
 

@@ -1,6 +1,6 @@
-//! What the node tells operators about itself: status pages, metrics and traces.
+//! What the node tells operators about itself: status pages, metrics and log files.
 
 pub(crate) mod backup_files;
 pub mod http;
+pub mod logging;
 pub mod metrics;
-pub mod trace;

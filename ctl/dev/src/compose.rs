@@ -126,7 +126,7 @@ fn write_nodes(inventory: &Inventory, out: &Path, program: &Path) -> Result<()> 
         let text = render::node_toml(inventory, host, &uuid)?;
         let mut node = NodeConfig::parse(&text, "node.toml")
             .map_err(|problems| Error::usage("cannot write node.toml").because(problems))?;
-        // Write the trace to stderr too, so that `docker logs` shows it.
+        // Write the log to stderr too, so that `docker logs` shows it.
         node.trace.stderr = true;
         write_atomically(&folder.join("node.toml"), node.to_toml())?;
         // The commands `format` and `identity` run outside the container. So they need the path of

@@ -174,7 +174,7 @@ pub async fn run(
         began: rfc3339(now).replace('T', " ").replace('Z', " UTC"),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         command,
-        traces: cluster.spec.dir.display().to_string(),
+        logs: cluster.spec.dir.display().to_string(),
         clients,
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
         seconds,

@@ -80,8 +80,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let Args { seeds, listen, socket, http, tls, ca, hold, memory } = args;
     let tls =
         if tls || ca.is_some() { Some(Trust::of(ca.as_deref())?.client_config()) } else { None };
-    // With `-v`, the trace runs already.
-    let _trace = (context.global.verbose == 0).then(ui::start_service_tracing);
+    // With `-v`, logging has started already.
+    let _log = (context.global.verbose == 0).then(ui::start_service_tracing);
     let options =
         Options { seeds, routes: None, listen, socket, http, tls, hold, memory_bytes_max: memory };
     let running = gateway::start(options).map_err(explain_start)?;

@@ -78,12 +78,12 @@ fn past_time(text: &str) -> Result<SystemTime, &'static str> {
     Ok(time.max(UNIX_EPOCH))
 }
 
-/// A host reports at most one gap for its beginning, one for its output, and one for its trace.
+/// A host reports at most one gap for its beginning, one for its output, and one for its log.
 const GAPS_MAX: usize = 3;
 /// Longer lines are cut, because `logs -f` keeps many lines for a slow terminal.
 const LINE_CHARS_MAX: usize = 10_000;
 
-/// One line in the trace of a node. A line without a time gets the time of the previous line.
+/// One line in the log of a node. A line without a time gets the time of the previous line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Line {
     time: String,
@@ -104,11 +104,10 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         context.ui.warn_all(errors);
         return follow(&args, context, &fleet).await;
     }
-    let read =
-        async |member: Member| member.session.collect("read the traces", args.request()).await;
-    let (traces, failed) = fleet.gather(read).await;
+    let read = async |member: Member| member.session.collect("read the logs", args.request()).await;
+    let (logs, failed) = fleet.gather(read).await;
     errors.extend(failed);
-    let mut lines: Vec<Line> = traces
+    let mut lines: Vec<Line> = logs
         .iter()
         .flat_map(|(member, text)| timed(&member.host.name, text, args.lines()))
         .collect();
@@ -117,7 +116,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     for line in &lines {
         show(context, line);
     }
-    for (member, text) in &traces {
+    for (member, text) in &logs {
         for gap in text.lines().filter_map(gap_in).take(GAPS_MAX) {
             context.ui.warn(args.warning(&member.host.name, gap));
         }
@@ -146,7 +145,7 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
         tokio::spawn(async move {
             let (name, mut time) = (member.host.name.clone(), String::new());
             let mut is_dropping = false;
-            let followed = member.session.follow("follow the traces", request, |text| {
+            let followed = member.session.follow("follow the logs", request, |text| {
                 // If the terminal is too slow, drop lines to limit the memory.
                 let was_dropping = is_dropping;
                 is_dropping = sender.capacity() <= ROOM_FOR_GAPS;

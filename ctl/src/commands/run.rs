@@ -64,7 +64,7 @@ pub struct Args {
     /// the nodes, for the highest load.
     #[arg(long)]
     steady: bool,
-    /// Folder for the data and the traces of the nodes.
+    /// Folder for the data and the logs of the nodes.
     #[arg(long, value_name = "DIR", default_value = ".run")]
     dir: PathBuf,
     #[command(flatten)]
@@ -188,7 +188,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     observer.summarize(&args, ran, &proof);
     match &proof.verdict {
         Verdict::Holds if args.steady && observer.elections > 0 => {
-            let traces = cluster.spec.dir.join("n*").join("stderr.log");
+            let logs = cluster.spec.dir.join("n*").join("stderr.log");
             let doing = format!(
                 "`--steady` allows no election after the first one, but there were {}",
                 observer.elections
@@ -200,7 +200,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
                 )
                 .hint(format!(
                     "`grep -h 'leader\\|ballot\\|link' {} | sort` shows what happened",
-                    traces.display()
+                    logs.display()
                 )))
         }
         verdict => Ok(exit_code(verdict)),
@@ -291,9 +291,9 @@ impl<'a> Observer<'a> {
                 // Mark the node as stopped, so that its death is reported only once.
                 node.kill();
                 let died = died.to_string();
-                let (what, trace) = died.split_once('\n').unwrap_or((&died, ""));
+                let (what, last_lines) = died.split_once('\n').unwrap_or((&died, ""));
                 self.context.ui.warn(what);
-                self.context.ui.say_lines(trace);
+                self.context.ui.say_lines(last_lines);
                 self.context.ui.say(format!(
                     "`{} start -n {}` starts it again",
                     program(),

@@ -130,7 +130,7 @@ async fn nodes_without_space_even_for_deletions_say_so_and_recover() {
     .await;
     deleting.abort();
     let log = cluster.node(blocked.expect("it was found").id).log_path();
-    until("a trace that says why", async || {
+    until("a log that says why", async || {
         last_lines(&log, 100).contains("not even for a deletion")
     })
     .await;

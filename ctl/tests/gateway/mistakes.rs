@@ -10,8 +10,9 @@ use crate::tls::{Encrypted, issue};
 
 fn assert_fails(mut gateway: Gateway, cause: &str, hint: &str) {
     assert_eq!(gateway.exit_code(), Some(2));
-    let trace = gateway.trace();
-    let (error, hints) = trace.split_once("error[USAGE]").unwrap().1.split_once("hint:").unwrap();
+    let log_file = gateway.log();
+    let (error, hints) =
+        log_file.split_once("error[USAGE]").unwrap().1.split_once("hint:").unwrap();
     assert!(error.contains(cause) && hints.contains(hint), "no {cause:?} with {hint:?}");
 }
 

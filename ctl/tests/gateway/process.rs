@@ -14,7 +14,7 @@ use crate::node_program::paxosctl_binary;
 
 pub(crate) struct Gateway {
     process: ChildProcess,
-    trace: NamedTempFile,
+    log_file: NamedTempFile,
 }
 
 impl Gateway {
@@ -29,22 +29,22 @@ impl Gateway {
     }
 
     pub(crate) fn start_program(paxosctl: &str, limits: &[&str], arguments: &str) -> Gateway {
-        let trace = NamedTempFile::new().unwrap();
+        let log_file = NamedTempFile::new().unwrap();
         let mut command = Command::new("prlimit");
         command.args(limits).args([paxosctl, "gateway", "--http=127.0.0.1:0"]);
         command.args(arguments.split_whitespace());
-        command.env_clear().current_dir("/proc").stderr(trace.reopen().unwrap());
-        Gateway { process: spawn_child(command).unwrap(), trace }
+        command.env_clear().current_dir("/proc").stderr(log_file.reopen().unwrap());
+        Gateway { process: spawn_child(command).unwrap(), log_file }
     }
 
-    pub(crate) fn trace(&self) -> String {
-        std::fs::read_to_string(&self.trace).unwrap()
+    pub(crate) fn log(&self) -> String {
+        std::fs::read_to_string(&self.log_file).unwrap()
     }
 
-    /// Waits for a text in the trace, and returns the rest of its line.
+    /// Waits for a text in the log, and returns the rest of its line.
     #[track_caller]
     pub(crate) fn says(&self, text: &str) -> String {
-        eventually(text, || Some(self.trace().split_once(text)?.1.split_once('\n')?.0.to_owned()))
+        eventually(text, || Some(self.log().split_once(text)?.1.split_once('\n')?.0.to_owned()))
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -91,7 +91,7 @@ impl Gateway {
 
 impl Drop for Gateway {
     fn drop(&mut self) {
-        crate::show(&format!("the trace of the gateway:\n{}", self.trace()));
+        crate::show(&format!("the log of the gateway:\n{}", self.log()));
     }
 }
 

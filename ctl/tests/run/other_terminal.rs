@@ -68,13 +68,13 @@ impl Terminal<'_> {
         assert_eq!(names, ["n1", "n1", "n2", "n2", "n3", "n3"], "{lines}");
 
         let path = self.folder.join(self.dir()).join("n2/stderr.log");
-        let mut trace = fs::File::options().append(true).open(path).unwrap();
-        trace.write_all(b"marked: old\n").unwrap();
+        let mut log_file = fs::File::options().append(true).open(path).unwrap();
+        log_file.write_all(b"marked: old\n").unwrap();
         let mut logs = self.command("logs -n n2 --follow --grep marked: --timeout 5m");
         let mut logs = logs.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let mut shown = BufReader::new(logs.stdout.take().unwrap());
         assert_eq!(lines_until(&mut shown, "old"), "n2 marked: old\n");
-        trace.write_all(b"other\nmarked: new\n").unwrap();
+        log_file.write_all(b"other\nmarked: new\n").unwrap();
         assert_eq!(lines_until(&mut shown, "new"), "n2 marked: new\n");
         logs.kill().unwrap();
         logs.wait().unwrap();

@@ -79,8 +79,8 @@ impl Project {
 
     /// Returns the number of writes that a client container has reported so far.
     fn writes(&self, client: &str) -> u64 {
-        let trace = said(&docker(&["logs", "--tail=1", &self.container(client)]));
-        let mut words = trace.split_whitespace().skip_while(|word| *word != "writes");
+        let log_file = said(&docker(&["logs", "--tail=1", &self.container(client)]));
+        let mut words = log_file.split_whitespace().skip_while(|word| *word != "writes");
         words.nth(1).and_then(|word| word.parse().ok()).unwrap_or(0)
     }
 

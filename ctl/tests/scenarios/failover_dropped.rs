@@ -82,13 +82,13 @@ async fn drop_the_leader(site: &Site, inventory: &Path, load: &Load) -> Round {
     let leader = eventually("a cluster without lag", || settled(site, inventory));
     wait_for_writes(load, 20).await;
     for host in ["n1", "n2", "n3"] {
-        // The trace shows the start of phase 1 only at the level `debug`.
+        // The log shows the start of phase 1 only at the level `debug`.
         let command = "/opt/paxos/paxos-host node admin log-level \
                        info,node=debug";
         site.lab.output(host, command).unwrap();
     }
     let lines: BTreeMap<&str, usize> =
-        ["n1", "n2", "n3"].map(|host| (host, trace(site, host).len())).into();
+        ["n1", "n2", "n3"].map(|host| (host, log_file(site, host).len())).into();
 
     load.stats().reset_gap();
     let cut_at = since_midnight();
@@ -103,7 +103,7 @@ async fn drop_the_leader(site: &Site, inventory: &Path, load: &Load) -> Round {
     prove_silence(site, &leader);
     site.heal(&leader);
 
-    let new = trace(site, &elected).split_off(lines[elected.as_str()]);
+    let new = log_file(site, &elected).split_off(lines[elected.as_str()]);
     let at = |words: &str| {
         let line = new.iter().rfind(|line| line.contains(words));
         let time = time_of(line.unwrap_or_else(|| panic!("no `{words}` after the cut: {new:#?}")));
@@ -133,8 +133,8 @@ fn prove_silence(site: &Site, host: &str) {
     assert_eq!(error.kind(), std::io::ErrorKind::TimedOut, "{error}");
 }
 
-/// Returns all lines of a node's trace.
-fn trace(site: &Site, host: &str) -> Vec<String> {
+/// Returns all lines of a node's log.
+fn log_file(site: &Site, host: &str) -> Vec<String> {
     let text = site.lab.output(host, "cat /var/lib/paxos/trace/*").unwrap();
     text.lines().map(str::to_owned).collect()
 }
@@ -144,7 +144,7 @@ fn since_midnight() -> Duration {
     now - Duration::from_secs(now.as_secs() / 86_400 * 86_400)
 }
 
-/// Returns the time of day from the start of a trace line, `2026-01-31T12:34:56.123456Z`.
+/// Returns the time of day from the start of a log line, `2026-01-31T12:34:56.123456Z`.
 fn time_of(line: &str) -> Duration {
     let time = line.split_once('T').and_then(|(_, rest)| rest.split_once('Z')).expect("a time").0;
     let parts: Vec<f64> = time.split(':').map(|part| part.parse().expect("a number")).collect();

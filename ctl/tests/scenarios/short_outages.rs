@@ -43,8 +43,8 @@ async fn clients_of_a_follower_get_no_error_while_its_link_flaps() {
             |back: &Instant| answered.iter().find(|at| *at >= back).map(|at| *at - *back);
         waits.extend(back_at.iter().filter_map(first_after));
     }
-    let trace = site.lab.output("n1", "cat /var/lib/paxos/trace/*").unwrap();
-    assert!(trace.contains("a new connection is quicker"), "no connection was replaced");
+    let log_file = site.lab.output("n1", "cat /var/lib/paxos/trace/*").unwrap();
+    assert!(log_file.contains("a new connection is quicker"), "no connection was replaced");
     let (median, _) = show_times("from the return of the link to the next reply", waits);
     within("median wait", median, Duration::from_millis(300));
 }

@@ -128,7 +128,7 @@ fn read_part(site: &Site, source: Source) -> Result<Output> {
             None => in_deploy(&layout::settings(&State::read(deploy)?.deployment()?.settings))?,
         },
         Trace => site.as_node(|| {
-            let files = logs::trace_files(data);
+            let files = logs::log_files(data);
             files[files.len().saturating_sub(2)..].iter().map(|name| in_data(name)).collect()
         })?,
     };

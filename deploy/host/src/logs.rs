@@ -1,4 +1,4 @@
-//! Reads the output and the trace of the node, for `paxosctl logs`.
+//! Reads the output and the log file of the node, for `paxosctl logs`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::os::unix::fs::MetadataExt;
@@ -22,7 +22,7 @@ struct Reader<'a> {
     tails: BTreeMap<u64, Tail>,
 }
 
-/// Sends the last lines of the output, such as a panic, then those of the trace. With `follows`,
+/// Sends the last lines of the output, such as a panic, then those of the log file. With `follows`,
 /// also sends new lines until `has_ended` is true.
 pub(crate) fn send(
     data: &Dir,
@@ -40,7 +40,7 @@ pub(crate) fn send(
     }
     loop {
         let outputs = [FORMER_OUTPUT, OUTPUT].map(str::to_owned);
-        for names in [&outputs[..], &trace_files(data)] {
+        for names in [&outputs[..], &log_files(data)] {
             let mut lines = reader.new_lines(names, selection.with_one_more());
             if lines.len() > selection.count {
                 lines.pop_front();
@@ -69,12 +69,12 @@ fn line_of(gap: LogGap) -> String {
 
 fn late_beginning(data: &Dir, request: &ReadLogs) -> Option<LogGap> {
     let since = request.since?;
-    let time = trace_files(data).iter().find_map(|name| tail::first_time(data.open(name).ok()?))?;
+    let time = log_files(data).iter().find_map(|name| tail::first_time(data.open(name).ok()?))?;
     (time > since).then_some(LogGap::BeginsLater { time })
 }
 
-/// Returns the paths of the trace files in the data folder, oldest first.
-pub(crate) fn trace_files(data: &Dir) -> Vec<String> {
+/// Returns the paths of the log files in the data folder, oldest first.
+pub(crate) fn log_files(data: &Dir) -> Vec<String> {
     let names = data.list(TRACE).unwrap_or_default().into_iter();
     names.filter(|name| name.ends_with(".log")).map(|name| format!("{TRACE}/{name}")).collect()
 }

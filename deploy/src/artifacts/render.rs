@@ -57,7 +57,7 @@ pub fn node_toml(
         security: inventory.security.clone(),
         tls: None,
         behaviour: behaviour(inventory)?,
-        // Write the trace only to its own files, because their size is limited. The file that
+        // Write the log only to its own files, because their size is limited. The file that
         // stores stderr would grow without a limit.
         trace: Trace { stderr: false, ..Trace::default() },
     };

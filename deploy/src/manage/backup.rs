@@ -17,7 +17,7 @@ use crate::reach::diagnosis;
 use crate::reach::fleet::{Fleet, Member};
 
 /// Pause between two requests for the progress of a snapshot. It doubles up to `PAUSE_MAX`, because
-/// the node writes each request into its trace.
+/// the node writes each request into its log file.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// Maximum time until a new leader serves requests.
@@ -169,7 +169,7 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
             Err(refusal) if refusal.is_final => {
                 return Err(error()
                     .because(refusal.said)
-                    .hint("`paxosctl logs` shows the trace of the node"));
+                    .hint("`paxosctl logs` shows the log file of the node"));
             }
             Err(refusal) => (0, refusal.said),
         };

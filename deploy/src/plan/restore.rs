@@ -59,12 +59,12 @@ pub fn restore(
         }
         let has_begun = found.data != Data::Blank || found.files.contains_key("members.toml");
         // True if files of a former node would prevent the start of the new node.
-        let has_traces = found.files.contains_key("wiping")
+        let has_leftovers = found.files.contains_key("wiping")
             || found.data_left_in.is_some()
             || found.backup.as_deref().is_some_and(|name| !is_of_restore(name));
         // True if an interrupted run has already copied the same backup.
         let has_backup = found.backup == Some(file.name());
-        if set_aside && (has_begun || has_traces) {
+        if set_aside && (has_begun || has_leftovers) {
             if let Some(folder) = &found.data_left_in {
                 notes.push(format!("the former data of {} stays in {folder}", host.name));
             }

@@ -7,7 +7,7 @@
 //! - *Strict host keys.* ssh compares the keys of hosts and jump hosts with the known_hosts file
 //!   beside the inventory, and with the user's own files (see [`known_hosts`]).
 //! - *Requests are sent through stdin*, so process lists on the host do not show them. Neither
-//!   requests nor answers are written to the trace.
+//!   requests nor answers are written to the log.
 
 mod channel;
 mod configuration;

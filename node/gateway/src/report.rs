@@ -1,11 +1,11 @@
-//! Reports to the user: writes the trace, updates the metrics, and ends a start with wrong options.
+//! Reports to the user: writes the log, updates the metrics, and ends a start with wrong options.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use gateway_core::{Condition, Event, Gateway};
-use monitoring::trace::LogLimiter;
+use monitoring::logging::LogLimiter;
 use tracing::{error, info, warn};
 
 use crate::metrics::{Metrics, TOO_MANY};
@@ -26,7 +26,7 @@ pub(crate) struct Report {
     phase: Phase,
     nodes: BTreeMap<String, Node>,
     summary: Option<Summary>,
-    /// Whether the last trace line about readiness has said "ready".
+    /// Whether the last log line about readiness has said "ready".
     has_said_ready: bool,
     has_served: bool,
     unready_ticks: u64,
@@ -42,8 +42,8 @@ enum Phase {
 
 #[derive(Default)]
 struct Node {
-    /// The condition of this node that the trace has shown last.
-    traced: Option<Condition>,
+    /// The condition of this node that the log has shown last.
+    logged: Option<Condition>,
     /// The hint for the user, if the last connection for heartbeats has failed because of a
     /// mistake.
     hint: Option<&'static str>,
@@ -111,7 +111,7 @@ impl Report {
 
     pub(crate) fn note(&mut self, event: Event) {
         match event {
-            Event::NodeChanged { address, condition } => self.trace_node(&address, condition),
+            Event::NodeChanged { address, condition } => self.log_node(&address, condition),
             Event::LinkLost => {
                 self.metrics.count_move();
                 self.summary.get_or_insert_default().move_count += 1;
@@ -133,18 +133,18 @@ impl Report {
         }
     }
 
-    fn trace_node(&mut self, address: &str, condition: Condition) {
+    fn log_node(&mut self, address: &str, condition: Condition) {
         let hint = self.hint(address, &condition);
         let node = self.nodes.entry(address.to_owned()).or_default();
-        // A dead machine alternates between silent and unreachable with each new connection. Trace
+        // A dead machine alternates between silent and unreachable with each new connection. Log
         // this only once.
         let is_still_dead = condition == Condition::Silent
-            && matches!(node.traced, Some(Condition::Unreachable(_)));
-        if is_still_dead || node.traced.as_ref() == Some(&condition) {
+            && matches!(node.logged, Some(Condition::Unreachable(_)));
+        if is_still_dead || node.logged.as_ref() == Some(&condition) {
             return;
         }
         let kind = format!("{address} {:?}", std::mem::discriminant(&condition));
-        self.limiter.trace(kind, |more| match hint {
+        self.limiter.log(kind, |more| match hint {
             Some(hint) => error!("{address} {condition}; {hint}{more}"),
             None if condition.serves() => info!("{address} {condition}{more}"),
             None => warn!("{address} {condition}; trying again{more}"),
@@ -152,7 +152,7 @@ impl Report {
         if condition.serves() {
             node.hint = None;
         }
-        node.traced = Some(condition);
+        node.logged = Some(condition);
     }
 
     pub(crate) fn connection_failed(
@@ -170,7 +170,7 @@ impl Report {
     }
 
     pub(crate) fn accept_failed(&self, error: &io::Error) {
-        self.limiter.trace("accept".to_owned(), |more| {
+        self.limiter.log("accept".to_owned(), |more| {
             warn!("cannot accept a client: {error}; trying again{more}");
         });
     }
@@ -194,21 +194,21 @@ impl Report {
             Phase::Starting => Err("the gateway starts"),
             Phase::Stopping => Err("the gateway stops"),
             Phase::Running if gateway.is_ready() => Ok(()),
-            Phase::Running => Err("no node can serve; the trace of the gateway says why"),
+            Phase::Running => Err("no node can serve; the log of the gateway says why"),
         };
         self.metrics.publish(gateway, readiness);
         if self.phase == Phase::Running {
-            self.trace_readiness(gateway);
+            self.log_readiness(gateway);
         }
         if let Some(summary) = &mut self.summary {
             summary.age_ticks += 1;
             if summary.age_ticks >= SUMMARY_TICKS {
-                self.trace_summary();
+                self.log_summary();
             }
         }
     }
 
-    fn trace_readiness(&mut self, gateway: &Gateway) {
+    fn log_readiness(&mut self, gateway: &Gateway) {
         if gateway.is_ready() {
             if !self.has_said_ready {
                 info!(
@@ -232,7 +232,7 @@ impl Report {
         }
     }
 
-    fn trace_summary(&mut self) {
+    fn log_summary(&mut self) {
         let Some(summary) = self.summary.take() else { return };
         if summary.move_count > 0 {
             info!(
@@ -261,7 +261,7 @@ impl Report {
     }
 
     pub(crate) fn end_stop(&mut self, gateway: &Gateway) {
-        self.trace_summary();
+        self.log_summary();
         match gateway.stats().client_count {
             0 => info!("stopped"),
             clients => warn!(

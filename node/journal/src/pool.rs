@@ -37,7 +37,7 @@ pub struct Options {
     /// does not fit into a normal segment, the journal creates a larger file, which takes time.
     /// This happens when a new leader lacks many entries, because it writes them in one group.
     pub group_bytes_max: u64,
-    /// Free space that the journal leaves on the disk for the program's text output (traces).
+    /// Free space that the journal leaves on the disk for the program's text output.
     pub keep_free_bytes: u64,
 }
 

@@ -75,7 +75,7 @@ pub struct JournalRead {
     pub enough_bytes: usize,
 }
 
-/// An event for traces, metrics and tests. Correctness never depends on it.
+/// An event for logs, metrics and tests. Correctness never depends on it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Note {
     /// Phase 1 begins.

@@ -25,7 +25,7 @@ pub const SHARED_LINK_NAME: &str = "gateway-shared";
 pub const FURTHER_COUNT_MAX: usize = 511;
 pub const FURTHER_BYTES_MAX: usize = 256 << 10;
 
-/// A random number that only its gateway and the nodes know. No command, trace or page may show it,
+/// A random number that only its gateway and the nodes know. No command, log or page may show it,
 /// because it gives access to the replies of the session.
 #[derive(
     Clone,

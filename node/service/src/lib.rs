@@ -25,7 +25,7 @@ use self::monitor_service::MonitorService;
 const IDENTITY_FILE: &str = "identity";
 /// A gateway or monitor has no key, and no member has its id.
 const IDENTITY: &str = r#"{"id":0,"cluster_uuid":"","incarnation":"","public_key":""}"#;
-const TRACE_DAYS: usize = 7;
+const LOG_DAYS: usize = 7;
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 pub struct Runner {
@@ -46,7 +46,7 @@ impl Runner {
         self.identity()?;
         let files = RollingFileAppender::builder()
             .rotation(Rotation::DAILY)
-            .max_log_files(TRACE_DAYS)
+            .max_log_files(LOG_DAYS)
             .filename_suffix("log")
             .build(settings.data_dir.join("trace"));
         // A gateway must start on a full disk too.
@@ -54,8 +54,8 @@ impl Runner {
             Ok(files) => tracing_appender::non_blocking(files),
             Err(_) => tracing_appender::non_blocking(std::io::stderr()),
         };
-        let filter = monitoring::trace::filter("info").expect("the filter is valid");
-        let _ = monitoring::trace::start(filter, queue);
+        let filter = monitoring::logging::filter("info").expect("the filter is valid");
+        let _ = monitoring::logging::start(filter, queue);
         let access = service::read_access(access_file)?;
         block_on(async {
             match &settings.service {

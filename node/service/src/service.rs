@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use api::service::{Access, Settings, Status};
 use gateway::Pages;
 use monitoring::http::server::Answer;
-use monitoring::trace::LogLimiter;
+use monitoring::logging::LogLimiter;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -60,7 +60,7 @@ pub(crate) async fn run<S: Service>(
             break;
         }
         if let Err(error) = reload(&mut service, access_file, &mut access) {
-            limiter.trace(String::new(), |more| {
+            limiter.log(String::new(), |more| {
                 tracing::warn!("keeping the former settings: {error:#}{more}")
             });
         }

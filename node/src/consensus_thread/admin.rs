@@ -250,7 +250,7 @@ impl ConsensusThread {
                 "wire": crate::wire::WIRE_VERSION,
             }),
             ["log-level", filter] => {
-                crate::status::trace::set_filter(filter)?;
+                crate::status::logging::set_filter(filter)?;
                 json!({ "filter": filter })
             }
             ["reload", path] => {

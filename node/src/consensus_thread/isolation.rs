@@ -15,7 +15,7 @@ impl ConsensusThread {
         let is_there = |peer: &PeerView| peer.connected || self.links.is_connected(peer.node);
         if others.is_empty() || others.iter().any(is_there) {
             self.tracker.alone_since_us = None;
-            self.tracker.has_traced_isolation = false;
+            self.tracker.has_logged_isolation = false;
             return None;
         }
         let since_us = *self.tracker.alone_since_us.get_or_insert(now.mono_us);
@@ -24,9 +24,9 @@ impl ConsensusThread {
         }
         // The status has the newest reasons, because a peer that was down may now refuse this node.
         let text = self.isolation_reason(&others);
-        if !self.tracker.has_traced_isolation {
+        if !self.tracker.has_logged_isolation {
             tracing::warn!("{text}");
-            self.tracker.has_traced_isolation = true;
+            self.tracker.has_logged_isolation = true;
         }
         Some(text)
     }

@@ -62,7 +62,7 @@ impl ConsensusThread {
 
     pub(super) fn publish_metrics(&self, now: Now) {
         let e = &self.metrics.exposition;
-        crate::status::trace::report_lost_lines();
+        crate::status::logging::report_lost_lines();
         let first_slot = self.tracker.first_slot;
         for (metric, total) in [
             (&table::SLOTS_CHOSEN, self.consensus.replica.first_unchosen().0 - first_slot),

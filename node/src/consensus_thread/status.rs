@@ -8,7 +8,7 @@ use paxos::{NodeId, Now, Role};
 use rustix::fs::StatVfs;
 use store::Limit;
 
-use super::{ConsensusThread, Setup, event_trace};
+use super::{ConsensusThread, Setup, event_logging};
 use crate::disk;
 use crate::exchange::State;
 use crate::peers::OlderCopy;
@@ -24,7 +24,7 @@ impl ConsensusThread {
         let leader_ballot = leader.and(self.consensus.replica.leader_ballot());
         self.tracker.observe_leader(now, leader_ballot, &self.metrics.exposition);
         if former != self.tracker.last_leader {
-            self.trace_new_leader(former);
+            self.log_new_leader(former);
         }
         let store_bytes = self.consensus.report.store.memory_bytes as u64;
         let refused_write_ago_ms = self.tracker.refused_writes.observe(
@@ -134,11 +134,11 @@ impl ConsensusThread {
         }
     }
 
-    fn trace_new_leader(&mut self, former: Option<u32>) {
+    fn log_new_leader(&mut self, former: Option<u32>) {
         let name = |id| self.member_name(NodeId(id));
         let former = former.map_or("none".to_owned(), name);
         let leader = self.tracker.last_leader.map_or("none".to_owned(), name);
-        let reason = self.tracker.deposed.take().map(event_trace::reason);
+        let reason = self.tracker.deposed.take().map(event_logging::reason);
         let reason = reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
         tracing::info!("leader changed: {former} -> {leader}{reason}");
     }

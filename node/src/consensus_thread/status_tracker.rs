@@ -33,7 +33,7 @@ pub(super) struct StatusTracker {
     pub(super) chosen_history: ChosenHistory,
     pub(super) refused_writes: RefusedWrites,
     pub(super) alone_since_us: Option<u64>,
-    pub(super) has_traced_isolation: bool,
+    pub(super) has_logged_isolation: bool,
 }
 
 impl StatusTracker {

@@ -21,7 +21,7 @@ use super::clients::{
     OwnedCommand, RequestId,
 };
 use super::reply_cache::ChunkReplies;
-use super::write_trace::WriteKind;
+use super::write_logging::WriteKind;
 use crate::exchange::ValidEntry;
 use crate::log::batch::{Batch, BatchedCommand};
 use crate::log::skip;
@@ -193,7 +193,7 @@ impl Data {
             Applied::Write(command, _) => {
                 self.note_write(current, command);
                 if log.flushed().is_some() || self.clients.statistics.activity.is_slow(&log) {
-                    self.trace_write(current.origin, command, &log);
+                    self.log_write(current.origin, command, &log);
                 }
                 if log.refusal() == Some(Limit::Steps) {
                     self.trials.suspect(command, None);
@@ -270,7 +270,7 @@ impl Data {
     }
 
     #[cold]
-    fn trace_write(&mut self, origin: Origin, command: Command<'_>, log: &CallLog) {
+    fn log_write(&mut self, origin: Origin, command: Command<'_>, log: &CallLog) {
         // A node without metrics loads its journal. These writes got their lines before its restart.
         if self.clients.statistics.metrics.is_none() {
             return;
@@ -284,7 +284,7 @@ impl Data {
             command: String::from_utf8_lossy(command.name()).to_uppercase(),
             flushed: log.flushed(),
         };
-        self.write_trace.add(kind, log.took_us(), origin.applying.slot);
+        self.write_logging.add(kind, log.took_us(), origin.applying.slot);
     }
 
     fn note_turn(&mut self, current: &Current, command: Command<'_>, reply_bytes: usize) {

@@ -267,7 +267,7 @@ impl<'a> Task<'a> {
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
             Err(error) if error.kind() == ErrorKind::InvalidData => {
                 let connections = &mut self.handle.thread.borrow_mut().connections;
-                connections.trace_tls_failure(self.connection, error);
+                connections.log_tls_failure(self.connection, error);
                 Err(ErrorKind::InvalidData.into())
             }
             outcome => outcome,
@@ -466,7 +466,7 @@ impl DataThread {
         let CommandContext { killed, unblocked, has_failed_login, .. } = context;
         if has_failed_login {
             self.data.counts.failed_logins += 1;
-            self.connections.trace_failed_login(id);
+            self.connections.log_failed_login(id);
         }
         self.data.clients.statistics.activity = activity;
         let mut closes = spec.connection_effect == commands::ConnectionEffect::Closes;

@@ -18,7 +18,7 @@ use crate::os::descriptors;
 use crate::os::sockets::{
     Places, first_to_close, lift_limits, limit_unauthenticated, network, say_goodbye,
 };
-use crate::status::trace::LogLimiter;
+use crate::status::logging::LogLimiter;
 
 /// Maximum number of clients that have not logged in. If one more connects, it gets the place of an
 /// older one.
@@ -99,7 +99,7 @@ impl Connections {
         let has_made_place = self.make_place(limit.as_deref());
         let Some(limit) = limit.filter(|_| !has_made_place) else { return Some(stream) };
         let text = format!("-ERR max number of clients reached: {limit}\r\n");
-        self.quiet.trace(limit.clone(), |more| {
+        self.quiet.log(limit.clone(), |more| {
             tracing::warn!(%from, "refused a client, because the limit is {limit}{more}");
         });
         tokio::task::spawn_local(self.refused.take(from.ip(), REFUSED_MAX).keep(async move {
@@ -163,16 +163,16 @@ impl Connections {
         self.sockets.iter().filter(|(_, socket)| socket.transport.is_plain()).map(|(id, _)| *id)
     }
 
-    pub(super) fn trace_tls_failure(&mut self, socket: &ClientSocket, why: impl Display) {
-        self.quiet.trace("TLS".to_owned(), |more| {
+    pub(super) fn log_tls_failure(&mut self, socket: &ClientSocket, why: impl Display) {
+        self.quiet.log("TLS".to_owned(), |more| {
             tracing::warn!(client = %socket.address, "TLS failed: {why}; closing the connection{more}");
         });
     }
 
     /// The line does not have the name of the user, because a client may send its password there.
-    pub(super) fn trace_failed_login(&self, id: ClientId) {
+    pub(super) fn log_failed_login(&self, id: ClientId) {
         let Some(socket) = self.sockets.get(&id) else { return };
-        self.quiet_logins.trace(socket.address.to_string(), |more| {
+        self.quiet_logins.log(socket.address.to_string(), |more| {
             tracing::warn!(client = %socket.address, "a login failed: wrong user or password{more}");
         });
     }
@@ -213,7 +213,7 @@ impl Connections {
         let socket = Rc::clone(&self.unauthenticated[&ids[at]]);
         self.close(ids[at]);
         socket.ends_now.notify_one();
-        self.quiet.trace(socket.address.to_string(), |more| {
+        self.quiet.log(socket.address.to_string(), |more| {
             tracing::warn!(
                 client = %socket.address,
                 "closed a connection that has not logged in, because a new client needs its place: \

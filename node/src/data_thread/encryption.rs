@@ -26,7 +26,7 @@ impl DataThread {
         let is_refused = self.requires_tls() && socket.transport.is_plain();
         if is_refused {
             self.data.clients.refuse_protocol(id, TLS_REQUIRED);
-            self.connections.trace_tls_failure(socket, "the client does not use TLS");
+            self.connections.log_tls_failure(socket, "the client does not use TLS");
         }
         Ok(!is_refused)
     }

@@ -9,7 +9,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// Open files that are reserved for the node: up to 128 unfinished handshakes and 32 connections
 /// between nodes, 96 connections to the HTTP pages, 16 to the admin socket, up to 48 clients that
-/// are being refused, and the files of the journal, snapshots, trace and name lookups.
+/// are being refused, and the files of the journal, snapshots, log file and name lookups.
 const RESERVED: u64 = 384;
 /// The reserve above is enough for this many peers.
 const PEERS_RESERVED: usize = 8;

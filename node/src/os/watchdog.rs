@@ -80,7 +80,7 @@ fn processor_ticks(thread_id: i32) -> Option<u64> {
     fields.map(|field| field.parse::<u64>().ok()).sum()
 }
 
-/// Uses neither the trace nor the exit handlers, because the blocked thread may hold one of their locks.
+/// Uses neither the log file nor the exit handlers, because the blocked thread may hold one of their locks.
 #[expect(unsafe_code, reason = "only libc can end a process without its exit handlers")]
 fn end_process(name: &str) -> ! {
     let text = format!(

@@ -77,7 +77,7 @@ async fn serve(
     match welcomed.unwrap_or(Err(LinkError::TimedOut)) {
         Ok(arrival) => arrival.receive(&shared).await,
         Err(error) => {
-            shared.quiet_unauthenticated.trace(format!("{} {}", from.ip(), error.kind()), |more| {
+            shared.quiet_unauthenticated.log(format!("{} {}", from.ip(), error.kind()), |more| {
                 tracing::warn!(
                     %from,
                     "closed an incoming connection on the port for peers: {error}{more}"
@@ -122,7 +122,7 @@ impl Arrival {
             () = close.notified() => Ok(()),
         };
         if let Err(error) = outcome {
-            shared.quiet.trace(format!("{} in {}", peer.id, error.kind()), |more| {
+            shared.quiet.log(format!("{} in {}", peer.id, error.kind()), |more| {
                 tracing::warn!(peer = %peer.id, %from, %lane, "lost an incoming connection: {error}{more}");
             });
         }

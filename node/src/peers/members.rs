@@ -142,14 +142,14 @@ impl Peer {
                     return sent;
                 }
                 if sent == Sent::Full {
-                    shared.quiet.trace(format!("{peer} {lane} full"), |more| {
+                    shared.quiet.log(format!("{peer} {lane} full"), |more| {
                         tracing::warn!(%peer, %lane, "the send buffer is full; dropping messages{more}");
                     });
                 }
                 sent
             }
             Err(error) => {
-                shared.quiet.trace(format!("{peer} too long"), |more| {
+                shared.quiet.log(format!("{peer} too long"), |more| {
                     tracing::error!(%peer, "dropped a message that is too long: {error}{more}");
                 });
                 Sent::TooLong

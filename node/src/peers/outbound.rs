@@ -92,7 +92,7 @@ async fn use_connection(
         peer.lane(lane).push_short(Frame::States(vec![state]));
     }
     peer.counters.set_trouble(None);
-    shared.quiet.trace(format!("{id} {lane} connected"), |more| {
+    shared.quiet.log(format!("{id} {lane} connected"), |more| {
         tracing::info!(peer = %id, address, %lane, "connected{more}");
     });
     peer.connected(shared).await;
@@ -101,7 +101,7 @@ async fn use_connection(
         socket = replace_if_stalled(peer, lane) => (LinkError::Stalled, Some(socket)),
     };
     peer.disconnected(shared, lane).await;
-    shared.quiet.trace(format!("{id} {lane} {ended}"), |more| {
+    shared.quiet.log(format!("{id} {lane} {ended}"), |more| {
         tracing::warn!(peer = %id, %lane, "lost the connection to the peer: {ended}{more}");
     });
     peer.counters.set_trouble(Some(ended));
@@ -144,7 +144,7 @@ fn trouble(shared: &Shared, peer: &Peer, lane: Lane, error: LinkError) {
     // Log an error only when its kind changes, because a peer may be down for a week.
     let (id, kind) = (peer.id, error.kind());
     if peer.counters.trouble_kind().as_ref() != Some(&kind) {
-        shared.quiet.trace(format!("{id} {kind}"), |more| {
+        shared.quiet.log(format!("{id} {kind}"), |more| {
             tracing::warn!(
                 peer = %id,
                 address = peer.address(),

@@ -127,9 +127,9 @@ impl Machine {
         }
         // An interrupted `up` may have left processes that still use the host's ports.
         network::kill_all(namespace)?;
-        let trace = self.console();
-        let log = fs::File::create(&trace).attempt(|| format!("create {}", trace.display()))?;
-        let errors = log.try_clone().attempt(|| format!("open {}", trace.display()))?;
+        let console = self.console();
+        let log = fs::File::create(&console).attempt(|| format!("create {}", console.display()))?;
+        let errors = log.try_clone().attempt(|| format!("open {}", console.display()))?;
         let sshd = find("sshd").expect("an earlier check has found sshd");
         let status = tool("setsid")
             .args(["--fork", "ip", "netns", "exec", namespace, "/bin/sh"])
@@ -149,7 +149,7 @@ impl Machine {
         if status.success() {
             return Ok(());
         }
-        Err(LabError::new(format!("cannot start host {name}")).because(last_lines(&trace)))
+        Err(LabError::new(format!("cannot start host {name}")).because(last_lines(&console)))
     }
 
     /// Waits until sshd listens. Does not connect to sshd, because newer releases treat connections
@@ -164,10 +164,10 @@ impl Machine {
             let ended = processes.is_empty() && begun.elapsed() > BIRTH;
             if ended || begun.elapsed() > TIMEOUT {
                 let what = if ended { "ended" } else { "does not listen on port 22" };
-                let trace = self.console();
+                let console = self.console();
                 return Err(LabError::new(format!("the sshd of host {} {what}", self.name))
-                    .because(last_lines(&trace))
-                    .hint(format!("{} contains the output of the host", trace.display())));
+                    .because(last_lines(&console))
+                    .hint(format!("{} contains the output of the host", console.display())));
             }
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -300,8 +300,8 @@ pub(crate) fn make_key(path: &Path, comment: &str) -> Result<(), LabError> {
     call("ssh-keygen", &["-q", "-t", "ed25519", "-N", "", "-C", comment, "-f", &file]).map(|_| ())
 }
 
-fn last_lines(trace: &Path) -> String {
-    let text = fs::read_to_string(trace).unwrap_or_default();
+fn last_lines(console: &Path) -> String {
+    let text = fs::read_to_string(console).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(5)..].join("\n")
 }

@@ -154,7 +154,7 @@ pub(super) async fn run_all(
             }
         }
         drop(running);
-        // After a failure, the folder stays for its traces, until this server starts again.
+        // After a failure, the folder stays for its logs, until this server starts again.
         if results.failures.len() == failures_before {
             std::fs::remove_dir_all(&dir).map_err(file_error("remove", &dir))?;
         }

@@ -108,8 +108,8 @@ pub struct Report {
     pub version: String,
     /// The command that repeats this run.
     pub command: String,
-    /// The folder with the traces of the nodes.
-    pub traces: String,
+    /// The folder with the logs of the nodes.
+    pub logs: String,
     pub clients: usize,
     pub nodes: Vec<String>,
     pub seconds: f64,
@@ -239,7 +239,7 @@ impl Report {
             p {
                 "The seed decides which fault comes when, and how long it lasts. Which node leads at \
                  that moment also depends on the machine. The nodes ran on one machine, with version "
-                (self.version) ". Their traces are in " code { (self.traces) } "."
+                (self.version) ". Their logs are in " code { (self.logs) } "."
             }
             p {
                 b { "Linearizable" } " means: all answers are as if there were only one copy of the \
@@ -274,7 +274,7 @@ mod tests {
             began: evil(),
             version: evil(),
             command: evil(),
-            traces: evil(),
+            logs: evil(),
             clients: 1,
             nodes: vec![evil()],
             seconds: 3.0,

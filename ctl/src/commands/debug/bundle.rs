@@ -14,7 +14,7 @@ use crate::backup_file;
 use crate::common::{self, Context};
 use crate::error::Result;
 
-/// Write one archive with status, metrics, traces, settings and machine facts of all nodes.
+/// Write one archive with status, metrics, logs, settings and machine facts of all nodes.
 ///
 /// The archive contains no data of clients, no keys and no passwords. Hosts that cannot be reached
 /// do not stop the command: the file PROBLEMS.txt in the archive lists everything that is missing.

@@ -13,7 +13,7 @@ use crate::local::LocalNode;
 
 const READ_EVERY: Duration = Duration::from_millis(200);
 
-struct Trace {
+struct NodeLog {
     node: LocalNode,
     tail: Tail,
     /// The time of the last line.
@@ -23,14 +23,14 @@ struct Trace {
 pub(super) async fn run(args: &Args, nodes: Vec<LocalNode>, context: &Context) -> Result<()> {
     let open = |node: LocalNode| {
         let file = File::open(node.log_path()).map_err(file_error("read", &node.log_path()))?;
-        Ok(Trace { node, tail: Tail::new(file), time: String::new() })
+        Ok(NodeLog { node, tail: Tail::new(file), time: String::new() })
     };
-    let mut traces = nodes.into_iter().map(open).collect::<Result<Vec<Trace>>>()?;
+    let mut logs = nodes.into_iter().map(open).collect::<Result<Vec<NodeLog>>>()?;
     let grep = args.grep.as_deref().unwrap_or_default();
     let mut selection = Selection { count: args.lines(), grep, since: args.since };
     loop {
         let (mut lines, mut warnings) = (Vec::new(), Vec::new());
-        for Trace { node, tail, time } in &mut traces {
+        for NodeLog { node, tail, time } in &mut logs {
             let texts = tail.read(selection.with_one_more());
             let mut texts = texts.map_err(file_error("read", &node.log_path()))?;
             if texts.len() > selection.count {

@@ -92,7 +92,7 @@ impl Places {
             self.headline(),
             format!("nodes: ports {clients}"),
             format!("status pages: http://127.0.0.1, ports {pages}"),
-            format!("data and traces: {}", self.dir),
+            format!("data and logs: {}", self.dir),
             format!("in another terminal: {}", self.commands()),
         ];
         lines.extend(self.how_to_kill("n1"));
@@ -117,7 +117,7 @@ impl Places {
         let ballot = leader.or(statuses().next()).map(|status| status.ballot);
         view.note(crate::commands::status::terms(ballot));
         view.empty_line();
-        view.note([format!("data and traces: {}", self.dir)]);
+        view.note([format!("data and logs: {}", self.dir)]);
         view.tip("in another terminal: ", self.commands());
         // After one more kill, there must still be a majority.
         if statuses().count() > self.nodes.len() / 2 + 1

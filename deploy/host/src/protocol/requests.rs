@@ -54,7 +54,7 @@ pub struct ReadAudit {
     pub lines: usize,
 }
 
-/// Sends lines as data: the last `lines` of the node's output, then those of its trace.
+/// Sends lines as data: the last `lines` of the node's output, then those of its log file.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ReadLogs {
     pub lines: usize,
@@ -228,7 +228,7 @@ pub enum BackupEnvironment {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct WriteAlertSecrets(pub Option<Secret>);
 
-/// A text that no trace and no panic shows.
+/// A text that no log file and no panic shows.
 #[derive(Serialize, Deserialize)]
 pub struct Secret(pub String);
 

@@ -1,4 +1,4 @@
-//! What a gateway reports for its trace and its metrics.
+//! What a gateway reports for its log and its metrics.
 
 use std::fmt;
 

@@ -6,8 +6,8 @@ use store::Limit;
 use store::activity::Activity;
 use store::commands::ConnectionState;
 
+use crate::status::logging::LogLimiter;
 use crate::status::metrics::{Code, Metrics, Op, RequestCounts};
-use crate::status::trace::LogLimiter;
 
 #[derive(Default)]
 pub struct Statistics {
@@ -29,7 +29,7 @@ impl Statistics {
     pub fn note_refused_session(&self, link: &ConnectionState, user: &str) {
         let Some(metrics) = &self.metrics else { return };
         metrics.refused_sessions().inc();
-        self.warnings.trace(user.to_owned(), |more| {
+        self.warnings.log(user.to_owned(), |more| {
             tracing::warn!(
                 user,
                 gateway = %link.address,

@@ -1,4 +1,4 @@
-//! Limits repeated lines in the trace, for example about a peer that is down for a week.
+//! Limits repeated lines in the log, for example about a peer that is down for a week.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,13 +15,13 @@ const KINDS_MAX: usize = 256;
 pub struct LogLimiter(RefCell<BTreeMap<String, (Instant, u32)>>);
 
 impl LogLimiter {
-    /// Calls `trace` to write a line, unless a few lines of this kind were written within a minute.
-    /// `trace` must append the given text. It is not empty if further lines will be dropped.
-    pub fn trace(&self, kind: String, trace: impl FnOnce(&str)) {
-        self.trace_at(Instant::now(), kind, trace);
+    /// Calls `write` to write a line, unless a few lines of this kind were written within a minute.
+    /// `write` must append the given text. It is not empty if further lines will be dropped.
+    pub fn log(&self, kind: String, write: impl FnOnce(&str)) {
+        self.log_at(Instant::now(), kind, write);
     }
 
-    fn trace_at(&self, now: Instant, kind: String, trace: impl FnOnce(&str)) {
+    fn log_at(&self, now: Instant, kind: String, write: impl FnOnce(&str)) {
         let mut kinds = self.0.borrow_mut();
         kinds.retain(|_, (since, _)| now.duration_since(*since) < WINDOW);
         let is_new = !kinds.contains_key(&kind);
@@ -32,9 +32,9 @@ impl LogLimiter {
         let (_, lines) = kinds.entry(kind).or_insert((now, 0));
         *lines += 1;
         match *lines {
-            _ if is_last_kind => trace(" (further new messages are not logged for up to a minute)"),
-            LINES_MAX => trace(" (repeats are not logged for a minute)"),
-            lines if lines < LINES_MAX => trace(""),
+            _ if is_last_kind => write(" (further new messages are not logged for up to a minute)"),
+            LINES_MAX => write(" (repeats are not logged for a minute)"),
+            lines if lines < LINES_MAX => write(""),
             _ => {}
         }
     }
@@ -51,7 +51,7 @@ mod tests {
         let mut lines = Vec::new();
         for second in 0..130 {
             let now = start + Duration::from_secs(second);
-            quiet.trace_at(now, "n2 down".to_owned(), |_| lines.push(second));
+            quiet.log_at(now, "n2 down".to_owned(), |_| lines.push(second));
         }
         assert_eq!(lines, [0, 1, 2, 60, 61, 62, 120, 121, 122]);
     }
@@ -61,7 +61,7 @@ mod tests {
         let quiet = LogLimiter::default();
         let mut lines = Vec::new();
         for outsider in 0..5_000 {
-            quiet.trace(format!("outsider {outsider}"), |more| lines.push(more.to_owned()));
+            quiet.log(format!("outsider {outsider}"), |more| lines.push(more.to_owned()));
         }
         assert_eq!((lines.len(), quiet.0.borrow().len()), (KINDS_MAX, KINDS_MAX));
         // The last line says that further lines are missing.

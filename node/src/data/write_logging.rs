@@ -1,4 +1,4 @@
-//! The lines in the trace about flushes and slow writes. They contain no keys and no values.
+//! The lines in the log file about flushes and slow writes. They contain no keys and no values.
 //!
 //! Each node writes them, so they survive the loss of the client's node. In a flood, one line stands
 //! for many similar writes.
@@ -29,7 +29,7 @@ struct Writes {
 }
 
 #[derive(Default)]
-pub(super) struct WriteTrace {
+pub(super) struct WriteLogging {
     period_began_us: u64,
     /// The numbers of flushes and of slow writes in this period.
     flush_count: u64,
@@ -38,7 +38,7 @@ pub(super) struct WriteTrace {
     waiting: BTreeMap<WriteKind, Writes>,
 }
 
-impl WriteTrace {
+impl WriteLogging {
     pub(super) fn add(&mut self, kind: WriteKind, took_us: u64, slot: u64) {
         let count =
             if kind.flushed.is_some() { &mut self.flush_count } else { &mut self.slow_count };
@@ -58,7 +58,7 @@ impl WriteTrace {
         if now_us < self.period_began_us + PERIOD_US {
             return;
         }
-        let next = WriteTrace { period_began_us: now_us, ..WriteTrace::default() };
+        let next = WriteLogging { period_began_us: now_us, ..WriteLogging::default() };
         for (kind, writes) in std::mem::replace(self, next).waiting {
             write_line(&kind, writes);
         }

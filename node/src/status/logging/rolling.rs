@@ -94,7 +94,7 @@ mod tests {
                     .unwrap()
                     .map(|entry| entry.unwrap().metadata().unwrap().len())
                     .sum();
-                assert!(bytes <= 3_000, "{bytes} bytes of traces");
+                assert!(bytes <= 3_000, "{bytes} bytes of logs");
             }
         }
         let (numbers, text) = read(dir.path());

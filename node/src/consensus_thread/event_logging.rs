@@ -13,7 +13,7 @@ pub(super) fn reason(deposed: Deposed) -> &'static str {
     }
 }
 
-pub(super) fn trace(note: &Note) {
+pub(super) fn log(note: &Note) {
     match note {
         Note::Preparing { ballot } => tracing::debug!(%ballot, "phase 1 begins"),
         Note::Elected { ballot, adopted, noops, phase1_us } => {

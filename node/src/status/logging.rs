@@ -13,13 +13,13 @@ use tracing_appender::non_blocking::{ErrorCounter, NonBlocking, NonBlockingBuild
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt};
 
-pub(crate) use monitoring::trace::LogLimiter;
+pub(crate) use monitoring::logging::LogLimiter;
 use rolling::Rolling;
 
 /// Maximum number of lines that wait for the disk. Further lines are lost.
 const LINES_MAX: usize = 16_384;
 
-/// Changes the filter of the trace, which exists once in the process.
+/// Changes the filter of the log, which exists once in the process.
 static SET_FILTER: OnceLock<Box<dyn Fn(Targets) + Send + Sync>> = OnceLock::new();
 static LOST_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 
@@ -27,9 +27,9 @@ static LOST_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 /// all lines are written, but only about one second.
 pub fn start(config: &NodeConfig, dir: &Path) -> Result<WorkerGuard> {
     let files = Rolling::open(dir, config.trace.files_max, config.trace.file_bytes_max)
-        .with_context(|| format!("cannot write the trace into the folder {}", dir.display()))?;
+        .with_context(|| format!("cannot write log files into the folder {}", dir.display()))?;
     let filter = &config.trace.filter;
-    let filter = monitoring::trace::filter(filter)
+    let filter = monitoring::logging::filter(filter)
         .map_err(|error| anyhow!("trace.filter = \"{filter}\" is not valid: {error}"))?;
     let (queue, guard) = start_queue(files);
     LOST_LINES.get_or_init(|| queue.error_counter());
@@ -37,14 +37,14 @@ pub fn start(config: &NodeConfig, dir: &Path) -> Result<WorkerGuard> {
         true => BoxMakeWriter::new(queue.and(io::stderr)),
         false => BoxMakeWriter::new(queue),
     };
-    SET_FILTER.get_or_init(|| Box::new(monitoring::trace::start(filter, output)));
+    SET_FILTER.get_or_init(|| Box::new(monitoring::logging::start(filter, output)));
     Ok(guard)
 }
 
-/// Sets the filter that decides which messages the node writes to its trace.
+/// Sets the filter that decides which messages the node writes to its log.
 pub(crate) fn set_filter(text: &str) -> Result<()> {
-    let filter = monitoring::trace::filter(text).map_err(anyhow::Error::msg)?;
-    SET_FILTER.get().context("this process writes no trace")?(filter);
+    let filter = monitoring::logging::filter(text).map_err(anyhow::Error::msg)?;
+    SET_FILTER.get().context("this process writes no log file")?(filter);
     Ok(())
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn report_lost_lines() {
     static REPORTED: AtomicUsize = AtomicUsize::new(0);
     let lost = LOST_LINES.get().map_or(0, ErrorCounter::dropped_lines);
     if REPORTED.swap(lost, Relaxed) < lost {
-        tracing::warn!(lost, "the disk was too slow, so this trace lacks some lines");
+        tracing::warn!(lost, "the disk was too slow, so this log lacks some lines");
     }
 }
 
@@ -99,9 +99,9 @@ mod tests {
     fn lost_lines_are_counted_and_the_last_line_is_written() {
         let disk = Disk::default();
         let (queue, guard) = start_queue(disk.clone());
-        let filter = monitoring::trace::filter("off,node::status::trace=info").unwrap();
+        let filter = monitoring::logging::filter("off,node::status::logging=info").unwrap();
         LOST_LINES.get_or_init(|| queue.error_counter());
-        let _ = monitoring::trace::start(filter, queue);
+        let _ = monitoring::logging::start(filter, queue);
         let hanging = disk.0.lock().unwrap();
         for line in 0..2 * LINES_MAX {
             tracing::info!(line);

@@ -1,4 +1,4 @@
-//! The trace output of our programs, with one line for each event that passes the filter:
+//! The log output of our programs, with one line for each event that passes the filter:
 //!
 //! `2026-12-21T03:11:42.123456Z  INFO elected ballot=7.2`
 
@@ -37,11 +37,11 @@ fn level(word: &str) -> Result<LevelFilter, String> {
     let word = word.trim().to_ascii_lowercase();
     let level = known.contains(&word.as_str()).then(|| word.parse().ok()).flatten();
     level.ok_or_else(|| {
-        format!("`{word}` is not a trace level; use {}, or TARGET=LEVEL", known.join(", "))
+        format!("`{word}` is not a log level; use {}, or TARGET=LEVEL", known.join(", "))
     })
 }
 
-/// Starts the trace of this process. `output` gets each line with its line feed. The returned
+/// Starts the log of this process. `output` gets each line with its line feed. The returned
 /// function changes the filter.
 pub fn start(
     filter: Targets,
@@ -54,7 +54,7 @@ pub fn start(
     });
     let lines = lines::layer().with_target(false).fmt_fields(fields.delimited(" "));
     registry().with(filter).with(lines.with_writer(output)).init();
-    move |new| handle.reload(new).expect("the trace lives as long as the process")
+    move |new| handle.reload(new).expect("the log lives as long as the process")
 }
 
 /// Escapes control characters, because values from the network must not control the operator's
@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn a_level_that_does_not_exist_is_refused_with_those_that_do() {
-        let expect = "`loud` is not a trace level; use off, error, warn, info, debug, trace, or TARGET=LEVEL";
+        let expect =
+            "`loud` is not a log level; use off, error, warn, info, debug, trace, or TARGET=LEVEL";
         for text in ["loud", "info,node=loud"] {
             assert_eq!(filter(text).unwrap_err(), expect);
         }
