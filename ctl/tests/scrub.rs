@@ -56,7 +56,7 @@ fn copy_folder(from: &Path, to: &Path) {
 }
 
 /// Three nodes under a checked load through a gateway.
-struct Trial {
+struct Experiment {
     cluster: TestCluster,
     load: Load,
     _gateway: LocalGateway,
@@ -65,8 +65,8 @@ struct Trial {
     counts: BTreeMap<(&'static str, &'static str), u32>,
 }
 
-impl Trial {
-    async fn start(seed: u64) -> Trial {
+impl Experiment {
+    async fn start(seed: u64) -> Experiment {
         let mut cluster = start(3, |spec| spec.behaviour.segment_bytes = 2 << 20).await;
         let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
         let options = gateway::Options::new(cluster.client_addresses(), ([127, 0, 0, 1], 0).into());
@@ -75,7 +75,7 @@ impl Trial {
         wait_for_writes(&load, 50).await;
         let random = SmallRng::seed_from_u64(seed);
         assert_eq!(scrub(&cluster, leader).await, 0);
-        Trial { cluster, load, _gateway: gateway, random, counts: BTreeMap::new() }
+        Experiment { cluster, load, _gateway: gateway, random, counts: BTreeMap::new() }
     }
 
     /// A node without a snapshot gets its journal damaged instead.
@@ -148,7 +148,7 @@ impl Trial {
 
     /// No client has noticed anything, and all nodes start from their disks.
     async fn finish(self) {
-        let Trial { mut cluster, load, counts, .. } = self;
+        let Experiment { mut cluster, load, counts, .. } = self;
         let mut finished = load.stop().await;
         let total = finished.stats.total();
         assert_eq!((total.failed, total.unknown), (0, 0), "{:?}", total.words);
@@ -167,22 +167,22 @@ impl Trial {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_notice_no_repair_at_any_node() {
-    let mut trial = Trial::start(1).await;
+    let mut experiment = Experiment::start(1).await;
     for (id, harm) in (1..).zip(HARMS) {
         for kind in &KINDS[..2] {
-            trial.damage_running(id, kind, harm).await;
+            experiment.damage_running(id, kind, harm).await;
         }
     }
-    let before = scrub(&trial.cluster, 1).await;
-    fs::remove_dir_all(trial.cluster.node(1).data_dir().join("snapshots")).unwrap();
+    let before = scrub(&experiment.cluster, 1).await;
+    fs::remove_dir_all(experiment.cluster.node(1).data_dir().join("snapshots")).unwrap();
     assert_eq!(
-        scrub(&trial.cluster, 1).await,
+        scrub(&experiment.cluster, 1).await,
         before + 2,
         "the folder of the snapshots was removed"
     );
-    trial.damage_stopped(2, KINDS[0], "changed", false).await;
-    trial.damage_stopped(3, KINDS[1], "cut", true).await;
-    trial.finish().await;
+    experiment.damage_stopped(2, KINDS[0], "changed", false).await;
+    experiment.damage_stopped(3, KINDS[1], "cut", true).await;
+    experiment.finish().await;
 }
 
 mod long_runs {
@@ -191,17 +191,17 @@ mod long_runs {
     /// Two of three damages hit the journal or a snapshot, because these have nearly all bytes.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn two_hundred_random_damages_stay_unnoticed() {
-        let mut trial = Trial::start(2).await;
+        let mut experiment = Experiment::start(2).await;
         for number in 0..200 {
-            let random = &mut trial.random;
+            let random = &mut experiment.random;
             let kinds = if random.random_bool(0.5) { &KINDS[..2] } else { &KINDS[..] };
             let (kind, harm) = (*kinds.choose(random).unwrap(), *HARMS.choose(random).unwrap());
             let (id, is_killed) = (random.random_range(1..=3), random.random_bool(0.5));
             match number % 2 {
-                0 => trial.damage_running(id, kind, harm).await,
-                _ => trial.damage_stopped(id, kind, harm, is_killed).await,
+                0 => experiment.damage_running(id, kind, harm).await,
+                _ => experiment.damage_stopped(id, kind, harm, is_killed).await,
             }
         }
-        trial.finish().await;
+        experiment.finish().await;
     }
 }

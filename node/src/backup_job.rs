@@ -58,8 +58,8 @@ pub fn run(config: &NodeConfig, config_path: &Path) -> Result<()> {
         tell("the last backup was interrupted");
         job.save()?;
     }
-    let is_trial = job.settings.trial.is_some() && job.settings.trial != job.report.trial;
-    if !is_trial {
+    let is_test = job.settings.test_id.is_some() && job.settings.test_id != job.report.test_id;
+    if !is_test {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(job.await_turn())?;
     }
@@ -136,7 +136,7 @@ impl Job<'_> {
             }
         }
         self.report.is_running = false;
-        self.report.trial.clone_from(&self.settings.trial);
+        self.report.test_id.clone_from(&self.settings.test_id);
         self.save()
     }
 

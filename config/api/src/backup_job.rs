@@ -13,7 +13,8 @@ pub struct Settings {
     /// The program that reads a backup from stdin, and its arguments.
     pub send: Vec<String>,
     /// A random word, while `paxosctl up` tries these settings. The job then sends a backup at once.
-    pub trial: Option<String>,
+    #[serde(rename = "trial")]
+    pub test_id: Option<String>,
 }
 
 /// What the job of one host has done and heard. It is a part of the page `/status`.
@@ -28,8 +29,9 @@ pub struct Report {
     pub is_running: bool,
     /// `Some` if the last finished attempt of this host has failed.
     pub failure: Option<Failure>,
-    /// The [`Settings::trial`] of the last finished attempt.
-    pub trial: Option<String>,
+    /// The [`Settings::test_id`] of the last finished attempt.
+    #[serde(rename = "trial")]
+    pub test_id: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -59,7 +59,7 @@ pub(super) struct Cell {
 pub(super) type Contents = BTreeMap<Kind, Vec<u8>>;
 
 /// Three nodes, of which n1 and n2 have files of all kinds.
-pub(super) struct Trial {
+pub(super) struct Experiment {
     cluster: TestCluster,
     /// The disk of n1, if the cell needs a btrfs.
     disk: Option<Btrfs>,
@@ -72,74 +72,74 @@ impl Cell {
     /// Panics if the cell has none of the outcomes. `foreign` has the files of another cluster.
     pub(super) async fn run(self, foreign: &Contents) -> Outcome {
         let disk = (self.harm == Harm::Unreadable).then(|| Btrfs::mount().unwrap());
-        let mut trial = Trial::start(disk, Keys::new("own")).await;
+        let mut experiment = Experiment::start(disk, Keys::new("own")).await;
         match self.state {
             State::Running => {
-                trial.pause().await;
-                trial.damage(self, foreign);
-                trial.cluster.node(1).resume();
+                experiment.pause().await;
+                experiment.damage(self, foreign);
+                experiment.cluster.node(1).resume();
             }
             State::Stopped => {
                 // A repair of the open segment needs the marker of a planned stop.
                 if self.kind == Kind::OpenSegment {
-                    stop_node(&mut trial.cluster, 1).await;
+                    stop_node(&mut experiment.cluster, 1).await;
                 }
-                trial.cluster.node(1).kill();
-                trial.damage(self, foreign);
-                if let Err(refusal) = trial.restart().await {
-                    trial.restart().await.expect_err("the second start must fail too");
-                    trial.rebuild().await;
+                experiment.cluster.node(1).kill();
+                experiment.damage(self, foreign);
+                if let Err(refusal) = experiment.restart().await {
+                    experiment.restart().await.expect_err("the second start must fail too");
+                    experiment.rebuild().await;
                     return refusal;
                 }
             }
         }
-        trial.use_file(self.kind).await;
+        experiment.use_file(self.kind).await;
         let has_socket = self.kind != Kind::AdminSocket || self.state == State::Stopped;
-        let is_repaired = has_socket && scrub(&trial.cluster, 1).await > 0;
-        trial.keys.assert_at(&trial.cluster, 1).await;
+        let is_repaired = has_socket && scrub(&experiment.cluster, 1).await > 0;
+        experiment.keys.assert_at(&experiment.cluster, 1).await;
 
-        assert_eq!(trial.restart().await, Ok(()), "the start after the repair");
-        assert_eq!(scrub(&trial.cluster, 1).await, 0, "some damage was left");
-        trial.keys.assert_at(&trial.cluster, 1).await;
-        trial.cluster.nobody_died().unwrap();
+        assert_eq!(experiment.restart().await, Ok(()), "the start after the repair");
+        assert_eq!(scrub(&experiment.cluster, 1).await, 0, "some damage was left");
+        experiment.keys.assert_at(&experiment.cluster, 1).await;
+        experiment.cluster.nobody_died().unwrap();
         if is_repaired { Outcome::Repaired } else { Outcome::Harmless }
     }
 }
 
-impl Trial {
-    pub(super) async fn start(disk: Option<Btrfs>, keys: Keys) -> Trial {
+impl Experiment {
+    pub(super) async fn start(disk: Option<Btrfs>, keys: Keys) -> Experiment {
         let cluster = prepare(disk.as_slice(), |spec| {
             spec.behaviour.command_bytes_max = 16 << 10;
             spec.behaviour.segment_bytes = 64 << 10;
             // The first election comes sooner. No cell depends on which node leads.
             spec.behaviour.silence_ms = 600;
         });
-        let mut trial = Trial { cluster, disk, keys, older: Contents::new() };
-        trial.skip("1000000.1.1.1.0");
-        let skipped = trial.content(1, Kind::Skipped);
-        trial.skip("2000000.1.1.1.0");
-        start_nodes(&mut trial.cluster, &[1, 2, 3]).await;
-        trial.take_snapshots().await;
+        let mut experiment = Experiment { cluster, disk, keys, older: Contents::new() };
+        experiment.skip("1000000.1.1.1.0");
+        let skipped = experiment.content(1, Kind::Skipped);
+        experiment.skip("2000000.1.1.1.0");
+        start_nodes(&mut experiment.cluster, &[1, 2, 3]).await;
+        experiment.take_snapshots().await;
         // This waits for the file, which another thread of the node writes.
-        file_of(&trial.cluster, 1, Kind::LeaderChanges);
-        trial.older = trial.contents();
-        trial.older.insert(Kind::Skipped, skipped);
+        file_of(&experiment.cluster, 1, Kind::LeaderChanges);
+        experiment.older = experiment.contents();
+        experiment.older.insert(Kind::Skipped, skipped);
         for kind in [Kind::FormerSnapshot, Kind::SpareSnapshot] {
-            trial.older.insert(kind, trial.content(1, Kind::NewestSnapshot));
+            experiment.older.insert(kind, experiment.content(1, Kind::NewestSnapshot));
         }
 
-        stop_node(&mut trial.cluster, 1).await;
-        trial.restart().await.unwrap();
-        trial.take_snapshots().await;
-        trial.take_snapshots().await;
+        stop_node(&mut experiment.cluster, 1).await;
+        experiment.restart().await.unwrap();
+        experiment.take_snapshots().await;
+        experiment.take_snapshots().await;
         // Both segments get writes that no snapshot covers, and that their older contents lack.
-        trial.older.insert(Kind::ClosedSegment, trial.content(1, Kind::OpenSegment));
-        trial.fill_segment().await;
-        trial.older.insert(Kind::OpenSegment, trial.content(1, Kind::OpenSegment));
+        experiment.older.insert(Kind::ClosedSegment, experiment.content(1, Kind::OpenSegment));
+        experiment.fill_segment().await;
+        experiment.older.insert(Kind::OpenSegment, experiment.content(1, Kind::OpenSegment));
         for _ in 0..6 {
-            trial.write_to_journal().await;
+            experiment.write_to_journal().await;
         }
-        trial
+        experiment
     }
 
     /// Returns the content of one file of each kind that n1 has. That of the socket is empty.

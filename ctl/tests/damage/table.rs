@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::thread;
 
 use super::btrfs::Btrfs;
-use super::cell::{Cell, Contents, Harm, Outcome, State, Trial};
+use super::cell::{Cell, Contents, Experiment, Harm, Outcome, State};
 use super::folder::Kind;
 use super::keys::Keys;
 use crate::{show, skipped};
@@ -97,7 +97,8 @@ type Results = BTreeMap<Cell, Option<Outcome>>;
 
 /// Runs every `step`-th cell, and prints the outcomes.
 fn check_cells(step: usize) {
-    let foreign = block_on(async { Trial::start(None, Keys::new("foreign")).await.contents() });
+    let foreign =
+        block_on(async { Experiment::start(None, Keys::new("foreign")).await.contents() });
     for (state, rows) in TABLES {
         let kinds = BTreeSet::from_iter(rows.iter().map(|(kind, _)| kind));
         assert_eq!(kinds, foreign.keys().collect(), "{state:?} needs one row for each file");

@@ -6,9 +6,9 @@ use paxos_host::protocol::{BackupEnvironment, Secret};
 
 use crate::error::Result;
 
-pub fn settings(backup: &Backup, trial: Option<String>) -> String {
+pub fn settings(backup: &Backup, test_id: Option<String>) -> String {
     let every_ms = backup.every.as_millis() as u64;
-    let settings = Settings { every_ms, send: backup.send.clone(), trial };
+    let settings = Settings { every_ms, send: backup.send.clone(), test_id };
     serde_json::to_string(&settings).expect("all keys are strings")
 }
 

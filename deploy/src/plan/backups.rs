@@ -33,9 +33,9 @@ pub(super) fn step(inventory: &Inventory, facts: &Facts) -> Result<Option<Step>>
     }))
 }
 
-/// Lets a host try its new settings first. After a failed trial, the host still has the settings of
-/// this trial, so the next plan tries again.
-pub(super) fn add_trial(host: &mut HostPlan) {
+/// Lets a host try its new settings first. After a failed test, the host still has the settings of
+/// this test, so the next plan tries again.
+pub(super) fn add_test(host: &mut HostPlan) {
     if host.votes && host.steps.iter().any(|step| matches!(step, Step::SetUpBackups { .. })) {
         host.steps.push(Step::TryBackup);
     }

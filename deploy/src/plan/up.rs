@@ -59,7 +59,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
             ));
         }
         operators::record_update(&mut host_plan, facts);
-        backups::add_trial(&mut host_plan);
+        backups::add_test(&mut host_plan);
         let restarts = host_plan.restarts();
         if restarts {
             preconditions::can_start_again(host, facts)?;

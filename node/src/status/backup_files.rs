@@ -53,7 +53,7 @@ impl JobFiles<'_> {
         // A failure with former settings says nothing about the present ones.
         let changed = fs::metadata(self.deploy_dir.join(SETTINGS)).and_then(|it| it.modified());
         let attempt = UNIX_EPOCH + Duration::from_millis(report.attempt_ms);
-        if settings.trial.is_none() && changed.is_ok_and(|changed| attempt < changed) {
+        if settings.test_id.is_none() && changed.is_ok_and(|changed| attempt < changed) {
             report.failure = None;
         }
         report

@@ -36,7 +36,7 @@ impl Simulation {
         self.judge_feed();
         self.judge_actors();
         if !self.plan.has_single_faults {
-            self.stand_trial();
+            self.run_experiment();
         }
         self.read_everything();
         self.expect("not all keys expired", |simulation| {

@@ -25,6 +25,7 @@ mod clock;
 mod coverage;
 mod damage;
 mod disks;
+mod experiments;
 mod faults;
 mod feed;
 mod fencing;
@@ -42,7 +43,6 @@ mod seeds;
 mod setup;
 mod simulation;
 mod single_faults;
-mod trials;
 mod turns;
 
 use std::ops::RangeInclusive;
@@ -116,7 +116,7 @@ fn every_command_has_an_effect() {
 
 /// Returns short runs with blocked clients, subscribers and many snapshots, each with its seed.
 fn runs_with_actors() -> impl Iterator<Item = (u64, Outcome)> {
-    let less = Less::parse("without=trial,gateways").expect("it is valid");
+    let less = Less::parse("without=experiment,gateways").expect("it is valid");
     let seeds = (0..).filter(|seed| plan::favours_snapshots(*seed)).take(SEEDS_MAX as usize);
     seeds.map(move |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() })))
 }
@@ -151,14 +151,14 @@ fn clients_of_gateways_notice_no_single_fault() {
 /// A few seeds are enough to reach each kind of repair.
 #[test]
 fn damaged_disks_are_repaired() {
-    let less = Less::parse("without=trial,gateways,actors,types").expect("it is valid");
+    let less = Less::parse("without=experiment,gateways,actors,types").expect("it is valid");
     let life = |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() }));
     expect_events((0..SEEDS_MAX).map(life), &OF_DAMAGE);
 }
 
 /// Returns the runs in which nodes often lose their newest records, each with its seed.
 fn runs_with_forgetful_nodes() -> impl Iterator<Item = (u64, Outcome)> {
-    let less = Less::parse("without=trial,gateways,actors,types").expect("it is valid");
+    let less = Less::parse("without=experiment,gateways,actors,types").expect("it is valid");
     let seeds = (0..).filter(|seed| plan::favours_forgetting(*seed)).take(SEEDS_MAX as usize);
     seeds.map(move |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() })))
 }
@@ -226,7 +226,7 @@ fn log_time_mutant_is_detected() {
 #[test]
 fn every_mutant_of_forwarding_is_detected() {
     use node::Rule::*;
-    let less = Less::parse("without=trial,gateways").expect("it is valid");
+    let less = Less::parse("without=experiment,gateways").expect("it is valid");
     for (rule, known) in [
         (BatchIsExecutedOnce, 9),
         (NoBatchIsSkipped, 7),

@@ -186,7 +186,7 @@ pub const TRAITS: [&str; 16] = [
     "types",
     "actors",
     "gateways",
-    "trial",
+    "experiment",
 ];
 
 impl Plan {

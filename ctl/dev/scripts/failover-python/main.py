@@ -12,12 +12,12 @@ import shutil
 import sys
 from pathlib import Path
 
+import experiment
 import faults
 import network
 import promises
 import report
 import sentinel
-import trial
 from clients import LIBRARIES
 from cluster import Cluster
 from gateway import ClusterWithGateway
@@ -73,21 +73,21 @@ class Run:
             return ClusterWithGateway(folder, self.programs, self.idle_count)
         return Cluster(folder, self.programs, VOTERS[1] if name == "follower" else None)
 
-    def trial(self, name, faults):
+    def experiment(self, name, faults):
         store = self.store(name)
         print(STORES[name], flush=True)
         if isinstance(store, RedisWithSentinel):
             print(f"  {sentinel.describe(store.program)}")
         # Without a gateway, a client must not repeat a write.
         libraries = [library for library in self.libraries if name == "gateway" or library != "impatient"]
-        rounds = trial.run(store, faults, libraries)
+        rounds = experiment.run(store, faults, libraries)
         report.print_details(rounds)
         return rounds
 
     def compare(self):
         chosen = [FAULTS[name] for name in self.selected(FAULTS)]
         stores = self.selected(STORES)
-        results = {name: self.trial(name, chosen) for name in stores}
+        results = {name: self.experiment(name, chosen) for name in stores}
         rows = []
         for number, (fault, _function) in enumerate(chosen):
             rows += [(fault, STORES[name], [rounds[number]]) for name, rounds in results.items()]
@@ -100,7 +100,7 @@ class Run:
         broken = []
         for name in self.selected(["gateway", "follower", "sentinel"]):
             if name == "gateway":
-                rounds = self.trial(name, faults.of_node_in_use(count))
+                rounds = self.experiment(name, faults.of_node_in_use(count))
                 for fault in dict.fromkeys(round.fault for round in rounds):
                     alike = [round for round in rounds if round.fault == fault]
                     rows.append((f"{fault}: {len(alike)}", STORES[name], alike))
@@ -108,11 +108,11 @@ class Run:
                 report.print_pauses(rounds, long_pauses)
                 texts = [*promises.no_damage(rounds), *(long_pauses if is_strict else [])]
             elif name == "sentinel":
-                rounds = self.trial(name, [FAULTS["kill"]] * math.ceil(count / 4))
+                rounds = self.experiment(name, [FAULTS["kill"]] * math.ceil(count / 4))
                 rows.append((f"leaders killed: {len(rounds)}", STORES[name], rounds))
                 texts = promises.with_sentinel(rounds)
             else:
-                rounds = self.trial(name, faults.of_other_nodes(count))
+                rounds = self.experiment(name, faults.of_other_nodes(count))
                 rows.append((f"other nodes failed: {count}", STORES[name], rounds))
                 texts = promises.no_damage(rounds)
             broken += [f"{STORES[name]}: {text}" for text in texts]

@@ -68,7 +68,7 @@ class Store(ABC):
         """Only a gateway gets idle clients."""
 
     def counters(self):
-        """Returns what a gateway has counted since its start. The names are fields of `trial.Round`."""
+        """Returns what a gateway has counted since its start. The names are fields of `experiment.Round`."""
         return {}
 
     def leader(self):

@@ -189,7 +189,7 @@ pub(super) const CURVES: [Curve; 7] = [
         x: ("keys", Scale::Log),
         work: |lasts| {
             let (mut work, mut filled) = (Vec::new(), 0);
-            // A short trial of the benchmark does not load millions of keys.
+            // A short run of the benchmark does not load millions of keys.
             let keys_max = (lasts.as_secs_f64() * 5e6) as u32;
             for keys in
                 [10_000, 100_000, 1_000_000, 10_000_000].into_iter().filter(|it| *it <= keys_max)

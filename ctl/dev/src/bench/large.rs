@@ -14,7 +14,7 @@ const COLLECTIONS: &str = "large collections";
 const KEYS: &str = "ten million keys";
 const FEW_KEYS: u32 = 10_000;
 
-/// A short trial of the benchmark has less data.
+/// A short run of the benchmark has less data.
 pub(super) fn sessions(lasts: Duration) -> Vec<Session> {
     let scaled = |size: f64| (size * (lasts.as_secs_f64() / 2.0).clamp(0.01, 1.0)) as u32;
     let mut sessions = Vec::new();
@@ -57,7 +57,7 @@ pub(super) fn collections(results: &Results) -> Table {
         legend: &[
             "µs: the execution of one call on a single node, by INFO commandstats. The fastest of three rounds counts.",
             "A node frees replaced elements only after the command, so its time does not include this.",
-            "A collection has 100 000 elements, or fewer in a short trial. # and % are numbers, and @ has 500 bytes.",
+            "A collection has 100 000 elements, or fewer in a short run. # and % are numbers, and @ has 500 bytes.",
         ],
         rows,
     }

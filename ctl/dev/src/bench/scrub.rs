@@ -18,7 +18,7 @@ const VALUE_BYTES: usize = 4_000;
 /// The journal and the snapshots of this many values have about 2 GB.
 const KEYS: f64 = 260_000.0;
 
-/// A short trial of the benchmark has less data.
+/// A short run of the benchmark has less data.
 pub(super) fn session(lasts: Duration, rounds: u16) -> Session {
     let keys = (KEYS * (lasts.as_secs_f64() / 2.0).clamp(0.01, 1.0)) as u32;
     // The loads use the first keys, so they replace little of the data.

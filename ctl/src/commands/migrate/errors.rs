@@ -63,7 +63,7 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
             ),
         Failure::SourceIsBusy(key) => Error::new(Kind::Partly, "cannot make both sides equal")
             .because(format!("programs write to {source}, for example to {}", harmless_text(&key)))
-            .hint("this copy is good enough for a trial. For a move, stop the programs or add --follow"),
+            .hint("this copy is good enough for a test. For a move, stop the programs or add --follow"),
         Failure::Declined => Error::usage("cannot learn when your programs have stopped")
             .because("stdin has ended")
             .hint("use a terminal, or keep stdin open and send a line when they have stopped"),

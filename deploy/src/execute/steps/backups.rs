@@ -24,23 +24,23 @@ pub(crate) async fn write(run: &Run<'_>, member: &Member, _: &HostPlan) -> Resul
     write_with(run, member, None).await
 }
 
-async fn write_with(run: &Run<'_>, member: &Member, trial: Option<String>) -> Result<()> {
+async fn write_with(run: &Run<'_>, member: &Member, test_id: Option<String>) -> Result<()> {
     let backup = run.inventory.backup.as_ref();
     let request = WriteBackupJob {
-        settings: backup.map(|backup| backup_job::settings(backup, trial)),
+        settings: backup.map(|backup| backup_job::settings(backup, test_id)),
         environment: backup.map_or(Ok(BackupEnvironment::Remove), backup_job::environment)?,
     };
     member.ask("write the settings for backups", request).await
 }
 
-/// Lets the host send a backup now. Its watcher starts the job, so the trial runs in the same sandbox
+/// Lets the host send a backup now. Its watcher starts the job, so the test runs in the same sandbox
 /// as all later backups.
 pub(crate) async fn try_once(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let error = || member.session.error(Kind::Remote, DOING);
-    let trial = digest::random(6).map_err(|cause| error().because(cause))?;
-    write_with(run, member, Some(trial.clone())).await?;
+    let test_id = digest::random(6).map_err(|cause| error().because(cause))?;
+    write_with(run, member, Some(test_id.clone())).await?;
     run.progress.step(&plan.name, "sending a backup");
-    let report = await_end(run, member, &trial).await?;
+    let report = await_end(run, member, &test_id).await?;
     if let Some(failure) = report.failure {
         let error = error().because(failure.reason).hint(format!(
             "correct [backup], its variables or the storage. Only {} has got the new settings",
@@ -68,14 +68,14 @@ fn sandbox_hint(run: &Run<'_>, member: &Member) -> String {
     )
 }
 
-async fn await_end(run: &Run<'_>, member: &Member, trial: &str) -> Result<Report> {
+async fn await_end(run: &Run<'_>, member: &Member, test_id: &str) -> Result<Report> {
     let (began, mut seen_running) = (Instant::now(), Instant::now());
     while seen_running.elapsed() < STARTS_WITHIN && began.elapsed() < ENDS_WITHIN {
         run.pause("the end of the backup, which the host continues")?;
         tokio::time::sleep(ASK_EVERY).await;
         let node = cluster_state::read_one(member.clone()).await?;
         match node.status().and_then(|status| status.backup.as_ref()) {
-            Some(report) if report.trial.as_deref() == Some(trial) => return Ok(report.clone()),
+            Some(report) if report.test_id.as_deref() == Some(test_id) => return Ok(report.clone()),
             Some(report) if report.is_running => seen_running = Instant::now(),
             _ => {}
         }

@@ -1,10 +1,10 @@
-//! Trials: a healthy cluster gets a single fault. For each kind of fault, the trial checks that the
+//! Experiments: a healthy cluster gets a single fault. For each kind of fault, the experiment checks that the
 //! cluster reacts as expected within a time limit.
 //!
 //! One of the nodes that reach a quorum must lead, clients must get replies, and the leadership
 //! must not change again and again. After the fault, all nodes must catch up.
 //!
-//! The trials with cut links simulate failures that stop other consensus protocols, as described in
+//! The experiments with cut links simulate failures that stop other consensus protocols, as described in
 //! the paper on Omni-Paxos (EuroSys '23). The crate `paxos` tests the same cases with scripts and
 //! in its `liveness` test.
 
@@ -25,7 +25,7 @@ use super::simulation::Simulation;
 use super::{MS, SECOND};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Trial {
+enum Experiment {
     /// The leader's disk is slow. A sync may take a second or two.
     SlowLeader,
     /// The leader's disk is full, the others have space.
@@ -52,22 +52,22 @@ enum Trial {
     DamagedMajority,
 }
 
-const TRIALS: [Trial; 12] = [
-    Trial::SlowLeader,
-    Trial::FullLeader,
-    Trial::FullDisks,
-    Trial::StopLeader,
-    Trial::QuorumLoss,
-    Trial::ConstrainedElection,
-    Trial::Chained,
-    Trial::MuteLeader,
-    Trial::DeafLeader,
-    Trial::OlderCopy,
-    Trial::LostDisk,
-    Trial::DamagedMajority,
+const EXPERIMENTS: [Experiment; 12] = [
+    Experiment::SlowLeader,
+    Experiment::FullLeader,
+    Experiment::FullDisks,
+    Experiment::StopLeader,
+    Experiment::QuorumLoss,
+    Experiment::ConstrainedElection,
+    Experiment::Chained,
+    Experiment::MuteLeader,
+    Experiment::DeafLeader,
+    Experiment::OlderCopy,
+    Experiment::LostDisk,
+    Experiment::DamagedMajority,
 ];
 
-/// Time to wait before a trial. In this time, every node learns from heartbeats that the other
+/// Time to wait before an experiment. In this time, every node learns from heartbeats that the other
 /// nodes have caught up.
 const BEFORE_US: u64 = 100 * MS;
 /// Maximum time until a node that reaches a quorum becomes the leader. A leader that still reaches a
@@ -79,7 +79,7 @@ const FULL_WITHIN_US: u64 = 3 * SECOND;
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 /// Maximum time until a client gets a reply.
 const ANSWERED_WITHIN_US: u64 = 20 * SECOND;
-/// Until the first reply of a trial, the clients try another node after this time.
+/// Until the first reply of an experiment, the clients try another node after this time.
 const PATIENCE_US: u64 = 300 * MS;
 /// Time for the elections after a fault. Two nodes may start an election at the same time, so there
 /// can be more than one. After this time, the leadership must not change.
@@ -87,7 +87,7 @@ const SETTLED_WITHIN_US: u64 = 1_500 * MS;
 const STEADY_US: u64 = 500 * MS;
 /// Within this time, a node tells its peers what is durable on its disk.
 const TOLD_WITHIN_US: u64 = 1_200 * MS;
-/// Maximum time until a configuration change is chosen. The trial repeats its request to the leader
+/// Maximum time until a configuration change is chosen. The experiment repeats its request to the leader
 /// until the change is chosen or this time is over.
 const CHANGED_WITHIN_US: u64 = 10 * SECOND;
 const ASKED_EVERY_US: u64 = 50 * MS;
@@ -95,17 +95,17 @@ const ASKED_EVERY_US: u64 = 50 * MS;
 const STOPPED_WITHIN_US: u64 = 3 * SECOND;
 
 impl Simulation {
-    /// Runs one of the trials, if every voter is up and healthy.
-    pub(super) fn stand_trial(&mut self) {
-        let trial = *Chance::new(self.seed ^ 0x7417).pick(&TRIALS);
+    /// Runs one of the experiments, if every voter is up and healthy.
+    pub(super) fn run_experiment(&mut self) {
+        let experiment = *Chance::new(self.seed ^ 0x7417).pick(&EXPERIMENTS);
         let newest = self.checker.configuration().clone();
         let voters: Vec<NodeId> = newest.voters().collect();
         let all_up = voters.iter().all(|voter| self.process(*voter).is_some());
         let leads_by_ballot = self.plan.behaviour.election == Election::Ballot;
-        if self.is_broken() || self.less.leaves_out("trial") || !leads_by_ballot {
+        if self.is_broken() || self.less.leaves_out("experiment") || !leads_by_ballot {
             return;
         }
-        // Skip the trial if there is not exactly one leader, or if a voter is down. Also skip it
+        // Skip the experiment if there is not exactly one leader, or if a voter is down. Also skip it
         // with fewer than three voters, because such a cluster does not survive a fault.
         let [(leader, _)] = self.leaders()[..] else { return };
         if !all_up || voters.len() < 3 {
@@ -113,39 +113,39 @@ impl Simulation {
         }
         let others: Vec<NodeId> = voters.iter().copied().filter(|node| *node != leader).collect();
         let hub = *self.chance.pick(&others);
-        self.trace(|| format!("---- trial: {trial:?}, leader {leader}, hub {hub}"));
+        self.trace(|| format!("---- experiment: {experiment:?}, leader {leader}, hub {hub}"));
         self.clients_work = true;
         for client in 0..self.clients.all.len() {
             self.act(client);
         }
         self.pass(BEFORE_US);
-        self.begin(trial, leader, hub);
-        match trial {
-            Trial::FullLeader if !self.becomes_full(leader) => {}
-            Trial::SlowLeader | Trial::FullLeader => {
-                self.expect_other_leader(trial, &others);
+        self.begin(experiment, leader, hub);
+        match experiment {
+            Experiment::FullLeader if !self.becomes_full(leader) => {}
+            Experiment::SlowLeader | Experiment::FullLeader => {
+                self.expect_other_leader(experiment, &others);
             }
-            Trial::FullDisks => self.expect_deletion(&voters),
-            Trial::StopLeader => self.expect_stop(leader, &others),
-            Trial::OlderCopy => self.expect_refusal(hub),
-            Trial::LostDisk => self.expect_replacement(hub),
-            Trial::DamagedMajority => self.expect_other_leader(trial, &voters),
-            Trial::QuorumLoss
-            | Trial::ConstrainedElection
-            | Trial::Chained
-            | Trial::MuteLeader
-            | Trial::DeafLeader => {
-                // In some trials no node reaches a quorum, for example with six nodes in the trial
+            Experiment::FullDisks => self.expect_deletion(&voters),
+            Experiment::StopLeader => self.expect_stop(leader, &others),
+            Experiment::OlderCopy => self.expect_refusal(hub),
+            Experiment::LostDisk => self.expect_replacement(hub),
+            Experiment::DamagedMajority => self.expect_other_leader(experiment, &voters),
+            Experiment::QuorumLoss
+            | Experiment::ConstrainedElection
+            | Experiment::Chained
+            | Experiment::MuteLeader
+            | Experiment::DeafLeader => {
+                // In some experiments no node reaches a quorum, for example with six nodes in the experiment
                 // `Chained`. Then no leader is expected.
                 let able = self.quorum_connected(&voters);
                 if !able.is_empty() {
-                    self.expect_other_leader(trial, &able);
-                    self.expect_steady(trial);
+                    self.expect_other_leader(experiment, &able);
+                    self.expect_steady(experiment);
                 }
             }
         }
         self.await_starts();
-        self.end(trial);
+        self.end(experiment);
     }
 
     pub(super) fn pass(&mut self, us: u64) {
@@ -164,39 +164,39 @@ impl Simulation {
         is_full(self)
     }
 
-    fn begin(&mut self, trial: Trial, leader: NodeId, hub: NodeId) {
+    fn begin(&mut self, experiment: Experiment, leader: NodeId, hub: NodeId) {
         let voters: Vec<NodeId> = self.checker.configuration().voters().collect();
         let ids = self.ids();
         let links = ids.iter().flat_map(|a| ids.iter().map(|b| (*a, *b)));
         let links = links.filter(|(a, b)| a != b);
-        match trial {
-            Trial::SlowLeader => {
+        match experiment {
+            Experiment::SlowLeader => {
                 let machine = self.machines.get_mut(&leader).expect("a member");
                 machine.slow_until_us = u64::MAX;
             }
-            Trial::FullLeader => self.take_space(leader),
-            Trial::FullDisks => voters.iter().for_each(|voter| self.take_space(*voter)),
-            Trial::StopLeader => self.stop(leader),
-            Trial::OlderCopy => self.back_up(hub),
-            Trial::LostDisk => self.lose_disk(hub),
-            Trial::DamagedMajority => self.damage_all_but(hub, &voters),
-            Trial::QuorumLoss => self.links(Fault::QuorumLoss, hub),
-            Trial::ConstrainedElection => {
+            Experiment::FullLeader => self.take_space(leader),
+            Experiment::FullDisks => voters.iter().for_each(|voter| self.take_space(*voter)),
+            Experiment::StopLeader => self.stop(leader),
+            Experiment::OlderCopy => self.back_up(hub),
+            Experiment::LostDisk => self.lose_disk(hub),
+            Experiment::DamagedMajority => self.damage_all_but(hub, &voters),
+            Experiment::QuorumLoss => self.links(Fault::QuorumLoss, hub),
+            Experiment::ConstrainedElection => {
                 self.cut.extend([(hub, leader), (leader, hub)]);
                 self.pass(BEFORE_US);
                 self.links(Fault::QuorumLoss, hub);
                 // Connect `hub` to all nodes again, also to the old leader.
                 self.cut.retain(|(a, b)| *a != hub && *b != hub);
             }
-            Trial::Chained => {
+            Experiment::Chained => {
                 let place = |node: NodeId| voters.iter().position(|voter| *voter == node);
                 let is_far = |(a, b): &(NodeId, NodeId)| {
                     place(*a).zip(place(*b)).is_none_or(|(a, b)| a.abs_diff(b) > 1)
                 };
                 self.cut.extend(links.filter(is_far));
             }
-            Trial::MuteLeader => self.cut.extend(links.filter(|(from, _)| *from == leader)),
-            Trial::DeafLeader => self.cut.extend(links.filter(|(_, to)| *to == leader)),
+            Experiment::MuteLeader => self.cut.extend(links.filter(|(from, _)| *from == leader)),
+            Experiment::DeafLeader => self.cut.extend(links.filter(|(_, to)| *to == leader)),
         }
     }
 
@@ -239,7 +239,7 @@ impl Simulation {
 
     /// Expects that a node of `able` becomes the leader, that it gets a slot chosen, and that a
     /// client gets a reply.
-    fn expect_other_leader(&mut self, trial: Trial, able: &[NodeId]) {
+    fn expect_other_leader(&mut self, experiment: Experiment, able: &[NodeId]) {
         let able: BTreeSet<NodeId> = able.iter().copied().collect();
         let newest = |simulation: &Simulation| {
             simulation.leaders().into_iter().max_by_key(|(_, ballot)| *ballot)
@@ -247,25 +247,25 @@ impl Simulation {
         let leads = |simulation: &Simulation| {
             newest(simulation).is_some_and(|(leader, _)| able.contains(&leader))
         };
-        let text = format!("{trial:?}: no node that reaches a quorum leads");
+        let text = format!("{experiment:?}: no node that reaches a quorum leads");
         self.expect_within(LEADER_WITHIN_US, &text, leads);
-        self.expect_answers(trial);
-        self.coverage.count(trial.rare());
+        self.expect_answers(experiment);
+        self.coverage.count(experiment.rare());
     }
 
-    fn expect_answers(&mut self, trial: Trial) {
+    fn expect_answers(&mut self, experiment: Experiment) {
         let chosen = self.checker.first_unchosen();
         let acknowledged = self.clients.acknowledged_count;
         let is_answered = |simulation: &Simulation| {
             simulation.checker.first_unchosen() > chosen
                 && simulation.clients.acknowledged_count > acknowledged
         };
-        // A node without a link to the leader may keep its clients waiting for longer than the trial
+        // A node without a link to the leader may keep its clients waiting for longer than the experiment
         // lasts. So the clients try other nodes.
         let end_us = self.time_us + ANSWERED_WITHIN_US;
         while !self.is_broken() && !is_answered(self) {
             if self.time_us > end_us {
-                return self.fail_with_stand(&format!("{trial:?}: no client gets a reply"));
+                return self.fail_with_stand(&format!("{experiment:?}: no client gets a reply"));
             }
             let try_us = self.time_us + PATIENCE_US;
             self.run_while(|simulation| simulation.time_us < try_us && !is_answered(simulation));
@@ -281,7 +281,7 @@ impl Simulation {
         let plan = &self.plan;
         let command_bytes = plan.value_bytes + if plan.types.is_some() { 1_000 } else { 100 };
         let in_flight_bytes = u64::from(plan.clients) * plan.pipeline * command_bytes;
-        // The node reserves some space for the time when its disk is full. Skip the trial if this
+        // The node reserves some space for the time when its disk is full. Skip the experiment if this
         // space is too small for the writes in flight and the deletions. This happens only with
         // very small segments, which real settings do not allow.
         if in_flight_bytes > plan.options.segment_bytes / 4
@@ -299,7 +299,7 @@ impl Simulation {
             })
         };
         self.clients_work = false;
-        // A full node that has missed a write may keep its client waiting for longer than the trial.
+        // A full node that has missed a write may keep its client waiting for longer than the experiment.
         self.give_up(0);
         let end_us = self.time_us + ANSWERED_WITHIN_US;
         while !self.is_broken() && !is_done(self) {
@@ -313,11 +313,11 @@ impl Simulation {
             }
             self.pass(ASKED_EVERY_US);
         }
-        self.coverage.count(Rare::TrialFullDisks);
+        self.coverage.count(Rare::ExperimentFullDisks);
     }
 
     /// Expects that the same leader stays.
-    fn expect_steady(&mut self, trial: Trial) {
+    fn expect_steady(&mut self, experiment: Experiment) {
         self.pass(SETTLED_WITHIN_US);
         let before = self.leaders();
         self.pass(STEADY_US);
@@ -326,7 +326,7 @@ impl Simulation {
             |leaders: &[(NodeId, paxos::Ballot)]| leaders.iter().map(|(_, ballot)| *ballot).max();
         if !self.is_broken() && highest(&before) != highest(&later) {
             self.checker.fail(format!(
-                "{trial:?}: the leadership keeps changing: {before:?}, now {later:?}"
+                "{experiment:?}: the leadership keeps changing: {before:?}, now {later:?}"
             ));
         }
     }
@@ -338,7 +338,7 @@ impl Simulation {
         self.forget(node);
         self.start(node);
         self.await_starts();
-        self.coverage.add(Rare::TrialOlderCopy, self.coverage.of(Rare::Fenced) - before);
+        self.coverage.add(Rare::ExperimentOlderCopy, self.coverage.of(Rare::Fenced) - before);
         // The node may have its right folder back.
         self.start(node);
     }
@@ -354,8 +354,8 @@ impl Simulation {
         self.expect_change(&join(new, Some(lost)), |members| members.contains(new));
         let replace = Change::Replace { old: lost, new };
         self.expect_change(&replace, |members| members.is_voter(new) && !members.contains(lost));
-        self.expect_answers(Trial::LostDisk);
-        self.coverage.count(Rare::TrialLostDisk);
+        self.expect_answers(Experiment::LostDisk);
+        self.coverage.count(Rare::ExperimentLostDisk);
     }
 
     pub(super) fn expect_change(
@@ -393,7 +393,7 @@ impl Simulation {
         // A configuration change that was under way may have left this node as the only voter.
         let is_alone = self.checker.configuration().voters().eq([leader]);
         match (has_successor, is_alone) {
-            (true, _) => self.coverage.count(Rare::TrialStopLeader),
+            (true, _) => self.coverage.count(Rare::ExperimentStopLeader),
             (false, true) => {}
             (false, false) => {
                 self.checker
@@ -403,7 +403,7 @@ impl Simulation {
     }
 
     /// Ends the fault and expects that the cluster recovers.
-    fn end(&mut self, trial: Trial) {
+    fn end(&mut self, experiment: Experiment) {
         if self.is_broken() {
             return;
         }
@@ -413,26 +413,26 @@ impl Simulation {
             self.fast_again(id);
         }
         self.clients_work = false;
-        let text = format!("{trial:?}: the cluster has not recovered");
+        let text = format!("{experiment:?}: the cluster has not recovered");
         self.expect(&text, Simulation::is_settled);
     }
 }
 
-impl Trial {
+impl Experiment {
     fn rare(self) -> Rare {
         match self {
-            Trial::SlowLeader => Rare::TrialSlowLeader,
-            Trial::FullLeader => Rare::TrialFullLeader,
-            Trial::FullDisks => Rare::TrialFullDisks,
-            Trial::StopLeader => Rare::TrialStopLeader,
-            Trial::QuorumLoss => Rare::TrialQuorumLoss,
-            Trial::ConstrainedElection => Rare::TrialConstrainedElection,
-            Trial::Chained => Rare::TrialChained,
-            Trial::MuteLeader => Rare::TrialMuteLeader,
-            Trial::DeafLeader => Rare::TrialDeafLeader,
-            Trial::OlderCopy => Rare::TrialOlderCopy,
-            Trial::LostDisk => Rare::TrialLostDisk,
-            Trial::DamagedMajority => Rare::TrialDamagedMajority,
+            Experiment::SlowLeader => Rare::ExperimentSlowLeader,
+            Experiment::FullLeader => Rare::ExperimentFullLeader,
+            Experiment::FullDisks => Rare::ExperimentFullDisks,
+            Experiment::StopLeader => Rare::ExperimentStopLeader,
+            Experiment::QuorumLoss => Rare::ExperimentQuorumLoss,
+            Experiment::ConstrainedElection => Rare::ExperimentConstrainedElection,
+            Experiment::Chained => Rare::ExperimentChained,
+            Experiment::MuteLeader => Rare::ExperimentMuteLeader,
+            Experiment::DeafLeader => Rare::ExperimentDeafLeader,
+            Experiment::OlderCopy => Rare::ExperimentOlderCopy,
+            Experiment::LostDisk => Rare::ExperimentLostDisk,
+            Experiment::DamagedMajority => Rare::ExperimentDamagedMajority,
         }
     }
 }
