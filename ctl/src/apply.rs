@@ -51,6 +51,9 @@ pub trait Change {
     async fn execute(&self, run: Run<'_>) -> Result<()> {
         run.execute().await
     }
+
+    /// Writes down on this machine that the nodes are done. The user may end the command at any service.
+    fn record_nodes(&self, _context: &Context) {}
 }
 
 pub fn request<'a>(
@@ -96,6 +99,9 @@ pub async fn apply<'a>(
         let (result, text) = (error::word(error.kind), context.ui.describe(error));
         context.print_result(json!({ "result": result, "error": text }));
     })?;
+    if !request.is_dry_run && !request.selected_nodes().is_empty() {
+        change.record_nodes(context);
+    }
     let inventory = inventory_for_services(request, nodes).await;
     driver.request.desired.inventory = &inventory;
     driver.run_stage(Stage::Services, &mut applied).await?;
@@ -139,6 +145,13 @@ struct Planned<'a> {
     is_postponed: bool,
 }
 
+impl Planned<'_> {
+    fn postpone_start(&mut self) {
+        self.plan.postpone_start(&self.facts);
+        self.is_postponed = true;
+    }
+}
+
 /// The id of the entry in the audit log, and the executed plan.
 type Executed<'a> = Result<(String, Planned<'a>)>;
 
@@ -158,6 +171,7 @@ impl<'a, C: Change> Driver<'a, C> {
             if let Err(error) = self.confirm(&plans) {
                 return plans.iter().try_for_each(|it| applied.fail(it.group, error.clone()));
             }
+            applied.has_changed_services |= stage == Stage::Services && !plans.is_empty();
             for (group, executed) in self.execute_all(&plans).await {
                 match executed {
                     Ok((audit_id, planned)) => applied.note(&planned, Some(audit_id)),
@@ -263,13 +277,14 @@ impl<'a, C: Change> Driver<'a, C> {
                 let kind =
                     if let Group::Nodes = planned.group { refusal.kind } else { Kind::Guard };
                 applied.fail(planned.group, Error { kind, ..refusal })?;
-                continue;
-            }
-            if let Some(&Risk { kind, .. }) = postponable.first()
+                if !planned.plan.may_reload_despite_risks() {
+                    continue;
+                }
+                planned.postpone_start();
+            } else if let Some(&Risk { kind, .. }) = postponable.first()
                 && ask(postponable).is_err()
             {
-                planned.plan.postpone_start();
-                planned.is_postponed = true;
+                planned.postpone_start();
                 let name = &planned.plan.hosts[0].name;
                 warnings.extend(kind.postponement().map(|why| format!("{name}: {why}")));
                 applied.postponed.entry(kind).or_default().push(name.clone());
@@ -343,7 +358,7 @@ impl<'a, C: Change> Driver<'a, C> {
         let work = async |fleet: &Fleet| {
             let mut now = self.plan(group, fleet).await?;
             if shown.is_postponed {
-                now.plan.postpone_start();
+                now.postpone_start();
             }
             if now.plan.exceeds(&shown.plan) {
                 return Err(plan::outdated());

@@ -296,6 +296,17 @@ fn postponed_gateway_only_gets_the_file_of_its_release() {
     let mut case = Case::new(Role::Gateway);
     case.provoke(RiskKind::Disconnect);
     let mut plan = case.plan(UP).unwrap().unwrap();
-    plan.postpone_start();
+    plan.postpone_start(&case.world.facts);
     assert_eq!(plan.lines_without_name(), ["+ copy release bbbbbbbbbbbb (1.0 MiB)"]);
+}
+
+#[test]
+fn gateway_gets_new_members_despite_a_refused_release_which_is_not_recorded() {
+    let mut case = Case::new(Role::Gateway);
+    case.provoke(RiskKind::UndoRollback);
+    case.world.inventory.hosts.pop();
+    let mut plan = case.plan(UP).unwrap().unwrap();
+    assert!(plan.may_reload_despite_risks());
+    plan.postpone_start(&case.world.facts);
+    assert_eq!(plan.hosts[0].steps[1..], [deploy::plan::Step::WriteAccess { reloads: true }]);
 }

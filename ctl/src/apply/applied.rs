@@ -21,7 +21,8 @@ pub struct Applied<'a> {
     skipped_nodes: Vec<Error>,
     /// The plans of the services that differed, by name.
     service_plans: BTreeMap<String, Plan>,
-    has_changed_services: bool,
+    /// True if the work on a service has begun.
+    pub(super) has_changed_services: bool,
     /// One error for each service that is not done.
     pub(super) failed_services: Vec<Error>,
     /// The services whose start or restart is still to do, by the risk that the user has not allowed.
@@ -51,8 +52,7 @@ impl<'a> Applied<'a> {
                     common::of_selected(&self.selected_nodes, planned.unasked.clone());
                 self.audit_id = audit_id;
             }
-            Group::Service(_) if audit_id.is_some() => self.has_changed_services = true,
-            Group::Service(_) if planned.plan.is_empty() => {}
+            Group::Service(_) if audit_id.is_some() || planned.plan.is_empty() => {}
             Group::Service(host) => {
                 _ = self.service_plans.insert(host.name.clone(), planned.plan.clone())
             }
@@ -128,7 +128,9 @@ impl<'a> Applied<'a> {
 
     /// Returns an error unless all selected hosts are done.
     pub fn into_result(self) -> Result<()> {
-        if self.selected_nodes.is_empty() && !self.has_changed_services {
+        let is_partly_done =
+            self.has_changed_services && self.service_plans.len() > self.failed_services.len();
+        if self.selected_nodes.is_empty() && !is_partly_done {
             return Error::merge(self.errors());
         }
         common::except_on(self.errors())

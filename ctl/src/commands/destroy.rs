@@ -62,9 +62,6 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let fleet = apply::connect_nodes(context, &request).await;
     let destroy = Destroy { args: &args, inventory: &inventory };
     let applied = apply(context, &request, &fleet, &args.lock, "destroy", &destroy).await?;
-    if node_count > 0 {
-        created::forget(context);
-    }
     if applied.report(context, "destroy", Value::Null) {
         let paxosctl = &context.ui.paxosctl;
         context.ui.say(format!("next: {paxosctl} up   (starts a new, empty cluster)"));
@@ -98,6 +95,10 @@ impl Change for Destroy<'_> {
 
     fn confirms_services(&self) -> bool {
         self.args.yes_destroy.as_ref() == Some(&self.inventory.cluster.name)
+    }
+
+    fn record_nodes(&self, context: &Context) {
+        created::forget(context);
     }
 
     fn confirm(&self, context: &Context, _plan: &Plan, facts: &AllFacts) -> Result<()> {

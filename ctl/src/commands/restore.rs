@@ -175,10 +175,6 @@ impl Restore<'_> {
             apply::request(context, operation, *self.desired, inventory.all_hosts().collect());
         let mut applied = apply(context, &request, fleet, lock, &self.as_typed(), self).await?;
         applied.tolerate_failures(context);
-        if !context.global.dry_run {
-            // Ignore the error, because only `recover` writes this file.
-            let _ = std::fs::remove_file(backup_file::unfinished_mark(&self.file.path));
-        }
         monitor::follow_members(inventory, fleet, context).await;
         if applied.report(context, self.command, json!({ "file": self.file })) {
             context.say_next("");
@@ -212,6 +208,11 @@ impl Change for Restore<'_> {
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         Error::merge(errors.to_vec())?;
         request.draft(Group::Nodes, facts)
+    }
+
+    fn record_nodes(&self, _: &Context) {
+        // Ignore the error, because only `recover` writes this file.
+        let _ = std::fs::remove_file(backup_file::unfinished_mark(&self.file.path));
     }
 
     fn confirm(&self, context: &Context, _: &Plan, _: &AllFacts) -> Result<()> {

@@ -128,9 +128,6 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         applied.report(context, "up", Value::Null);
         return applied.into_result().map(|()| code);
     }
-    if inventory.backup.is_some() {
-        created::record(context, &inventory);
-    }
     monitor::follow_members(&inventory, &fleet, context).await;
     if let Some(path) = &args.out {
         saved::write(&applied.plan, path)?;
@@ -187,6 +184,13 @@ impl Change for Up<'_> {
 
     fn healthy_within(&self) -> Duration {
         self.options.settle
+    }
+
+    fn record_nodes(&self, context: &Context) {
+        let inventory = self.request.desired.inventory;
+        if inventory.backup.is_some() {
+            created::record(context, inventory);
+        }
     }
 
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {

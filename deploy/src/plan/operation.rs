@@ -184,8 +184,11 @@ impl<'a> Request<'a> {
             plan.foresee_quorum(inventory, facts);
         }
         plan.refuse_troubles(inventory, facts)?;
-        // A rollback undoes a change on purpose.
-        if !matches!(self.operation, Operation::RollBack) {
+        let applies_inventory = match group {
+            Group::Nodes => matches!(self.operation, Operation::Up { .. } | Operation::Reload),
+            Group::Service(_) => self.operation.sends_members(),
+        };
+        if applies_inventory {
             plan.find_undone(&self.operator, facts);
         }
         plan.find_risks(inventory, facts, self.named);

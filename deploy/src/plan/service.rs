@@ -1,11 +1,11 @@
 //! Plans each operation for one gateway or monitor, with the steps of a node.
 
-use hosts::{Host, Inventory};
+use hosts::{Host, Inventory, Role};
 
 use super::installed::{is_installed, is_under_way, restart_steps, rollback_steps, way_back};
 use super::{
-    Goal, HostPlan, Operation, Plan, Quorum, Request, Risk, RiskKind, Step, needs_stop, operators,
-    up,
+    Goal, HostPlan, Operation, Plan, Quorum, Request, Risk, RiskKind, Step, Transition, needs_stop,
+    operators, up,
 };
 use crate::error::{Error, Kind, Result};
 use crate::learn::alerts;
@@ -205,16 +205,37 @@ fn works_for_other_nodes(request: &Request<'_>, facts: &Facts) -> bool {
 }
 
 impl Plan {
+    /// Returns true if a service may get its reloaded settings although the operator refuses the risks. A
+    /// gateway without the new members or the new CA would soon reach no node.
+    pub fn may_reload_despite_risks(&self) -> bool {
+        self.risks.iter().all(|risk| match risk.kind {
+            RiskKind::OtherCluster | RiskKind::VolatileStorage => false,
+            // The reloaded settings of the monitor have its receivers.
+            RiskKind::UndoOthers => self.role == Role::Gateway,
+            _ => true,
+        })
+    }
+
     /// Leaves out the start or restart of a service. It still gets the file of its release, and the members.
-    pub fn postpone_start(&mut self) {
+    pub fn postpone_start(&mut self, all: &AllFacts) {
         self.risks.retain(|risk| risk.kind.postponement().is_none());
         for host in &mut self.hosts {
-            let writes_access = host.steps.iter().any(|it| matches!(it, Step::WriteAccess { .. }));
-            host.steps.retain(|step| match step {
-                Step::Upload { .. } | Step::WriteAlertSecrets | Step::WriteAccess { .. } => true,
-                Step::Record => writes_access,
-                _ => false,
+            host.steps.retain(|step| {
+                matches!(
+                    step,
+                    Step::Upload { .. } | Step::WriteAlertSecrets | Step::WriteAccess { .. }
+                )
             });
+            host.deployment = None;
+            host.transition = Transition::default();
+            if host.steps.iter().any(|it| matches!(it, Step::WriteAccess { .. })) {
+                // The history must not name the release, which is only copied.
+                let release = host.release.take();
+                host.node_toml =
+                    all[&host.id].settings.clone() + config::split_node_toml(&host.node_toml).1;
+                operators::record_update(host, all);
+                host.release = release;
+            }
         }
     }
 }
