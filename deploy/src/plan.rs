@@ -154,6 +154,7 @@ pub struct HostPlan {
     pub steps: Vec<Step>,
     #[serde(skip)]
     pub release: Option<Release>,
+    /// The settings of the host, of any role.
     #[serde(skip)]
     pub node_toml: String,
     /// Empty if the node is new, or if the plan does not look at its values.
@@ -300,7 +301,7 @@ impl Plan {
     }
 
     /// Removes the steps of all hosts except `hosts`. Keeps the other running nodes in the plan,
-    /// because the health checks need them.
+    /// because the health checks need them, and confirms their open trials. Refuses a part of a new cluster.
     pub fn limit_to(&mut self, hosts: &[&Host], facts: &AllFacts) -> Result<()> {
         let is_selected = |plan: &HostPlan| hosts.iter().any(|host| host.id == plan.id);
         let mut others = self.hosts.iter().filter(|plan| !is_selected(plan));

@@ -205,7 +205,7 @@ fn torment(
         );
         let do_all_run = fleet.running.iter().all(|id| fleet.process(*id).is_some());
         assert!(do_all_run, "a node is missing after {faults:?}\n{}", fleet.describe());
-        // The first faults are short and have no second faults, so they come again.
+        // The first faults are short and come alone, so they are repeated.
         if first.is_none() {
             acted.extend(faults);
         }

@@ -53,7 +53,7 @@ pub(super) struct Peer {
     /// The IP address at which this node has last reached the peer port of the peer.
     pub(super) reached_at: Cell<Option<IpAddr>>,
     /// The IP address at which the peer has last reached this node. If this node connects from another
-    /// address, the peer treats it as an unauthenticated client until the handshake is finished.
+    /// address, the peer limits it like an unknown machine until the handshake is finished.
     pub(super) knows_us_at: Cell<Option<IpAddr>>,
     /// Whether the event loop was told that this peer is connected.
     announced: Cell<bool>,

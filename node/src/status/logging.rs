@@ -19,7 +19,7 @@ use rolling::Rolling;
 /// Maximum number of lines that wait for the disk. Further lines are lost.
 const LINES_MAX: usize = 16_384;
 
-/// Changes the filter of the log, which exists once in the process.
+/// Changes the filter of the log file, which exists once in the process.
 static SET_FILTER: OnceLock<Box<dyn Fn(Targets) + Send + Sync>> = OnceLock::new();
 static LOST_LINES: OnceLock<ErrorCounter> = OnceLock::new();
 
@@ -41,7 +41,7 @@ pub fn start(config: &NodeConfig, dir: &Path) -> Result<WorkerGuard> {
     Ok(guard)
 }
 
-/// Sets the filter that decides which messages the node writes to its log.
+/// Sets the filter that decides which messages the node writes to its log file.
 pub(crate) fn set_filter(text: &str) -> Result<()> {
     let filter = monitoring::logging::filter(text).map_err(anyhow::Error::msg)?;
     SET_FILTER.get().context("this process writes no log file")?(filter);
@@ -59,7 +59,7 @@ pub(crate) fn report_lost_lines() {
     static REPORTED: AtomicUsize = AtomicUsize::new(0);
     let lost = LOST_LINES.get().map_or(0, ErrorCounter::dropped_lines);
     if REPORTED.swap(lost, Relaxed) < lost {
-        tracing::warn!(lost, "the disk was too slow, so this log lacks some lines");
+        tracing::warn!(lost, "the disk was too slow, so this log file lacks some lines");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Restarts a running node. Before the restart, this step checks that the remaining voters are a
-//! quorum. After it, this step waits until all nodes have caught up.
+//! quorum. After it, this step waits until all nodes have caught up. A gateway or a monitor has
+//! no quorum, and [`super::service::wait`] is its health check.
 //!
 //! A restart with another release or settings is a trial: without a confirmation, the host returns to
 //! the former release and settings by itself. If the cluster does not become healthy in time, another
