@@ -56,7 +56,7 @@ scrape_configs:
       - files: [gateways*.yml]
         refresh_interval: 10s
 
-  # Only an installed monitor writes this file.
+  # Only an installed monitor fills this list.
   - job_name: paxos-monitor
     file_sd_configs:
       - files: [monitor.json]

@@ -79,6 +79,7 @@ const RETENTION: &str = "15d";
 pub const ALERTMANAGER_CONFIG: &str = "alertmanager/alertmanager.yml";
 /// Alertmanager notes here which messages it has sent.
 pub const NOTIFICATION_LOG: &str = "alertmanager/data/nflog";
+const MONITOR_TARGET: &str = "prometheus/monitor.json";
 const ALERTMANAGERS: &str = "prometheus/alertmanagers.json";
 
 /// The path and the text of each file. [`render`] replaces some settings in these texts.
@@ -155,7 +156,7 @@ pub fn gateways_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
 /// Returns the file with which Prometheus reads the metrics of its own monitor.
 pub fn monitor_file(cluster: &str, address: SocketAddr) -> File {
     let groups = json!([{ "targets": [local(address)], "labels": { "cluster": cluster } }]);
-    File { path: "prometheus/monitor.json".to_owned(), text: format!("{groups:#}\n") }
+    File { path: MONITOR_TARGET.to_owned(), text: format!("{groups:#}\n") }
 }
 
 fn groups(cluster: &str, label_of_name: &str, targets: &[ScrapeTarget]) -> String {
@@ -191,7 +192,8 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
         path: "prometheus/gateways.yml".to_owned(),
         text: include_str!("../prometheus/gateways.yml").to_owned(),
     };
-    let empty_lists = [alertmanagers_file(&[]), gateways];
+    let monitor = File { path: MONITOR_TARGET.to_owned(), text: "[]\n".to_owned() };
+    let empty_lists = [alertmanagers_file(&[]), gateways, monitor];
     let missing = empty_lists.iter().filter(|list| !dir.join(&list.path).exists());
     for File { path, text } in missing.chain(files) {
         let path = dir.join(path);
