@@ -46,7 +46,7 @@ const CRATES: [(&str, &str, &[&str]); 26] = [
             "redis-client",
         ],
     ),
-    ("ctl/dev/bench", "bench", &["proof", "redis-client"]),
+    ("ctl/dev/bench", "bench", &["monitoring", "proof", "redis-client"]),
     ("ctl/dev/lab", "lab", &["hosts", "config"]),
     ("ctl/dev/wait", "wait", &[]),
     ("deploy", "deploy", &["api", "hosts", "config", "certificate", "monitoring", "paxos-host"]),
