@@ -1,13 +1,18 @@
-//! A small HTTP/1.1 server for read-only pages. It reads only the head of one request, and answers it.
+//! Serves read-only pages with hyper. A connection gets one answer, and has limits for its time and memory.
 
 use std::io;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout, timeout_at};
+use hyper::Response;
+use hyper::body::Incoming;
+use hyper::header::{ALLOW, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, HOST, ORIGIN};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Notify;
 
-/// Maximum length of a request without its body, in bytes.
+/// Maximum length of a request without its body, in bytes. hyper allows no lower limit.
 pub const HEADER_BYTES_MAX: usize = 8 << 10;
 pub const SEND_WITHIN: Duration = Duration::from_secs(5);
 
@@ -19,6 +24,25 @@ pub struct Request {
     pub query: String,
     /// The hosts for which the request is meant (`Host`), and whose web page sends it (`Origin`).
     pub hosts: Vec<String>,
+}
+
+impl Request {
+    fn of(request: hyper::Request<Incoming>) -> Option<Request> {
+        let mut hosts = Vec::new();
+        for host in request.headers().get_all(HOST) {
+            hosts.push(host.to_str().ok()?.to_ascii_lowercase());
+        }
+        for origin in request.headers().get_all(ORIGIN) {
+            hosts.push(origin.to_str().ok()?.split("://").last()?.to_ascii_lowercase());
+        }
+        // Each host takes time to check, and a valid request has one `Host` and at most one `Origin`.
+        (hosts.len() <= 2).then(|| Request {
+            method: request.method().to_string(),
+            path: request.uri().path().to_owned(),
+            query: request.uri().query().unwrap_or_default().to_owned(),
+            hosts,
+        })
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -38,149 +62,138 @@ impl Answer {
         Answer { status: 200, content_type: "text/html; charset=utf-8", body }
     }
 
-    fn encode(&self, with_body: bool, headers: &str) -> Vec<u8> {
-        let reason = match self.status {
-            200 => "OK",
-            400 => "Bad Request",
-            403 => "Forbidden",
-            404 => "Not Found",
-            405 => "Method Not Allowed\r\nallow: GET, HEAD",
-            _ => "Service Unavailable",
-        };
-        let (status, content_type, length) = (self.status, self.content_type, self.body.len());
-        let body = if with_body { self.body.as_str() } else { "" };
-        format!(
-            "HTTP/1.1 {status} {reason}\r\ncontent-type: {content_type}\r\n\
-             cache-control: no-store\r\ncontent-length: {length}\r\n{headers}\
-             connection: close\r\n\r\n{body}"
-        )
-        .into_bytes()
+    fn into_response(self, headers: &[(&str, String)]) -> hyper::http::Result<Response<String>> {
+        let mut response = Response::builder()
+            .status(self.status)
+            .header(CONTENT_TYPE, self.content_type)
+            .header(CACHE_CONTROL, "no-store")
+            .header(CONNECTION, "close");
+        if self.status == 405 {
+            response = response.header(ALLOW, "GET, HEAD");
+        }
+        for (name, value) in headers {
+            response = response.header(*name, value);
+        }
+        response.body(self.body)
     }
 }
 
-/// Answers one request, if its head arrives within `header_timeout`. `headers` are further lines for the
-/// head of the answer. The caller then closes the connection.
+/// Answers one request, if its head arrives within `header_timeout`. The answer also gets these
+/// `headers`. The caller then closes the connection.
 pub async fn serve<F: Future<Output = Answer>>(
-    stream: &mut TcpStream,
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     header_timeout: Duration,
-    headers: &str,
-    answer: impl FnOnce(Request) -> F,
+    headers: &[(&str, String)],
+    answer: impl Fn(Request) -> F,
 ) -> io::Result<()> {
-    let head_until = Instant::now() + header_timeout;
-    let mut received = Vec::with_capacity(1 << 10);
-    while head_length(&received).is_none() && received.len() < HEADER_BYTES_MAX {
-        let mut rest = (&mut *stream).take((HEADER_BYTES_MAX - received.len()) as u64);
-        if timeout_at(head_until, rest.read_buf(&mut received)).await?? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        // A client of Redis or TLS at the wrong port would never send the end of a head.
-        if !received[0].is_ascii_alphabetic() {
-            break;
-        }
+    let answer_is_ready = Notify::new();
+    let respond = |request| async {
+        let answer = match Request::of(request) {
+            Some(request) => answer(request).await,
+            None => Answer::plain(400, "the headers Host and Origin are invalid\n"),
+        };
+        answer_is_ready.notify_one();
+        answer.into_response(headers)
+    };
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(header_timeout)
+        .max_buf_size(HEADER_BYTES_MAX)
+        .keep_alive(false)
+        .half_close(true)
+        .serve_connection(TokioIo::new(stream), service_fn(respond));
+    let send_timeout = async {
+        answer_is_ready.notified().await;
+        tokio::time::sleep(SEND_WITHIN).await;
+    };
+    tokio::select! {
+        ended = connection => match ended {
+            // hyper has answered the invalid request itself.
+            Err(error) if error.is_parse() => Ok(()),
+            ended => ended.map_err(io::Error::other),
+        },
+        () = send_timeout => Err(io::ErrorKind::TimedOut.into()),
     }
-    let request = head_length(&received).and_then(|length| parse(&received[..length]));
-    let with_body = request.as_ref().is_none_or(|request| request.method != "HEAD");
-    let hint =
-        || format!("this port speaks HTTP/1.1, with heads of up to {HEADER_BYTES_MAX} bytes\n");
-    let answer = match request {
-        Some(request) => answer(request).await,
-        None => Answer::plain(400, hint()),
-    };
-    timeout(SEND_WITHIN, stream.write_all(&answer.encode(with_body, headers))).await?
-}
-
-/// Returns the length of the first request head. Lines that a person types may end with only `\n`.
-fn head_length(received: &[u8]) -> Option<usize> {
-    let end_of = |separator: &[u8]| {
-        let at = received.windows(separator.len()).position(|bytes| bytes == separator);
-        at.map(|at| at + separator.len())
-    };
-    end_of(b"\n\n").into_iter().chain(end_of(b"\n\r\n")).min()
-}
-
-pub fn parse(head: &[u8]) -> Option<Request> {
-    let mut lines = std::str::from_utf8(head).ok()?.lines();
-    let mut words = lines.next()?.split(' ');
-    let (method, target) = (words.next()?.to_owned(), words.next()?);
-    // Proxies send a complete URL, such as `http://n1:7381/status`.
-    let target = match target.strip_prefix("http://") {
-        Some(address) => address.find('/').map_or("/", |at| &address[at..]),
-        None => target,
-    };
-    let path = target.split(['?', '#']).next()?.to_owned();
-    words.next()?.strip_prefix("HTTP/1.")?;
-    let mut hosts = Vec::new();
-    for line in lines.filter(|line| !line.is_empty()) {
-        let (name, value) = line.split_once(':')?;
-        let value = value.trim().to_ascii_lowercase();
-        match name.to_ascii_lowercase().as_str() {
-            "host" => hosts.push(value),
-            "origin" => hosts.push(value.split("://").last()?.to_owned()),
-            _ => {}
-        }
-    }
-    let query = target.split_once('?').map_or("", |(_, query)| query).to_owned();
-    // Each host takes time to check, and a valid request has one `Host` and at most one `Origin`.
-    (hosts.len() <= 2).then_some(Request { method, path, query, hosts })
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::time::Instant;
+
     use super::*;
 
-    /// Sends these bytes to the server as a client, and then closes the sending side. Returns all
-    /// answers of the server.
-    async fn answers(bytes: &[u8]) -> String {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut reader = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (mut stream, _) = listener.accept().await.unwrap();
-        reader.write_all(bytes).await.unwrap();
-        reader.shutdown().await.unwrap();
-        let page =
-            |request: Request| async move { Answer::plain(200, format!("<{}>", request.path)) };
-        let minute = Duration::from_secs(60);
-        let _ = serve(&mut stream, minute, "", page).await;
-        stream.shutdown().await.unwrap();
-        let mut text = String::new();
-        reader.read_to_string(&mut text).await.unwrap();
-        text
+    const HEADER_TIMEOUT: Duration = Duration::from_secs(60);
+
+    async fn echo(request: Request) -> Answer {
+        Answer::plain(
+            200,
+            format!("<{} {} {}>", request.path, request.query, request.hosts.join(",")),
+        )
     }
 
-    fn bodies(answers: &str) -> Vec<&str> {
-        answers
-            .split("HTTP/1.1 ")
-            .skip(1)
-            .map(|one| one.split_once("\r\n\r\n").unwrap().1)
-            .collect()
+    /// Sends this text to the server as a client, and then closes the sending side. Returns all
+    /// answers of the server.
+    async fn answers(requests: &str) -> String {
+        let (mut client, mut stream) = duplex(1 << 20);
+        client.write_all(requests.as_bytes()).await.unwrap();
+        client.shutdown().await.unwrap();
+        let served = serve(&mut stream, HEADER_TIMEOUT, &[], echo).await;
+        drop(stream);
+        let mut text = String::new();
+        client.read_to_string(&mut text).await.unwrap();
+        assert_eq!(served.is_err(), text.is_empty(), "{served:?}: {text}");
+        text
     }
 
     #[tokio::test]
     async fn only_the_first_request_of_a_connection_is_answered() {
-        for (first, body) in [
-            ("GET /a?b=c HTTP/1.1\r\nHost: n1\r\n\r\n", "</a>"),
-            ("HEAD /b HTTP/1.1\n\n", ""),
-            ("GET http://n1:7381/c HTTP/1.0\r\n\r\n", "</c>"),
-            ("POST /d HTTP/1.1\r\nContent-Length: 3\r\n\r\nabc", "</d>"),
+        for (first, page) in [
+            (
+                "GET /a?b=c HTTP/1.1\r\nHost: N1\r\nOrigin: http://N2:80\r\n\r\n",
+                "</a b=c n1,n2:80>",
+            ),
+            ("HEAD /b HTTP/1.1\n\n", "</b  >"),
+            ("GET http://n1:7381/c HTTP/1.0\r\nOrigin: null\r\n\r\n", "</c  null>"),
+            ("POST /d HTTP/1.1\r\nContent-Length: 3\r\n\r\nabc", "</d  >"),
+            ("POST /e HTTP/1.1\r\nContent-Length: 999999\r\n\r\n", "</e  >"),
         ] {
-            let text = answers(format!("{first}GET /second HTTP/1.1\r\n\r\n").as_bytes()).await;
-            assert_eq!(bodies(&text), [body], "{first}: {text}");
-            assert!(text.contains("\r\ncontent-length: 4\r\n"), "{text}");
+            let text = answers(&format!("{first}GET /second HTTP/1.1\r\n\r\n")).await;
+            let (_, body) = text.split_once("\r\n\r\n").unwrap();
+            assert_eq!(body, if first.starts_with("HEAD") { "" } else { page }, "{text}");
+            assert!(text.contains(&format!("\r\ncontent-length: {}\r\n", page.len())), "{text}");
             assert!(text.contains("\r\nconnection: close\r\n"), "{text}");
         }
     }
 
     #[tokio::test]
     async fn invalid_request_is_refused() {
-        for (bytes, expect) in [
-            ("*1\r\n$4\r\nPING\r\n".to_owned(), "HTTP/1.1 400 "),
-            (format!("GET / HTTP/1.1\r\n{}\r\n", "Host: a\r\n".repeat(3)), "HTTP/1.1 400 "),
-            ("GET / HTTP/2.0\r\n\r\n".to_owned(), "HTTP/1.1 400 "),
-            ("GET / HTTP/1.1\r\nno header\r\n\r\n".to_owned(), "HTTP/1.1 400 "),
-            (format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(HEADER_BYTES_MAX)), "HTTP/1.1 400 "),
+        for (request, code) in [
+            ("*1\r\n$4\r\nPING\r\n".to_owned(), 400),
+            (format!("GET / HTTP/1.1\r\n{}\r\n", "Host: a\r\n".repeat(3)), 400),
+            ("GET / HTTP/2.0\r\n\r\n".to_owned(), 400),
+            ("GET / HTTP/1.1\r\nno header\r\n\r\n".to_owned(), 400),
+            (format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(HEADER_BYTES_MAX)), 431),
         ] {
-            let text = answers(bytes.as_bytes()).await;
-            assert!(text.starts_with(expect) && bodies(&text).len() == 1, "{bytes:?}: {text}");
+            let text = answers(&request).await;
+            assert!(text.starts_with(&format!("HTTP/1.1 {code} ")), "{request:?}: {text}");
         }
-        assert_eq!(answers(b"GET / HTTP/1.1\r\nHost").await, "");
+        assert_eq!(answers("GET / HTTP/1.1\r\nHost").await, "");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn client_that_stops_sending_or_never_reads_is_disconnected() {
+        for (request, limit) in [
+            ("", HEADER_TIMEOUT),
+            ("GET / HTTP/1.1\r\nHost", HEADER_TIMEOUT),
+            ("GET / HTTP/1.1\r\n\r\n", SEND_WITHIN),
+        ] {
+            // The answer does not fit into this buffer.
+            let (mut client, mut stream) = duplex(32);
+            client.write_all(request.as_bytes()).await.unwrap();
+            let began = Instant::now();
+            assert!(serve(&mut stream, HEADER_TIMEOUT, &[], echo).await.is_err());
+            assert_eq!(began.elapsed(), limit, "{request:?}");
+        }
     }
 }

@@ -66,7 +66,7 @@ async fn serve(listener: std::net::TcpListener, page: Arc<dyn Fn(&str) -> Answer
                     _ => Answer::plain(405, "these pages are read-only: use GET or HEAD\n"),
                 })
             };
-            server::serve(&mut stream, HEADER_TIMEOUT, "", answer).await
+            server::serve(&mut stream, HEADER_TIMEOUT, &[], answer).await
         }));
     }
 }

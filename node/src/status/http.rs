@@ -335,10 +335,14 @@ mod tests {
         }
     }
 
+    fn request(method: &str, path: &str, hosts: &[&str]) -> Request {
+        let hosts = hosts.iter().map(ToString::to_string).collect();
+        Request { method: method.into(), path: path.into(), query: String::new(), hosts }
+    }
+
     /// Requests a page. Returns the status code and the body of the answer.
     fn ask(pages: &Arc<Pages>, from: &str, method: &str, path: &str) -> (u16, String) {
-        let request = server::parse(format!("{method} {path} HTTP/1.1\r\n\r\n").as_bytes());
-        let answer = block_on(pages.answer(from.parse().unwrap(), request.unwrap()));
+        let answer = block_on(pages.answer(from.parse().unwrap(), request(method, path, &[])));
         (answer.status, answer.body)
     }
 
@@ -410,13 +414,12 @@ mod tests {
     #[test]
     fn pages_with_data_are_hidden_from_foreign_web_sites() {
         let pages = pages(&[]);
-        let ask_as = |header: &str, path: &str| {
-            let request = format!("GET {path} HTTP/1.1\r\n{header}\r\n\r\n");
-            let request = server::parse(request.as_bytes()).unwrap();
+        let ask_as = |hosts: &[&str], path: &str| {
+            let request = request("GET", path, hosts);
             let answer = block_on(pages.answer("127.0.0.1".parse().unwrap(), request));
             (answer.status, answer.body)
         };
-        assert_eq!(ask_as("Host: n1.example:7381", "/metrics").0, 200, "during loading");
+        assert_eq!(ask_as(&["n1.example:7381"], "/metrics").0, 200, "during loading");
         let member = Member {
             id: 2,
             name: "n2".into(),
@@ -435,26 +438,25 @@ mod tests {
                 "[fd00::1]:7381",
                 "[::1]",
                 "localhost:7381",
-                "LOCALHOST",
                 "n1.example:7381",
                 "db2.example:7381",
                 "n2:7381",
             ] {
-                assert_eq!(ask_as(&format!("Host: {host}"), path).0, 200, "{host}");
+                assert_eq!(ask_as(&[host], path).0, 200, "{host}");
             }
-            let same_site = "Host: n2:7381\r\nOrigin: http://n2:7381";
+            let same_site = &["n2:7381", "n2:7381"];
             assert_eq!(ask_as(same_site, path).0, 200);
-            for (header, named) in [
-                ("Host: evil.example:7381", "`evil.example:7381`"),
-                ("Host: localhost.evil.example", "`localhost.evil.example`"),
-                ("Host: 127.0.0.1:7381\r\nOrigin: http://evil.example", "`evil.example`"),
-                ("Host: 127.0.0.1:7381\r\nOrigin: null", "`null`"),
+            for (hosts, named) in [
+                (&["evil.example:7381"][..], "`evil.example:7381`"),
+                (&["localhost.evil.example"], "`localhost.evil.example`"),
+                (&["127.0.0.1:7381", "evil.example"], "`evil.example`"),
+                (&["127.0.0.1:7381", "null"], "`null`"),
             ] {
-                let (code, text) = ask_as(header, path);
-                assert!(code == 403 && text.contains(named), "{header}: {code} {text}");
+                let (code, text) = ask_as(hosts, path);
+                assert!(code == 403 && text.contains(named), "{hosts:?}: {code} {text}");
             }
         }
-        assert_eq!(ask_as("Host: balancer.example", "/healthz").0, 200);
+        assert_eq!(ask_as(&["balancer.example"], "/healthz").0, 200);
     }
 
     #[test]
@@ -505,30 +507,27 @@ mod tests {
 
     /// PITFALLS 87: the event loop has stopped, but the process still runs. `/healthz` must report
     /// this.
-    #[test]
-    fn a_core_that_stopped_publishing_is_unhealthy() {
+    #[tokio::test(start_paused = true)]
+    async fn a_core_that_stopped_publishing_is_unhealthy() {
         let pages = pages(&[]);
         pages.latest_status.store(ready());
-        std::thread::sleep(Duration::from_millis(latest_status::SILENCE_MS_MAX as u64 + 10));
-        let (code, text) = ask(&pages, OUTSIDER, "GET", "/healthz");
-        assert_eq!(code, 503);
-        assert!(text.starts_with("the event loop has not run for "), "{text}");
+        tokio::time::advance(Duration::from_millis(2_001)).await;
+        let answer = pages.answer(OUTSIDER.parse().unwrap(), request("GET", "/healthz", &[])).await;
+        assert_eq!(answer, Answer::plain(503, "the event loop has not run for 2001 ms\n"));
     }
 
-    #[test]
-    fn loading_node_is_healthy_but_not_ready() {
+    #[tokio::test(start_paused = true)]
+    async fn loading_node_is_healthy_but_not_ready() {
         let pages = pages(&[]);
-        assert_eq!(ask(&pages, OUTSIDER, "GET", "/healthz").0, 200);
+        let get = |path| pages.answer(Ipv4Addr::LOCALHOST.into(), request("GET", path, &[]));
         pages.latest_status.metrics.loading_records.inc_by(7);
-        let (code, text) = ask(&pages, OUTSIDER, "GET", "/readyz");
-        assert_eq!(code, 503);
-        let after =
-            |seconds| format!("not ready: loading for {seconds} s, 7 records (0 MiB) read\n");
-        let seconds_max = pages.latest_status.started.elapsed().as_secs();
-        assert!((0..=seconds_max).any(|seconds| text == after(seconds)), "{text}");
-        assert_eq!(ask(&pages, "127.0.0.1", "GET", "/status").0, 503);
-        let (code, page) = ask(&pages, "127.0.0.1", "GET", "/metrics");
-        assert_eq!(code, 200);
+        tokio::time::advance(Duration::from_secs(3)).await;
+        assert_eq!(get("/healthz").await.status, 200);
+        let text = "not ready: loading for 3 s, 7 records (0 MiB) read\n";
+        assert_eq!(get("/readyz").await, Answer::plain(503, text));
+        assert_eq!(get("/status").await.status, 503);
+        let Answer { status, body: page, .. } = get("/metrics").await;
+        assert_eq!(status, 200);
         assert!(page.contains("\npaxos_loading 1\n"), "{page}");
         assert!(page.contains("\npaxos_loading_records_total 7\n"), "{page}");
     }

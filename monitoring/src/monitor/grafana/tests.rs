@@ -30,7 +30,7 @@ async fn check_with(page: &str, code: u16, body: &str) -> Result<(), Failure> {
     let serve = async {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
-            server::serve(&mut stream, Duration::from_secs(60), "", answer).await.unwrap();
+            server::serve(&mut stream, Duration::from_secs(60), &[], answer).await.unwrap();
         }
     };
     tokio::select! {

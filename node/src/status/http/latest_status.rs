@@ -1,15 +1,15 @@
 //! The newest status of the node. Other threads hold its lock only to copy one pointer.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use api::status::NodeStatus;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::status::metrics::Metrics;
 
 /// After this time without a new status, the event loop counts as stopped.
-pub(super) const SILENCE_MS_MAX: u128 = 2_000;
+const SILENCE_MS_MAX: u128 = 2_000;
 
 pub struct LatestStatus {
     pub metrics: Arc<Metrics>,

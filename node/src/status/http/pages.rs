@@ -42,12 +42,17 @@ pub(super) static RUNBOOK: LazyLock<String> = LazyLock::new(|| {
 
 /// HTTP headers that protect every page. The browser executes only the script and the style of this
 /// module, and loads nothing from other servers.
-pub(super) static PROTECTION: LazyLock<String> = LazyLock::new(|| {
+pub(super) static PROTECTION: LazyLock<Vec<(&str, String)>> = LazyLock::new(|| {
     let hash = |text: &str| BASE64_STANDARD.encode(digest(&SHA256, text.as_bytes()));
     let (script, style) = (hash(SCRIPT), hash(STYLE));
-    format!(
-        "content-security-policy: default-src 'none'; script-src 'sha256-{script}'; \
+    let policy = format!(
+        "default-src 'none'; script-src 'sha256-{script}'; \
          style-src 'sha256-{style}'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
-         frame-ancestors 'none'\r\nx-content-type-options: nosniff\r\nreferrer-policy: no-referrer\r\n"
-    )
+         frame-ancestors 'none'"
+    );
+    vec![
+        ("content-security-policy", policy),
+        ("x-content-type-options", "nosniff".to_owned()),
+        ("referrer-policy", "no-referrer".to_owned()),
+    ]
 });
