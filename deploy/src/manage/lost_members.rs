@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::backup::CheckedBackup;
 use api::status::NodeStatus;
 use hosts::{Host, Inventory};
+use httparse::Status::Complete;
 use paxos_host::protocol::{Connect, Connection, Target};
 
 use crate::error::{Error, Kind, Result};
@@ -80,23 +81,25 @@ impl FormerCluster {
     }
 
     fn recognise(&self, answer: &str) -> Program {
-        let code = |answer: &str| answer.strip_prefix("HTTP/1.")?.get(2..5)?.parse::<u16>().ok();
-        match code(answer) {
-            None if answer.is_empty() || answer.starts_with("HTTP") => Program::Unknown,
-            None => Program::Other,
-            // A node sends its status page with this content type.
-            Some(200) if answer.to_ascii_lowercase().contains("application/json") => {
-                let page = answer.find('{').map(|at| serde_json::from_str(&answer[at..]));
-                match page {
-                    Some(Ok(status)) if self.has(&status) => Program::Member,
-                    Some(Ok(_)) => Program::Other,
-                    _ => Program::Unknown,
+        let mut headers = [httparse::EMPTY_HEADER; 100];
+        let mut head = httparse::Response::new(&mut headers);
+        let parsed = head.parse(answer.as_bytes());
+        // A node sends its status page with this content type.
+        let is_json = head.headers.iter().any(|it| it.value.starts_with(b"application/json"));
+        match (parsed, head.code) {
+            (Err(httparse::Error::Version), _) => Program::Other,
+            (Ok(Complete(length)), Some(200)) if is_json => {
+                match serde_json::from_str(&answer[length..]) {
+                    Ok(status) if self.has(&status) => Program::Member,
+                    Ok(_) => Program::Other,
+                    Err(_) => Program::Unknown,
                 }
             }
-            // The node is still reading its journal, or it does not allow this machine to read the
-            // page.
-            Some(403 | 500..) => Program::Unknown,
-            Some(_) => Program::Other,
+            (Ok(Complete(_)), Some(200)) => Program::Other,
+            // The head is incomplete, the node does not allow this machine to read the page, or the
+            // node is still reading its journal.
+            (_, None | Some(200 | 403 | 500..)) => Program::Unknown,
+            (_, Some(_)) => Program::Other,
         }
     }
 }
@@ -363,6 +366,8 @@ mod tests {
         for other in ["SSH-2.0-OpenSSH_9.6", "-ERR unknown command", "HTTP/1.1 404 Not Found"] {
             assert_eq!(recognised(other), Program::Other, "{other}");
         }
+        assert_eq!(recognised("HTTP/1.0 200 OK\r\n\r\n<html>"), Program::Other);
+        assert_eq!(recognised("HTTP/1.0 200 OK\r\ncontent-ty"), Program::Unknown);
         let half = &page(&status("c0", 1))[..90];
         for unknown in ["", "HTTP/1", "HTTP/1.1 403 Forbidden", "HTTP/1.1 503 no status yet", half]
         {
