@@ -4,16 +4,17 @@
 //! would be slower with one connection for each client. etcd's own benchmark tool can do the same.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
 use proof::speed::{Length, Measured, Result, Stopwatch, Workload, block_on};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 const STREAMS_PER_CONNECTION: usize = 16;
+const PAGE_WITHIN: Duration = Duration::from_secs(10);
 
 /// A pipeline becomes as many single clients. Blocks this thread, which must not belong to a runtime.
 pub fn measure(address: &str, workload: Workload, length: Length) -> Result<Measured> {
@@ -35,21 +36,13 @@ pub fn measure(address: &str, workload: Workload, length: Length) -> Result<Meas
 /// Fails if one of the members that it asks does not answer.
 pub async fn leader(members: &[String]) -> Result<usize> {
     for (index, member) in members.iter().enumerate() {
-        let page = metrics_page(member).await.map_err(|error| format!("{member}: {error}"))?;
-        if page.contains("\netcd_server_is_leader 1\n") {
+        let page = monitoring::http::get(member, "/metrics", PAGE_WITHIN).await;
+        let page = page.map_err(|error| format!("{member}: {error}"))?;
+        if page.text.contains("\netcd_server_is_leader 1\n") {
             return Ok(index);
         }
     }
     Err("the etcd cluster has no leader".into())
-}
-
-async fn metrics_page(member: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(member).await?;
-    // With HTTP/1.0, etcd closes the connection after the page, so `read_to_string` returns.
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
-    let mut page = String::new();
-    stream.read_to_string(&mut page).await?;
-    Ok(page)
 }
 
 async fn connect(address: &str) -> Result<SendRequest<Bytes>> {
