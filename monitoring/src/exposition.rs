@@ -12,6 +12,7 @@ pub use process::ProcessUsage;
 use std::collections::BTreeMap;
 
 use prometheus::core::{MetricVec, MetricVecBuilder};
+use prometheus::process_collector::ProcessCollector;
 use prometheus::{
     Counter, CounterVec, Gauge, GaugeVec, Histogram, HistogramOpts, HistogramVec, IntCounter,
     IntCounterVec, Opts, Registry, TextEncoder,
@@ -79,7 +80,7 @@ impl Default for Exposition {
 impl Exposition {
     pub fn new(table: &[Metric]) -> prometheus::Result<Exposition> {
         let registry = Registry::new();
-        registry.register(Box::new(process::Process))?;
+        registry.register(Box::new(ProcessCollector::for_self()))?;
         let family = |metric: &Metric| Ok((metric.name, Family::new(metric, &registry)?));
         let families = table.iter().map(family).collect::<prometheus::Result<_>>()?;
         Ok(Exposition { registry, families })

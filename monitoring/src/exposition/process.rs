@@ -1,93 +1,34 @@
-//! Metrics of the process, such as memory and CPU time, read from `/proc/self`. They have the same
-//! names as in the official Prometheus clients. A value that cannot be read is left out.
+//! The memory and CPU time of this process, for the command `INFO`. The process metrics of the crate
+//! `prometheus` lack the peak of the memory, and have only one sum of whole seconds.
 
-use std::fs;
-
-use prometheus::core::{Collector, Desc};
-use prometheus::proto::MetricFamily;
-use prometheus::{Counter, Gauge};
+use std::fs::read_to_string;
 
 use super::metric_value;
 
 /// Unit of the CPU times in `/proc`. It is the same on every architecture that we support.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What this process uses now. A value is `None` if it cannot be read.
+/// What this process uses now. A value is 0 if it cannot be read.
 pub struct ProcessUsage {
-    pub user_seconds: Option<f64>,
-    pub system_seconds: Option<f64>,
-    pub resident_bytes: Option<f64>,
-    pub resident_peak_bytes: Option<f64>,
+    pub user_seconds: f64,
+    pub system_seconds: f64,
+    pub resident_bytes: u64,
+    pub resident_peak_bytes: u64,
 }
 
 impl ProcessUsage {
     pub fn read() -> ProcessUsage {
-        ProcessUsage::of(&read("/proc/self/stat"), &read("/proc/self/status"))
-    }
-
-    fn of(stat: &str, status: &str) -> ProcessUsage {
+        let stat = read_to_string("/proc/self/stat").unwrap_or_default();
+        let status = read_to_string("/proc/self/status").unwrap_or_default();
+        let seconds = |field| stat_field(&stat, field).unwrap_or_default() / TICKS_PER_SECOND;
+        let bytes = |name| metric_value(&status, name).unwrap_or_default() as u64 * 1024;
         ProcessUsage {
-            user_seconds: stat_field(stat, 14).map(|ticks| ticks / TICKS_PER_SECOND),
-            system_seconds: stat_field(stat, 15).map(|ticks| ticks / TICKS_PER_SECOND),
-            resident_bytes: metric_value(status, "VmRSS:").map(|kib| kib * 1024.0),
-            resident_peak_bytes: metric_value(status, "VmHWM:").map(|kib| kib * 1024.0),
+            user_seconds: seconds(14),
+            system_seconds: seconds(15),
+            resident_bytes: bytes("VmRSS:"),
+            resident_peak_bytes: bytes("VmHWM:"),
         }
     }
-}
-
-fn read(path: &str) -> String {
-    fs::read_to_string(path).unwrap_or_default()
-}
-
-pub(super) struct Process;
-
-impl Collector for Process {
-    /// Registers no names, because they are only needed to find metrics that are registered twice.
-    fn desc(&self) -> Vec<&Desc> {
-        Vec::new()
-    }
-
-    fn collect(&self) -> Vec<MetricFamily> {
-        let (stat, status) = (read("/proc/self/stat"), read("/proc/self/status"));
-        let usage = ProcessUsage::of(&stat, &status);
-        let cpu = usage.user_seconds.zip(usage.system_seconds).map(|(user, system)| user + system);
-        let started = metric_value(&read("/proc/stat"), "btime")
-            .zip(stat_field(&stat, 22))
-            .map(|(boot, ticks)| boot + (ticks / TICKS_PER_SECOND).floor());
-        let max_files = metric_value(&read("/proc/self/limits"), "Max open files");
-        let files = fs::read_dir("/proc/self/fd").map(|entries| entries.count() as f64).ok();
-        let threads = metric_value(&status, "Threads:");
-        let resident = usage.resident_bytes;
-        let size = metric_value(&status, "VmSize:").map(|kib| kib * 1024.0);
-        [
-            ("process_cpu_seconds_total", cpu, "Total user and system CPU time spent in seconds."),
-            ("process_max_fds", max_files, "Maximum number of open file descriptors."),
-            ("process_open_fds", files, "Number of open file descriptors."),
-            ("process_resident_memory_bytes", resident, "Resident memory size in bytes."),
-            (
-                "process_start_time_seconds",
-                started,
-                "Start time of the process since unix epoch in seconds.",
-            ),
-            ("process_threads", threads, "Number of OS threads in the process."),
-            ("process_virtual_memory_bytes", size, "Virtual memory size in bytes."),
-        ]
-        .into_iter()
-        .filter_map(|(name, value, help)| family(name, value?, help).ok())
-        .flatten()
-        .collect()
-    }
-}
-
-fn family(name: &str, value: f64, help: &str) -> prometheus::Result<Vec<MetricFamily>> {
-    if name.ends_with("_total") {
-        let counter = Counter::new(name, help)?;
-        counter.inc_by(value);
-        return Ok(counter.collect());
-    }
-    let gauge = Gauge::new(name, help)?;
-    gauge.set(value);
-    Ok(gauge.collect())
 }
 
 /// Returns a field of `/proc/self/stat`, numbered as in proc(5). The second field is a name in
