@@ -156,7 +156,7 @@ struct Task<'a> {
     /// True if a login has arrived with the connection. It is read before the next connections are
     /// accepted. Otherwise clients could not log in fast enough, and would displace each other.
     is_early: bool,
-    next_heartbeat_us: Cell<u64>,
+    next_heartbeat_at: Cell<Instant>,
 }
 
 impl<'a> Task<'a> {
@@ -170,7 +170,7 @@ impl<'a> Task<'a> {
             has_requests: false,
             has_sent_all: false,
             is_early: rustix::io::ioctl_fionread(&connection.stream).is_ok_and(|bytes| bytes > 0),
-            next_heartbeat_us: Cell::new(0),
+            next_heartbeat_at: Cell::new(Instant::now()),
         }
     }
 
@@ -244,7 +244,7 @@ impl<'a> Task<'a> {
         let scheduler = &self.handle.scheduler;
         match is_unauthenticated {
             true if self.is_heartbeat() => {
-                scheduler.enter_as_heartbeat(&self.next_heartbeat_us).await
+                scheduler.enter_as_heartbeat(&self.next_heartbeat_at).await
             }
             true if self.is_early => scheduler.enter_as_unauthenticated(&Default::default()).await,
             true => scheduler.enter_as_unauthenticated(&self.connection.turns).await,

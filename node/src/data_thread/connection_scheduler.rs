@@ -15,22 +15,21 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::sync::{Mutex, MutexGuard, Notify, Semaphore};
+use tokio::time::{Instant, sleep_until};
 
-use crate::os::clock;
-
-/// Client connections may work for this many microseconds (an interval). Then the event loop runs.
+/// Client connections may work for this long (an interval). Then the event loop runs.
 /// A single long command may take longer.
-const INTERVAL_US: u64 = 1_000;
+const INTERVAL: Duration = Duration::from_millis(1);
 /// After an unauthenticated client has worked, all of them pause. Work and pause
 /// together are this many times as long as the work.
-const UNAUTHENTICATED_SHARE: u64 = 4;
+const UNAUTHENTICATED_SHARE: u32 = 4;
 /// The longest turn of an unauthenticated client, and its longest turn in a TLS handshake, which may
 /// sign with a large RSA key. A longer time means that the process was paused, which is not the
 /// unauthenticated client's fault.
-const TURN_US_MAX: u64 = 2 * INTERVAL_US;
-const HANDSHAKE_TURN_US_MAX: u64 = 20 * INTERVAL_US;
+const TURN_MAX: Duration = Duration::from_millis(2);
+const HANDSHAKE_TURN_MAX: Duration = Duration::from_millis(20);
 /// Minimum time between two turns for the heartbeats of one gateway. It is half of their interval.
-const HEARTBEAT_PAUSE_US: u64 = 50_000;
+const HEARTBEAT_PAUSE: Duration = Duration::from_millis(50);
 /// A connection has a *pipeline* if it had more requests than this in its last turn. A short
 /// transaction is no pipeline.
 const FEW_REQUESTS: u32 = 8;
@@ -39,7 +38,7 @@ const FEW_REQUESTS: u32 = 8;
 const PIPELINED_MAX: u32 = 512;
 
 pub(super) struct ConnectionScheduler {
-    /// Holds a single permit, which a task must have while it works. After each [`INTERVAL_US`] of
+    /// Holds a single permit, which a task must have while it works. After each [`INTERVAL`] of
     /// work, no task gets the permit until the event loop has run.
     permits: Semaphore,
     /// A connection with a pipeline must hold one of these for each request, while it waits for `permits`.
@@ -47,10 +46,10 @@ pub(super) struct ConnectionScheduler {
     /// An unauthenticated client must hold this before it may wait for `permits`.
     unauthenticated: Mutex<()>,
     /// The time at which unauthenticated clients have used no more than their share again.
-    unauthenticated_due_us: Cell<u64>,
+    unauthenticated_due_at: Cell<Instant>,
     /// True while no task gets the permit, because the event loop must run first.
     is_closed: Cell<bool>,
-    began_us: Cell<Option<u64>>,
+    interval_ends_at: Cell<Option<Instant>>,
     /// Notified when `is_closed` becomes true.
     pub(super) closed: Notify,
 }
@@ -59,8 +58,8 @@ pub(super) struct ConnectionScheduler {
 pub(super) struct WorkPermit<'a> {
     scheduler: &'a ConnectionScheduler,
     /// For an unauthenticated client: its place in the queue, and when it began to work.
-    unauthenticated_client: Option<(MutexGuard<'a, ()>, u64)>,
-    worked_us_max: u64,
+    unauthenticated_client: Option<(MutexGuard<'a, ()>, Instant)>,
+    turn_max: Duration,
 }
 
 impl Default for ConnectionScheduler {
@@ -69,9 +68,9 @@ impl Default for ConnectionScheduler {
             permits: Semaphore::new(1),
             pipelined: Semaphore::new(PIPELINED_MAX as usize),
             unauthenticated: Mutex::new(()),
-            unauthenticated_due_us: Cell::new(0),
+            unauthenticated_due_at: Cell::new(Instant::now()),
             is_closed: Cell::new(false),
-            began_us: Cell::new(None),
+            interval_ends_at: Cell::new(None),
             closed: Notify::new(),
         }
     }
@@ -81,8 +80,8 @@ impl ConnectionScheduler {
     /// Waits in a queue until this task may work.
     pub(super) async fn enter(&self) -> WorkPermit<'_> {
         self.permits.acquire().await.expect("the semaphore is never closed").forget();
-        self.began_us.set(self.began_us.get().or_else(|| Some(clock::mono_us())));
-        WorkPermit { scheduler: self, unauthenticated_client: None, worked_us_max: TURN_US_MAX }
+        self.interval_ends_at.update(|end| end.or_else(|| Some(Instant::now() + INTERVAL)));
+        WorkPermit { scheduler: self, unauthenticated_client: None, turn_max: TURN_MAX }
     }
 
     /// Like `enter`, for a client that has logged in, and had `last_requests` in its last turn. The node
@@ -105,34 +104,34 @@ impl ConnectionScheduler {
     ) -> WorkPermit<'_> {
         let _turns = (turns[0].lock().await, turns[1].lock().await);
         let place = self.unauthenticated.lock().await;
-        let ahead_us = self.unauthenticated_due_us.get().saturating_sub(clock::mono_us());
-        if ahead_us > INTERVAL_US {
-            tokio::time::sleep(Duration::from_micros(ahead_us)).await;
+        let due_at = self.unauthenticated_due_at.get();
+        if due_at > Instant::now() + INTERVAL {
+            sleep_until(due_at).await;
         }
         let mut permit = self.enter().await;
-        permit.unauthenticated_client = Some((place, clock::mono_us()));
+        permit.unauthenticated_client = Some((place, Instant::now()));
         permit
     }
 
     /// Like `enter`, for the heartbeats of a gateway. They must not wait behind the logins of its own links,
-    /// or the gateway would move these links again. `next_us` is the earliest time for the next turn.
-    pub(super) async fn enter_as_heartbeat(&self, next_us: &Cell<u64>) -> WorkPermit<'_> {
-        if let Some(ahead_us) = next_us.get().checked_sub(clock::mono_us()) {
-            tokio::time::sleep(Duration::from_micros(ahead_us)).await;
+    /// or the gateway would move these links again. `next_at` is the earliest time for the next turn.
+    pub(super) async fn enter_as_heartbeat(&self, next_at: &Cell<Instant>) -> WorkPermit<'_> {
+        if next_at.get() > Instant::now() {
+            sleep_until(next_at.get()).await;
         }
-        next_us.set(clock::mono_us() + HEARTBEAT_PAUSE_US);
+        next_at.set(Instant::now() + HEARTBEAT_PAUSE);
         self.enter().await
     }
 
-    /// Returns true if connections have worked for `INTERVAL_US` since the event loop last ran. The
+    /// Returns true if connections have worked for `INTERVAL` since the event loop last ran. The
     /// task should then stop after its current request.
     pub(super) fn is_over(&self) -> bool {
-        self.began_us.get().is_some_and(|began_us| clock::mono_us() >= began_us + INTERVAL_US)
+        self.interval_ends_at.get().is_some_and(|end| Instant::now() >= end)
     }
 
     /// Lets the tasks of connections work again, after an iteration of the event loop.
     pub(super) fn reopen(&self) {
-        self.began_us.set(None);
+        self.interval_ends_at.set(None);
         if self.is_closed.replace(false) {
             self.permits.add_permits(1);
         }
@@ -141,16 +140,16 @@ impl ConnectionScheduler {
 
 impl WorkPermit<'_> {
     pub(super) fn use_for_handshake(&mut self) {
-        self.worked_us_max = HANDSHAKE_TURN_US_MAX;
+        self.turn_max = HANDSHAKE_TURN_MAX;
     }
 }
 
 impl Drop for WorkPermit<'_> {
     fn drop(&mut self) {
-        if let Some((_, began_us)) = self.unauthenticated_client {
-            let worked_us = (clock::mono_us() - began_us).min(self.worked_us_max);
-            let due_us = &self.scheduler.unauthenticated_due_us;
-            due_us.set(due_us.get().max(began_us) + UNAUTHENTICATED_SHARE * worked_us);
+        if let Some((_, began_at)) = self.unauthenticated_client {
+            let worked = began_at.elapsed().min(self.turn_max);
+            let due_at = &self.scheduler.unauthenticated_due_at;
+            due_at.set(due_at.get().max(began_at) + UNAUTHENTICATED_SHARE * worked);
         }
         if self.scheduler.is_over() {
             self.scheduler.is_closed.set(true);
@@ -166,13 +165,10 @@ mod tests {
     use super::*;
 
     /// A user waits behind many unauthenticated clients. Only one of them may work before the user.
-    #[test]
-    fn user_waits_for_at_most_one_unauthenticated_client() {
+    #[tokio::test(start_paused = true)]
+    async fn user_waits_for_at_most_one_unauthenticated_client() {
         const UNAUTHENTICATED_CLIENTS: usize = 150;
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
-        let local = tokio::task::LocalSet::new();
-        local.block_on(&runtime, async {
+        let test = async {
             let scheduler = Rc::new(ConnectionScheduler::default());
             let done = Rc::new(Cell::new(0));
             let pass = scheduler.enter().await;
@@ -194,15 +190,16 @@ mod tests {
             });
             tokio::task::yield_now().await;
             // Use up the interval, as on a busy machine. `reopen` takes the place of the event loop.
-            std::thread::sleep(Duration::from_micros(INTERVAL_US));
+            tokio::time::advance(INTERVAL).await;
             drop(pass);
             scheduler.reopen();
             assert_eq!(user.await.expect("it does not panic"), 1);
-        });
+        };
+        tokio::task::LocalSet::new().run_until(test).await;
     }
 
     /// A thousand pipelines wait. A client with one request passes most of them, and all get their turn.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn single_request_waits_for_only_a_few_pipelines() {
         const REQUESTS: u32 = 100;
         let test = async {
@@ -236,7 +233,7 @@ mod tests {
 
     /// Unauthenticated clients from many addresses of one network wait. A login from another network
     /// passes them.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn login_waits_for_at_most_one_unauthenticated_client_of_each_network() {
         let test = async {
             let shared = Rc::new((ConnectionScheduler::default(), Rc::default(), Cell::new(0)));
@@ -260,43 +257,37 @@ mod tests {
         tokio::task::LocalSet::new().run_until(test).await;
     }
 
-    /// An unauthenticated client always has work. It must pause, although no other client waits. A slow
-    /// machine only makes the test take longer.
-    #[tokio::test]
+    /// An unauthenticated client always has work. It must pause, although no other client waits.
+    #[tokio::test(start_paused = true)]
     async fn unauthenticated_clients_get_only_a_share_of_the_time() {
-        let (scheduler, began_us) = (ConnectionScheduler::default(), clock::mono_us());
+        let (scheduler, began_at) = (ConnectionScheduler::default(), Instant::now());
         for _ in 0..11 {
             let pass = scheduler.enter_as_unauthenticated(&Default::default()).await;
-            std::thread::sleep(Duration::from_micros(INTERVAL_US));
+            tokio::time::advance(INTERVAL).await;
             drop(pass);
             scheduler.reopen();
         }
-        assert!(clock::mono_us() - began_us >= 10 * UNAUTHENTICATED_SHARE * INTERVAL_US);
+        assert_eq!(began_at.elapsed(), 10 * UNAUTHENTICATED_SHARE * INTERVAL + INTERVAL);
     }
 
     /// A signature with a large RSA key takes several intervals.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn long_handshake_counts_in_full_against_the_share_of_unauthenticated_clients() {
-        let (scheduler, began_us) = (ConnectionScheduler::default(), clock::mono_us());
+        let (scheduler, began_at) = (ConnectionScheduler::default(), Instant::now());
         let mut pass = scheduler.enter_as_unauthenticated(&Default::default()).await;
         pass.use_for_handshake();
-        std::thread::sleep(Duration::from_micros(6 * INTERVAL_US));
+        tokio::time::advance(6 * INTERVAL).await;
         drop(pass);
-        assert!(
-            scheduler.unauthenticated_due_us.get()
-                >= began_us + 6 * UNAUTHENTICATED_SHARE * INTERVAL_US
-        );
+        let due_after = scheduler.unauthenticated_due_at.get() - began_at;
+        assert_eq!(due_after, 6 * UNAUTHENTICATED_SHARE * INTERVAL);
     }
 
     /// Five connections have work for a whole interval each. The scheduler must let one of them
     /// work in each interval, in order, and must let the event loop run after each interval.
-    #[test]
-    fn busy_connections_take_turns_with_the_event_loop_in_between() {
+    #[tokio::test(start_paused = true)]
+    async fn busy_connections_take_turns_with_the_event_loop_in_between() {
         const TASKS: usize = 5;
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
-        let local = tokio::task::LocalSet::new();
-        local.block_on(&runtime, async {
+        let test = async {
             let scheduler = Rc::new(ConnectionScheduler::default());
             let done = Rc::new(Cell::new(0));
             for place in 0..TASKS {
@@ -304,7 +295,7 @@ mod tests {
                 tokio::task::spawn_local(async move {
                     let _pass = scheduler.enter().await;
                     assert_eq!(done.replace(place + 1), place, "in the order in which they came");
-                    std::thread::sleep(Duration::from_micros(INTERVAL_US));
+                    tokio::time::advance(INTERVAL).await;
                 });
             }
             for interval in 1..=TASKS {
@@ -313,6 +304,7 @@ mod tests {
                 assert_eq!(done.get(), interval, "one task in each interval");
                 scheduler.reopen();
             }
-        });
+        };
+        tokio::task::LocalSet::new().run_until(test).await;
     }
 }

@@ -35,6 +35,21 @@ async fn log_in(address: SocketAddr) -> TcpStream {
     stream
 }
 
+async fn until_accepted(alone: &Alone, count: u64) {
+    until(&alone.handle, |thread| {
+        thread.data.clients.statistics.activity.totals.connections_received == count
+    })
+    .await;
+}
+
+/// Moves the clock of the connections forward. It cannot stay paused, because Tokio would then jump to
+/// the next timeout while the test waits for a socket.
+async fn skip(time: Duration) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+}
+
 async fn is_closed(stream: &mut TcpStream) -> bool {
     match stream.read(&mut [0; 64]).await {
         Ok(count) => count == 0,
@@ -55,11 +70,7 @@ fn unauthenticated_clients_that_never_read_get_few_replies() {
         for _ in 0..UNAUTHENTICATED_CLIENTS {
             unauthenticated_clients.push(connect(address).await);
         }
-        until(&alone.handle, |thread| {
-            thread.data.clients.statistics.activity.totals.connections_received
-                == UNAUTHENTICATED_CLIENTS as u64
-        })
-        .await;
+        until_accepted(alone, UNAUTHENTICATED_CLIENTS as u64).await;
         let are_closed = || {
             let thread = alone.handle.thread.borrow();
             let clients = thread.data.clients.table.iter();
@@ -167,15 +178,13 @@ fn many_new_connections_do_not_displace_an_old_one_of_another_address() {
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind(([127, 0, 0, 2], 0).into()).expect("a loopback address");
         let mut old = socket.connect(address).await.expect("it listens");
-        tokio::time::sleep(Duration::from_millis(1_100)).await;
+        until_accepted(alone, 1).await;
+        skip(Duration::from_secs(1)).await;
         let mut flood = Vec::new();
         for _ in 0..30 {
             flood.push(connect(address).await);
         }
-        until(&alone.handle, |thread| {
-            thread.data.clients.statistics.activity.totals.connections_received == 31
-        })
-        .await;
+        until_accepted(alone, 31).await;
         assert_eq!(ask(&mut old, "PING\r\n").await, "+PONG\r\n");
     });
 }
@@ -253,11 +262,8 @@ fn new_connections_displace_idle_unauthenticated_clients_and_not_each_other() {
             socket.bind(([127, 0, 0, host], 0).into()).expect("a loopback address");
             idle.push(socket.connect(address).await.expect("it listens"));
         }
-        until(&alone.handle, |thread| {
-            thread.data.clients.statistics.activity.totals.connections_received == 16
-        })
-        .await;
-        tokio::time::sleep(Duration::from_millis(1_100)).await;
+        until_accepted(alone, 16).await;
+        skip(Duration::from_secs(1)).await;
         let _pool = [(); 4].map(|()| std::net::TcpStream::connect(address).expect("it listens"));
         for unauthenticated_client in &mut idle[..4] {
             assert!(is_closed(unauthenticated_client).await);
@@ -270,7 +276,7 @@ fn new_connections_displace_idle_unauthenticated_clients_and_not_each_other() {
 /// silent user.
 #[test]
 fn unauthenticated_client_without_a_complete_request_is_disconnected() {
-    const IDLE_MAX: Duration = Duration::from_secs(2);
+    const IDLE_MAX: Duration = Duration::from_secs(60);
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         let (mut user, mut asking) = (log_in(address).await, connect(address).await);
@@ -278,22 +284,15 @@ fn unauthenticated_client_without_a_complete_request_is_disconnected() {
         let mut silent = connect(address).await;
         let (mut trickling, mut blank) = (connect(address).await, connect(address).await);
         let count = || alone.handle.thread.borrow().connections.sockets.len();
-        until(&alone.handle, |thread| {
-            thread.data.clients.statistics.activity.totals.connections_received == 5
-        })
-        .await;
-        // Let the time limit of a minute end after `IDLE_MAX`.
-        for socket in alone.handle.thread.borrow().connections.sockets.values() {
-            socket.last_request_at.update(|at| at + IDLE_MAX - Duration::from_secs(60));
-        }
+        until_accepted(alone, 5).await;
         while count() > 2 {
             assert!(count() == 5 || began.elapsed() >= IDLE_MAX, "closed too early");
-            assert!(began.elapsed() < 10 * IDLE_MAX, "{} connections are still open", count());
+            assert!(began.elapsed() < IDLE_MAX * 3 / 2, "{} connections are still open", count());
             // These writes fail when the node has closed the connections.
             let _ = trickling.write_all(b"x").await;
             let _ = blank.write_all(b"\r\n").await;
             assert_eq!(ask(&mut asking, "PING\r\n").await, "+PONG\r\n");
-            tokio::time::sleep(IDLE_MAX / 20).await;
+            skip(Duration::from_secs(1)).await;
         }
         assert!(is_closed(&mut silent).await);
         for client in [&mut asking, &mut user] {
@@ -342,10 +341,7 @@ fn new_connections_wait_for_the_event_loop_and_for_other_unauthenticated_clients
             flood
         };
         let ((), _flood) = tokio::join!(biased; unauthenticated_client, flood);
-        until(&alone.handle, |thread| {
-            thread.data.clients.statistics.activity.totals.connections_received == CONNECTIONS
-        })
-        .await;
+        until_accepted(alone, CONNECTIONS).await;
     });
 }
 
@@ -357,10 +353,7 @@ fn login_that_has_arrived_passes_the_unauthenticated_clients_of_its_address() {
     live(&FaultyDisk::new(1), async |alone, _ended| {
         let address = listen_with_user(alone).await;
         let _other = connect(address).await;
-        until(&alone.handle, |thread| {
-            thread.data.clients.statistics.activity.totals.connections_received == 1
-        })
-        .await;
+        until_accepted(alone, 1).await;
         let other = alone.handle.thread.borrow().connections.sockets.values().next().cloned();
         let _turn = other.as_ref().expect("a connection").turns[0].lock().await;
         let mut client = std::net::TcpStream::connect(address).expect("it listens");
@@ -379,10 +372,7 @@ fn logout_displaces_an_unauthenticated_client_if_there_are_too_many() {
         for _ in 0..1_000 {
             unauthenticated_clients.push(connect(address).await);
         }
-        until(&alone.handle, |thread| {
-            thread.data.clients.statistics.activity.totals.connections_received == 1_001
-        })
-        .await;
+        until_accepted(alone, 1_001).await;
         assert_eq!(ask(&mut user, "RESET\r\n").await, "+RESET\r\n");
         assert_eq!(alone.handle.thread.borrow().connections.sockets.len(), 1_000);
     });
