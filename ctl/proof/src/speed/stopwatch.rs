@@ -9,7 +9,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -21,6 +21,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::{Length, Measured, Result, Workload};
 
@@ -180,45 +181,51 @@ impl Arrivals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::speed::block_on;
 
-    /// Measures a server that answers at once, except that its first request takes `stall`.
-    fn measure(rate: Option<f64>, lasts: Duration, stall: Duration) -> Measured {
+    /// Measures a server that takes `stall` for its first request, and 10 ms for each other one. A `rate`
+    /// must overload this server, because the timer of the kernel does not move a paused clock.
+    async fn measure(rate: Option<f64>, lasts: Duration, stall: Duration) -> Measured {
         let workload = Workload { rate, ..Workload::ONE_CLIENT };
         let client = move |(), _, stopwatch: Rc<Stopwatch>| async move {
             let mut stall = Some(stall);
             while let Some(due) = stopwatch.next_due().await {
-                if let Some(stall) = stall.take() {
-                    tokio::time::sleep(stall).await;
-                }
+                tokio::time::sleep(stall.take().unwrap_or(Duration::from_millis(10))).await;
                 stopwatch.answered(due, 1);
             }
             Ok(())
         };
-        block_on(Stopwatch::run(workload, lasts.into(), vec![()], client)).expect("no error")
+        let run = Stopwatch::run(workload, lasts.into(), vec![()], client);
+        tokio::task::LocalSet::new().run_until(run).await.expect("no error")
     }
 
-    /// The times of the arrivals do not depend on the speed of this machine.
-    #[test]
-    fn open_loop_counts_each_request_that_was_due_although_the_server_stalls() {
+    #[tokio::test(start_paused = true)]
+    async fn open_loop_counts_each_request_that_was_due_although_the_server_stalls() {
         let (lasts, stall) = (Duration::from_millis(400), Duration::from_millis(700));
-        let prompt = measure(Some(5_000.0), lasts, Duration::ZERO).latencies;
-        let stalled = measure(Some(5_000.0), lasts, stall);
-        assert!((1_800..2_200).contains(&prompt.count()), "{} requests", prompt.count());
-        assert_eq!((stalled.latencies.count(), stalled.per_second), (prompt.count(), 0.0));
+        let steady = measure(Some(5_000.0), lasts, Duration::from_millis(10)).await.latencies;
+        let stalled = measure(Some(5_000.0), lasts, stall).await;
+        assert!((1_800..2_200).contains(&steady.count()), "{} requests", steady.count());
+        assert_eq!((stalled.latencies.count(), stalled.per_second), (steady.count(), 0.0));
         assert!(stalled.latencies.percentile(1.0) >= Duration::from_millis(190));
     }
 
-    #[test]
-    fn closed_loop_measures_a_server_that_stalls_beyond_the_end() {
-        let measured = measure(None, Duration::from_millis(40), Duration::from_millis(100));
+    #[tokio::test(start_paused = true)]
+    async fn closed_loop_measures_a_server_that_stalls_beyond_the_end() {
+        let measured = measure(None, Duration::from_millis(40), Duration::from_millis(100)).await;
         assert_eq!(measured.latencies.count(), 1);
-        assert!(measured.per_second > 0.0 && measured.per_second < 25.0, "{measured:?}");
+        assert_eq!(measured.per_second.round(), 20.0);
     }
 
-    #[test]
-    fn closed_loop_leaves_out_the_warm_up() {
-        let measured = measure(None, Duration::from_millis(400), Duration::from_millis(110));
-        assert_eq!(measured.latencies.count(), measured.answered - 1);
+    #[tokio::test(start_paused = true)]
+    async fn closed_loop_leaves_out_the_warm_up() {
+        let measured = measure(None, Duration::from_millis(400), Duration::from_millis(110)).await;
+        assert_eq!((measured.latencies.count(), measured.answered), (39, 40));
+    }
+
+    #[tokio::test]
+    async fn timer_of_the_kernel_wakes_its_client_each_time() {
+        let arrivals = Arrivals::new(Instant::now(), Duration::ZERO).expect("a timer");
+        for _ in 0..3 {
+            arrivals.sleep(Duration::from_micros(1)).await;
+        }
     }
 }
