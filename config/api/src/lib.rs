@@ -7,12 +7,14 @@
 //! - [`service`]: the settings and the status of a gateway or monitor.
 //! - [`alertmanager`]: where Prometheus sends alerts. [`receivers`]: where Alertmanager sends them.
 //! - [`format`](mod@format): formats values for people, and makes the texts of a host safe to show.
+//! - [`messages`]: problems and hints, with the commands that they suggest.
 
 pub mod alertmanager;
 pub mod backup;
 pub mod backup_job;
 pub mod crash;
 pub mod format;
+pub mod messages;
 pub mod receivers;
 pub mod service;
 pub mod status;
