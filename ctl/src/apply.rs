@@ -8,6 +8,7 @@ mod lock_wait;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::messages::message;
 use deploy::execute::run::Run;
 use deploy::learn::cluster_state;
 use deploy::learn::facts::{self, AllFacts};
@@ -66,7 +67,7 @@ pub fn request<'a>(
         operation,
         desired,
         selected,
-        has_selection: !context.selection_flags().is_empty(),
+        has_selection: context.has_selection(),
         named: &context.global.node,
         operator: audit::operator(),
         is_recorded: created::is_recorded(context, desired.inventory),
@@ -286,7 +287,8 @@ impl<'a, C: Change> Driver<'a, C> {
             {
                 planned.postpone_start();
                 let name = &planned.plan.hosts[0].name;
-                warnings.extend(kind.postponement().map(|why| format!("{name}: {why}")));
+                warnings
+                    .extend(kind.postponement().map(|why| message!("{name}: {why}").about(name)));
                 applied.postponed.entry(kind).or_default().push(name.clone());
             }
             if !planned.plan.is_empty() {

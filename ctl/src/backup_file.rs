@@ -228,7 +228,7 @@ mod tests {
         let release = Release { path, digest: String::new(), bytes: 0, store_versions: None };
         let releases = BTreeMap::from([(std::env::consts::ARCH.to_owned(), release)]);
         let error = check(&releases, Path::new("forged.paxos")).await.unwrap_err();
-        assert_eq!(error.causes[1], (CHECK_BYTES_MAX >> 10).to_string());
+        assert_eq!(error.causes[1].to_string(), (CHECK_BYTES_MAX >> 10).to_string());
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use api::format::counted;
+use api::messages::{Command, Verb};
 use deploy::local_file;
 use deploy::progress::{Event, Progress};
 use deploy::reach::fleet::Fleet;
@@ -88,26 +89,22 @@ impl Context {
         audit_id.is_some()
     }
 
-    /// Returns the options `-n` and `-l` as the user has typed them, each with a space in front.
-    pub fn selection_flags(&self) -> String {
-        let mut flags = String::new();
-        if !self.global.node.is_empty() {
-            flags += &format!(" -n {}", self.global.node.join(","));
-        }
-        for (key, value) in &self.global.label {
-            flags += &format!(" -l {key}={value}");
-        }
-        flags
+    /// True if the user has typed `-n` or `-l`.
+    pub fn has_selection(&self) -> bool {
+        !self.global.node.is_empty() || !self.global.label.is_empty()
+    }
+
+    /// Returns `verb` with the options `-n` and `-l` that the user has typed.
+    pub fn with_selection(&self, verb: Verb) -> Command {
+        let labels = self.global.label.iter().map(|(key, value)| format!("-l {key}={value}"));
+        Command { verb, hosts: self.global.node.clone(), arguments: labels.collect() }
     }
 
     /// Suggests `status` as the next command. `undo` is the command that reverts the change, for
-    /// example `rollback`. If `undo` is empty, only `status` is shown.
-    pub fn say_next(&self, undo: &str) {
+    /// example `rollback`.
+    pub fn say_next(&self, undo: Option<Command>) {
         let paxosctl = &self.ui.paxosctl;
-        let undo = match undo {
-            "" => String::new(),
-            undo => format!("   undo: {paxosctl} {undo}"),
-        };
+        let undo = undo.map(|undo| format!("   undo: {paxosctl} {undo}")).unwrap_or_default();
         self.ui.say(format!("next: {paxosctl} status{undo}"));
     }
 }
@@ -234,7 +231,7 @@ pub fn folder_error(dir: &Path) -> impl Fn(io::Error) -> Error {
             return error;
         };
         let (user, top) = (rustix::process::geteuid().as_raw(), quote_path(top));
-        error.and_hint(&format!(
+        error.and_hint(format!(
             "if root has worked in this folder, `sudo chown -R --from=root {user} {top}` gives its \
              files to you"
         ))
@@ -277,18 +274,18 @@ pub fn select_by_kind<'a>(
 
 /// Returns the hosts of any kind that `-n` and `-l` select. Without these options, returns the nodes.
 pub fn select_or_nodes<'a>(context: &Context, inventory: &'a Inventory) -> Result<Vec<&'a Host>> {
-    if context.selection_flags().is_empty() {
-        select(context, inventory)
-    } else {
+    if context.has_selection() {
         select_all(context, inventory)
+    } else {
+        select(context, inventory)
     }
 }
 
 /// Returns the error `why` if the user has selected hosts with `-n` or `-l`.
 pub fn refuse_selection(context: &Context, why: &str) -> Result<()> {
-    match context.selection_flags().is_empty() {
-        true => Ok(()),
-        false => Err(Error::usage(why).hint("run the command again without -n and -l")),
+    match context.has_selection() {
+        false => Ok(()),
+        true => Err(Error::usage(why).hint("run the command again without -n and -l")),
     }
 }
 
@@ -321,10 +318,10 @@ pub async fn connect_to_change(context: &Context, inventory: &Inventory) -> Flee
         return fleet;
     }
     let unwritable = lock::skip_unwritable(&mut fleet).await;
-    if !context.selection_flags().is_empty() {
+    if context.has_selection() {
         // The callers report only the errors of selected hosts.
         context.ui.warn_all(
-            unwritable.iter().map(|it| format!("{it}; treating this host as unreachable")),
+            unwritable.iter().map(|it| it.message().and("; treating this host as unreachable")),
         );
     }
     fleet

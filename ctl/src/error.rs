@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::process::ExitCode;
 
+use api::messages::{Message, message};
 pub use deploy::{Error, Kind, Result};
 use hosts::Host;
 
@@ -43,24 +44,25 @@ pub fn exit(kind: Kind) -> ! {
 /// missing options to the commands in the hints.
 pub fn describe(error: &Error, hosts: &[Host], complete: impl Fn(&str) -> String) -> String {
     let errors = with_others(error);
-    let content = |it: &Error| format!("{} {} {}", word(it.kind), it.doing, it.causes.join("\n"));
+    let content = |it: &Error| message!(word(it.kind), &*it.doing, Message::join(&it.causes, "\n"));
     let mut text = String::new();
     for group in repeats::group(hosts, errors.iter().map(|it| (it.host.as_deref(), content(it)))) {
         let error = errors[group.first];
         let head = format!("error[{}] {}", code_and_word(error.kind).1, group.names.join(", "));
         // Indent all further lines, so that a quoted text cannot pass for an error or a hint.
-        let doing = group.for_all(&error.doing).replace('\n', "\n  ");
+        let doing = group.for_all(&*error.doing).replace('\n', "\n  ");
         let _ = writeln!(text, "{}: {doing}", head.trim_end());
         for cause in repeats::sentences(hosts, &error.causes) {
             let mut lead = "  caused by: ";
-            for line in group.for_all(&cause).lines().filter(|line| !line.trim().is_empty()) {
+            for line in group.for_all(cause).lines().filter(|line| !line.trim().is_empty()) {
                 let _ = writeln!(text, "{lead}{line}");
                 lead = "             ";
             }
         }
     }
-    for hint in repeats::sentences(hosts, errors.iter().flat_map(|error| error.hints())) {
-        let _ = write!(text, "\nhint: {}", complete(&hint));
+    let hints = Vec::from_iter(errors.iter().flat_map(|error| error.hints.clone()));
+    for hint in repeats::sentences(hosts, &hints) {
+        let _ = write!(text, "\nhint: {}", complete(&hint.to_string()));
     }
     text.trim_end().to_owned()
 }
@@ -71,6 +73,8 @@ fn with_others(error: &Error) -> Vec<&Error> {
 
 #[cfg(test)]
 mod tests {
+    use api::messages::Verb;
+
     use super::*;
 
     #[test]
@@ -94,7 +98,7 @@ mod tests {
             Error::new(Kind::Ssh, format!("cannot connect to 10.0.0.{id}"))
                 .on(format!("n{id}"))
                 .because(cause)
-                .hint(format!("run `paxosctl check -n n{id}`"))
+                .hint(message!("run ", Verb::Check.on(&format!("n{id}"))))
         };
         let all = error(1, "denied").and(error(2, "no route")).and(error(10, "denied"));
         insta::assert_snapshot!(describe(&all, &repeats::tests::hosts(), str::to_owned), @r"

@@ -1,15 +1,13 @@
 //! Merges messages that say the same about several hosts. Two messages are the same if they differ only
 //! in the names, addresses and HTTP ports of their hosts. So no host can hide a message about another.
 
+mod host_words;
+
+use api::messages::{Message, Part};
 use hosts::Host;
 
-/// Stand for the [`words_of`] a host: the character in a pattern, and the word in a merged message.
-const PLACEHOLDERS: [(&str, &str); 4] =
-    [("\u{1}", "NODE"), ("\u{2}", "HOST"), ("\u{3}", "HOST"), ("\u{4}", "PORT")];
-
-fn words_of(host: &Host) -> [String; 4] {
-    [host.name.clone(), host.address.clone(), host.advertise.clone(), host.http_port.to_string()]
-}
+/// Stands for the subject in the commands of a pattern. No host has this name.
+const ANY_HOST: &str = "*";
 
 /// One message about one or more hosts.
 #[derive(Debug)]
@@ -17,21 +15,23 @@ pub struct Group<'a> {
     /// The position of the first of the merged messages.
     pub first: usize,
     pub names: Vec<&'a str>,
-    pattern: String,
+    pattern: Vec<Part>,
     hosts: Vec<&'a Host>,
 }
 
 /// Groups messages, each with the name of its host. The groups keep the order of the messages.
 pub fn group<'a>(
     hosts: &'a [Host],
-    messages: impl IntoIterator<Item = (Option<&'a str>, String)>,
+    messages: impl IntoIterator<Item = (Option<&'a str>, Message)>,
 ) -> Vec<Group<'a>> {
     let mut groups: Vec<Group<'a>> = Vec::new();
-    for (first, (name, mut pattern)) in messages.into_iter().enumerate() {
+    for (first, (name, mut message)) in messages.into_iter().enumerate() {
         let host = hosts.iter().find(|host| Some(&*host.name) == name);
-        for (word, (mark, _)) in host.into_iter().flat_map(words_of).zip(PLACEHOLDERS) {
-            pattern = replace_word(&pattern, &word, mark);
+        if let Some(host) = host {
+            message = select(message, &host.name, &[ANY_HOST]);
+            message = map_texts(message, |text| host_words::pattern(text, host));
         }
+        let pattern = message.parts;
         match groups.iter_mut().find(|group| group.pattern == pattern) {
             Some(group) => {
                 group.names.extend(name.filter(|name| !group.names.contains(name)));
@@ -48,67 +48,81 @@ pub fn group<'a>(
 
 impl Group<'_> {
     /// Rewrites a part of the first message for all hosts. The caller shows their names beside it.
-    pub fn for_all(&self, text: &str) -> String {
-        let Some(first) = self.hosts.first() else { return text.to_owned() };
-        let mut text = text.to_owned();
-        for (index, word) in words_of(first).iter().enumerate() {
-            if self.hosts.iter().any(|host| words_of(host)[index] != *word) {
-                text = replace_word(&text, word, PLACEHOLDERS[index].1);
-            }
+    pub fn for_all(&self, message: impl Into<Message>) -> String {
+        let message = map_texts(message.into(), |text| host_words::generalize(text, &self.hosts));
+        match self.hosts.first() {
+            Some(first) => select(message, &first.name, &self.names).to_string(),
+            None => message.to_string(),
         }
-        if self.names.len() > 1 { self.select_all(&text, PLACEHOLDERS[0].1) } else { text }
-    }
-
-    /// Lets the suggested commands for `name` select all hosts.
-    fn select_all(&self, text: &str, name: &str) -> String {
-        replace_word(text, &format!("-n {name}"), &format!("-n {}", self.names.join(",")))
     }
 }
 
-/// Merges sentences that name their hosts, such as hints. The first name in a sentence is its host.
-pub fn sentences(hosts: &[Host], texts: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
-    let texts = Vec::from_iter(texts.into_iter().map(|text| text.to_string()));
-    let subject = |text: &str| {
-        let named = hosts.iter().filter_map(|it| Some((places(text, &it.name).next()?, &*it.name)));
-        named.min().map(|(_, name)| name)
-    };
+/// Merges messages that are shown without the names of their hosts beside them, such as hints.
+pub fn sentences(hosts: &[Host], messages: &[Message]) -> Vec<Message> {
     let mut merged = Vec::new();
-    for group in group(hosts, texts.iter().map(|text| (subject(text), text.clone()))) {
-        let mut text = texts[group.first].clone();
+    for group in group(hosts, messages.iter().map(|it| (shown_subject(it), it.clone()))) {
+        let mut message = messages[group.first].clone();
         if let [name, others @ ..] = &group.names[..]
             && !others.is_empty()
         {
-            if places(&text, name).any(|at| !text[..at].ends_with("-n ")) {
-                text += &format!(" (the same for {})", others.join(", "));
+            if mentions(&message, name) {
+                message = message.and(format!(" (the same for {})", others.join(", ")));
             }
-            text = group.select_all(&text, name);
+            message = select(message, name, &group.names);
         }
-        merged.push(text);
+        merged.push(message);
     }
     merged
 }
 
-/// Returns the positions of `word`, except inside longer words: `n1` is not in `n10`.
-fn places(text: &str, word: &str) -> impl Iterator<Item = usize> {
-    let is_of_word = |c: char| c.is_alphanumeric() || c == '-' || c == '_';
-    text.match_indices(word).map(|(at, _)| at).filter(move |at| {
-        !text[..*at].ends_with(is_of_word) && !text[at + word.len()..].starts_with(is_of_word)
+/// Returns the subject if the reader sees it. Otherwise a merged message could not name the other hosts.
+fn shown_subject(message: &Message) -> Option<&str> {
+    let name = message.subject.as_deref()?;
+    let selects = |part: &Part| matches!(part, Part::Command(command) if command.hosts == [name]);
+    (message.parts.iter().any(selects) || mentions(message, name)).then_some(name)
+}
+
+/// True if `message` has the name at a place that cannot take a list of hosts.
+fn mentions(message: &Message, name: &str) -> bool {
+    message.parts.iter().any(|part| match part {
+        Part::Text(text) => host_words::has_name(text, name),
+        Part::Command(command) => command.arguments.iter().any(|it| host_words::has_name(it, name)),
     })
 }
 
-fn replace_word(text: &str, word: &str, by: &str) -> String {
-    let (mut replaced, mut rest) = (String::new(), 0);
-    for at in places(text, word) {
-        replaced += &text[rest..at];
-        replaced += by;
-        rest = at + word.len();
+/// Lets the commands that select only `subject` select `names` instead.
+fn select(mut message: Message, subject: &str, names: &[&str]) -> Message {
+    for part in &mut message.parts {
+        if let Part::Command(command) = part
+            && command.hosts == [subject]
+        {
+            *command = command.clone().on_all(names);
+        }
     }
-    replaced + &text[rest..]
+    message
+}
+
+fn map_texts(mut message: Message, change: impl Fn(&str) -> String) -> Message {
+    for part in &mut message.parts {
+        match part {
+            Part::Text(text) => *text = change(text),
+            Part::Command(command) => {
+                command.arguments = command.arguments.iter().map(|it| change(it)).collect()
+            }
+        }
+    }
+    message
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use api::messages::{Verb, message};
+
     use super::*;
+
+    fn merged(messages: &[Message]) -> Vec<String> {
+        sentences(&hosts(), messages).iter().map(Message::to_string).collect()
+    }
 
     pub(crate) fn hosts() -> Vec<Host> {
         let host =
@@ -119,14 +133,21 @@ pub(crate) mod tests {
 
     #[test]
     fn equal_hints_become_one_whose_command_selects_all_hosts() {
-        let down = |id| format!("n{id} is down (10.0.0.{id}:7381): `paxosctl start -n n{id}`");
+        let down =
+            |id| message!("n{id} is down (10.0.0.{id}:7381): ", Verb::Start.on(&format!("n{id}")));
         assert_eq!(
-            sentences(&hosts(), [down(1), "no leader".to_owned(), down(10), down(1)]),
+            merged(&[down(1), "no leader".into(), down(10), down(1)]),
             [
                 "n1 is down (10.0.0.1:7381): `paxosctl start -n n1,n10` (the same for n10)",
                 "no leader"
             ]
         );
+    }
+
+    #[test]
+    fn quoted_text_does_not_become_a_command_for_all_hosts() {
+        let quoted = |name| message!("run 'stop -n {name}'").about(name);
+        assert_eq!(merged(&["n1", "n2"].map(quoted)), ["run 'stop -n n1' (the same for n2)"]);
     }
 
     #[test]
@@ -136,8 +157,10 @@ pub(crate) mod tests {
             ["n1 refuses n2", "n2 refuses n1"],
             ["n1 has 10.0.0.1", "n2 has 10.0.0.1"],
             ["n1 refuses n10", "n2 refuses n20"],
+            ["ping 10.0.0.1", "ping 10.0.0.2"],
         ] {
-            assert_eq!(sentences(&hosts(), texts), texts);
+            let [first, second] = texts.map(Message::from);
+            assert_eq!(merged(&[first.about("n1"), second.about("n2")]), texts);
         }
     }
 }

@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use api::messages::Message;
 use config::Members;
 use deploy::reach::ssh::quote_path;
 use hosts::Inventory;
@@ -45,7 +46,7 @@ pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
         match common::check_owner(&dir) {
             Ok(()) => folders.push(dir),
             Err(error) if dir.starts_with(&here) => {
-                let (why, dir) = (error.causes.join(": "), quote_path(&dir));
+                let (why, dir) = (Message::join(&error.causes, ": "), quote_path(&dir));
                 ui.warn(format!(
                     "ignoring the cluster in {dir}, because {why}; `-i {dir}` selects it"
                 ));
@@ -166,7 +167,7 @@ mod tests {
         assert_eq!(choose(1, "/c").unwrap(), Some(Path::new("/a/.run/7379")));
         assert_eq!(choose(3, "/a").unwrap(), Some(Path::new(".run/7379")));
         assert_eq!(choose(3, "/a/.run/7379").unwrap(), Some(Path::new(".")));
-        let hint = choose(3, "/b").unwrap_err().hint.unwrap();
+        let hint = choose(3, "/b").unwrap_err().advice().to_string();
         assert_eq!(hint, "select one with `-i .run/7379` or `-i .run/8379`");
     }
 }

@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock, mpsc};
 
 use anstream::AutoStream;
 use anstyle::AnsiColor;
+use api::messages::Message;
 use clap::ColorChoice;
 use console::Term;
 use hosts::Host;
@@ -109,8 +110,8 @@ impl Ui {
     }
 
     /// See [`repeats::sentences`].
-    pub fn merged(&self, texts: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
-        repeats::sentences(self.hosts(), texts)
+    pub fn merged(&self, texts: impl IntoIterator<Item = impl Into<Message>>) -> Vec<Message> {
+        repeats::sentences(self.hosts(), &Vec::from_iter(texts.into_iter().map(Into::into)))
     }
 
     /// Like [`Ui::data`], but on a terminal, long lines wrap between words.
@@ -189,9 +190,9 @@ impl Ui {
     }
 
     /// Shows warnings about several hosts, and equal ones only once.
-    pub fn warn_all(&self, texts: impl IntoIterator<Item = impl ToString>) {
+    pub fn warn_all(&self, texts: impl IntoIterator<Item = Message>) {
         for text in self.merged(texts) {
-            self.warn(text);
+            self.warn(text.to_string());
         }
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use api::messages::Verb;
+
 use crate::guides::refusal;
 use crate::make_target::checkout;
 use crate::sources::Package;
@@ -45,15 +47,34 @@ fn paxosctl_accepts_the_commands_in_messages() {
     let mut commands = BTreeSet::new();
     for string in Package::all().iter().flat_map(Package::sources).flat_map(|it| it.strings) {
         for rest in string.split(concat!('`', "paxosctl ")).skip(1) {
-            // If the verb is a placeholder, the valid options are not known.
-            if let Some((arguments, _)) = rest.split_once('`')
-                && !arguments.starts_with('{')
-            {
+            if let Some((arguments, _)) = rest.split_once('`') {
+                let verb = arguments.trim_start_matches("member ");
+                assert!(!verb.starts_with('{'), "use a `Verb` for the computed verb in {string:?}");
                 commands.insert(arguments.to_owned());
             }
         }
     }
     assert_accepted(commands);
+}
+
+#[test]
+fn paxosctl_accepts_every_verb_of_a_command_value() {
+    for &verb in Verb::ALL {
+        let command = match verb {
+            Verb::Exec => verb.on("n1").with("df -h"),
+            Verb::MemberReplace => verb.with("n1 n4"),
+            Verb::MemberSettings => verb.with("--lease-ms 500"),
+            Verb::Restore => verb.with("--set-aside --drill FILE"),
+            Verb::MemberAdd
+            | Verb::MemberPromote
+            | Verb::MemberRemove
+            | Verb::MemberRebuild
+            | Verb::MemberLead
+            | Verb::SkipUnchecked => verb.with("n1"),
+            _ => verb.with("-l zone=a --allow undo-stop").on_all(&["n1", "n2"]),
+        };
+        assert_eq!(refusal(&command.to_string()), None, "{command}");
+    }
 }
 
 /// The tests of the rules have the commands with filled templates. The tests of `monitoring` check

@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use api::messages::{Message, message};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The input is wrong: the command, the inventory or another file on this machine.
@@ -54,15 +56,13 @@ pub struct Error {
     pub kind: Kind,
     pub host: Option<Box<str>>,
     pub doing: String,
-    pub causes: Vec<String>,
-    pub hint: Option<String>,
+    pub causes: Vec<Message>,
+    pub hints: Vec<Message>,
     /// `None` unless this is the error of an ssh login.
     pub login: Option<LoginFailure>,
     /// Further errors of the same step, for example from other hosts.
     pub others: Vec<Error>,
 }
-
-const BETWEEN_HINTS: &str = "\nhint: ";
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -74,7 +74,7 @@ impl Error {
             host: None,
             doing,
             causes: Vec::new(),
-            hint: None,
+            hints: Vec::new(),
             login: None,
             others: Vec::new(),
         }
@@ -92,27 +92,39 @@ impl Error {
     pub fn because(mut self, cause: impl fmt::Display) -> Self {
         let cause = cause.to_string();
         if !cause.trim().is_empty() {
-            self.causes.push(cause);
+            self.causes.push(cause.into());
         }
         self
     }
 
-    pub fn hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = Some(hint.into());
+    /// Adds the cause on one of several hosts.
+    pub fn because_on(mut self, host: &str, cause: impl fmt::Display) -> Self {
+        self.causes.push(message!("{host}: {cause}").about(host));
         self
     }
 
-    pub fn and_hint(mut self, hint: &str) -> Self {
-        self.hint = Some(match self.hint {
-            Some(first) => format!("{first}{BETWEEN_HINTS}{hint}"),
-            None => hint.to_owned(),
-        });
+    /// Replaces all hints.
+    pub fn hint(mut self, hint: impl Into<Message>) -> Self {
+        self.hints.clear();
+        self.and_hint(hint)
+    }
+
+    /// Adds a hint. If it has no subject, it is about the host of the error.
+    pub fn and_hint(mut self, hint: impl Into<Message>) -> Self {
+        let mut hint = hint.into();
+        hint.subject = hint.subject.or(self.host.as_deref().map(str::to_owned));
+        self.hints.push(hint);
         self
     }
 
-    /// Returns the hints of [`Error::hint`] and [`Error::and_hint`] one by one.
-    pub fn hints(&self) -> impl Iterator<Item = &str> {
-        self.hint.iter().flat_map(|hint| hint.split(BETWEEN_HINTS))
+    /// Returns all hints in one line.
+    pub fn advice(&self) -> Message {
+        Message::join(&self.hints, "; ")
+    }
+
+    /// Returns the error in one line, without its hints.
+    pub fn message(&self) -> Message {
+        Message { subject: self.host.as_deref().map(str::to_owned), ..self.to_string().into() }
     }
 
     pub fn and(mut self, other: Error) -> Self {
@@ -137,7 +149,7 @@ impl fmt::Display for Error {
         }
         write!(f, "{}", self.doing)?;
         for cause in &self.causes {
-            write!(f, ": {}", cause.lines().collect::<Vec<_>>().join("; "))?;
+            write!(f, ": {}", cause.to_string().lines().collect::<Vec<_>>().join("; "))?;
         }
         Ok(())
     }

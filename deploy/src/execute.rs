@@ -7,6 +7,8 @@ mod steps;
 use std::pin::Pin;
 use std::time::Instant;
 
+use api::messages::message;
+
 use self::run::Run;
 use self::steps::{
     await_removal, await_snapshots, backups, catch_up, change, data, install, members_toml, reboot,
@@ -196,33 +198,34 @@ impl Run<'_> {
         }
         self.progress.step("cluster", "checking whether the hosts reach each other");
         let blocked = preflight::blocked_peer_ports(self.inventory, self.fleet).await;
-        blocked.into_iter().fold(error, |error, finding| {
-            error.because(format!("{}: {}", finding.node, finding.message))
-        })
+        blocked
+            .into_iter()
+            .fold(error, |error, finding| error.because_on(&finding.node, finding.message))
     }
 
     /// Adds to the error how many steps were completed, and how the operator can continue.
     fn with_progress(&self, mut error: Error, left: &[Scheduled<'_>]) -> Error {
+        let resume = self.resume.clone();
         let before = match self.steps_done() {
-            0 if error.kind == Kind::Stopped && error.hint.is_none() => {
-                return error.hint(format!("run {} again to continue", self.resume));
+            0 if error.kind == Kind::Stopped && error.hints.is_empty() => {
+                return error.hint(message!("run ", resume, " again to continue"));
             }
             0 => return error,
             1 => "1 step was completed before".to_owned(),
             done => format!("{done} steps were completed before"),
         };
         // The hint of the failed step may ask for a second run already. So do not ask again.
-        let resume = &self.resume;
-        let next = match error.hint {
+        let next = match error.hints.first() {
             _ if self.plan.hosts.iter().any(HostPlan::reboots) => {
-                format!("{resume} begins again with the first host")
+                message!(resume, " begins again with the first host")
             }
-            Some(_) => format!("{resume} continues after them"),
-            None => format!("run {resume} again to continue"),
+            Some(_) => message!(resume, " continues after them"),
+            None => message!("run ", resume, " again to continue"),
         };
         let doing = format!("stopped at: {} ({before})", left[0].step.words(self.plan.role).title);
-        let mut out = Error { hint: error.hint.take(), ..Error::new(Kind::Partly, doing) }
-            .and_hint(&format!("the completed steps stay in effect; {next}"));
+        let mut out =
+            Error { hints: std::mem::take(&mut error.hints), ..Error::new(Kind::Partly, doing) }
+                .and_hint(message!("the completed steps stay in effect; ", next));
         if self.plan.change.is_some() {
             let left: Vec<String> =
                 left.iter().map(|it| it.step.words(self.plan.role).title).collect();

@@ -34,6 +34,7 @@ mod up;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::messages::{Message, message};
 use hosts::{Host, Inventory, Role};
 use paxos_host::protocol::{Boot, Deployment, Trial};
 use serde::Serialize;
@@ -84,7 +85,7 @@ pub struct Plan {
     /// True if the inventory has gateways or a monitor. They have their own plans.
     #[serde(skip)]
     pub has_services: bool,
-    pub notes: Vec<String>,
+    pub notes: Vec<Message>,
     /// The store version that stays off after this plan, until `up --finish`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unfinished_store_version: Option<u32>,
@@ -332,12 +333,13 @@ impl Plan {
                 continue;
             }
             plan.steps.push(Step::Confirm);
-            self.notes.push(format!(
-                "{0} is not selected, but after an interrupted command it runs its release and \
-                 settings on trial. This command keeps them: otherwise, {0} would soon \
-                 restart with the former ones",
-                plan.name
-            ));
+            let name = &plan.name;
+            let note = message!(
+                "{name} is not selected, but after an interrupted command it runs its release and \
+                 settings on trial. This command keeps them: otherwise, {name} would soon restart \
+                 with the former ones"
+            );
+            self.notes.push(note.about(name));
         }
     }
 

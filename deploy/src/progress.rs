@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use api::messages::Message;
 use serde::Serialize;
 
 /// A transfer is reported at each new percent. A slow transfer is also reported after this time.
@@ -18,7 +19,7 @@ pub enum Event {
     /// The progress of the present step on a host. It changes many times a second.
     Tick { host: String, text: String },
     /// Problems that do not stop the command. Each text names its host.
-    Warnings { texts: Vec<String> },
+    Warnings { texts: Vec<Message> },
     /// A file is copied to or from a host. The last event of a complete copy has all bytes.
     Transfer { host: String, doing: &'static str, done_bytes: u64, total_bytes: u64 },
 }
@@ -58,7 +59,7 @@ impl Progress {
         (self.tell)(Event::Step { host: host.to_owned(), text: text.into() });
     }
 
-    pub(crate) fn warn(&self, texts: Vec<String>) {
+    pub(crate) fn warn(&self, texts: Vec<Message>) {
         if !texts.is_empty() {
             (self.tell)(Event::Warnings { texts });
         }

@@ -95,7 +95,7 @@ impl Site {
 
     fn finding_of_n1(&self) -> (Outcome, String) {
         let finding = findings(&self.world.inventory, &self.world.facts).remove(0);
-        (finding.result, finding.message)
+        (finding.result, finding.message.to_string())
     }
 }
 

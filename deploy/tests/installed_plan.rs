@@ -148,7 +148,7 @@ fn rollback_to_different_releases_is_refused() {
     for world in [world, changed(["ba", "ba", "bc"]), changed(["ab", "ba", "ba"])] {
         let error = roll_back(&world).unwrap_err();
         assert!(error.to_string().contains("different releases"), "{error}");
-        assert!(error.hint.unwrap().contains("with `-n`"));
+        assert!(error.advice().to_string().contains("with `-n`"));
         let some = &hosts(&world)[1..2];
         let plan = plan::roll_back(&world.inventory, some, &world.facts).unwrap();
         assert_eq!(plan.restarts(), 1);
@@ -194,10 +194,10 @@ fn a_start_uses_what_is_installed() {
     // The disk of n2 is not mounted yet, so its data folder is empty.
     let data = std::mem::take(&mut world.of(2).data);
     let error = start(&world).unwrap_err();
-    assert!(error.hint.as_ref().unwrap().contains("a disk that is not mounted"), "{error:?}");
+    assert!(error.advice().to_string().contains("a disk that is not mounted"), "{error:?}");
     world.of(2).troubles = data_trouble("/var/lib/paxos", Cause::Unmounted);
     let error = start(&world).unwrap_err();
-    assert!(error.hint.as_ref().unwrap().contains("run `mount -a`"), "{error:?}");
+    assert!(error.advice().to_string().contains("run `mount -a`"), "{error:?}");
     world.of(2).data = data;
     world.of(2).troubles.clear();
 

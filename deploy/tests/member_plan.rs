@@ -116,7 +116,7 @@ fn replace(world: &World, old: &str, new: &str) -> Result<Plan> {
 fn refuses(outcome: Result<Plan>, kind: Kind, words: &[&str]) {
     let error = outcome.expect_err("it is refused");
     assert_eq!(error.kind, kind, "{error}");
-    let said = format!("{error} {}", error.hint.as_deref().unwrap_or_default());
+    let said = format!("{error} {}", error.advice());
     for word in words {
         assert!(said.contains(word), "`{word}` is not in: {said}");
     }
@@ -263,7 +263,7 @@ fn plan_without_steps_reports_a_host_that_is_no_member() {
     let mut world = serving();
     let plan = world.plan().unwrap();
     assert!(plan.is_empty() && plan.differs(), "{:?}", plan.notes);
-    assert!(plan.notes[0].contains("`paxosctl member add n4`"), "{:?}", plan.notes);
+    assert!(plan.notes[0].to_string().contains("`paxosctl member add n4`"), "{:?}", plan.notes);
     rewrite(&mut world, |text| {
         text.replace("[[host]]\nname = \"n4\"\nid = 4\naddress = \"10.0.0.14\"\n", "")
     });
@@ -471,7 +471,7 @@ fn hostile_node_cannot_have_an_invented_member_removed_in_its_place() {
     members.push(invented);
     let desired =
         DesiredState { inventory: &world.inventory, releases: &world.releases, fresh_uuid: "" };
-    let hint = member::remove(&desired, &world.facts, "2").unwrap_err().hint.unwrap();
+    let hint = member::remove(&desired, &world.facts, "2").unwrap_err().advice().to_string();
     assert_eq!(hint, "run the command again with `n2` or `99` instead of `2`");
 }
 

@@ -33,7 +33,7 @@ fn restore_refuses_running_nodes_and_data() {
     }
     let error = restore(&world, false).unwrap_err();
     assert!(error.to_string().contains("holds the data of node 1"), "{error}");
-    assert!(error.hint.unwrap().contains("--set-aside"));
+    assert!(error.advice().to_string().contains("--set-aside"));
 
     // With `--set-aside`, the new cluster gets another uuid, so nodes of the former cluster cannot
     // join it.
@@ -199,7 +199,7 @@ fn interrupted_recover_is_finished_by_the_next_one() {
                 Ok(rest) => rest,
                 Err(error) => {
                     assert!(all_run, "after {count} steps: {error}");
-                    assert!(error.hint.unwrap().contains("run `paxosctl up`"));
+                    assert!(error.advice().to_string().contains("run `paxosctl up`"));
                     world.plan().unwrap()
                 }
             };

@@ -88,7 +88,7 @@ fn node_that_may_have_applied_the_request_must_be_named() {
     report(&mut rebooted, 3).uncertain_before_ms = TIME_MS + 1;
     for (world, ids) in [(unreachable, &[1, 2][..]), (unreadable, &[1, 2]), (rebooted, &[1, 2, 3])]
     {
-        assert!(skip(&world, &["n1"]).unwrap_err().hint.unwrap().contains("--unchecked n3"));
+        assert!(skip(&world, &["n1"]).unwrap_err().advice().to_string().contains("--unchecked n3"));
         assert_eq!(told(&skip(&world, &["n3"]).unwrap(), POSITION), ids);
     }
 }

@@ -130,7 +130,7 @@ async fn host_that_never_answers_has_a_time_limit() {
     assert!(signal("-KILL"));
     let error = answer.unwrap_err();
     assert!(error.kind == Kind::Ssh && error.causes.len() == 1, "{error:?}");
-    assert!(error.causes[0].contains("gave no answer within"), "{error:?}");
+    assert!(error.causes[0].to_string().contains("gave no answer within"), "{error:?}");
 }
 
 #[tokio::test]
@@ -145,10 +145,10 @@ async fn endless_answer_of_a_host_is_refused() {
     let Some(sshd) = Sshd::start() else { return };
     let session = Session::connect(&sshd.trusted()).await.unwrap();
     let error = exec(&session, "yes", 60).await.unwrap_err();
-    assert_eq!(error.causes, ["the command has a longer output than 16 MiB"]);
+    assert_eq!(error.causes, ["the command has a longer output than 16 MiB".into()]);
     // This command writes to the connection itself, as a hostile `paxos-host` would.
     let error = exec(&session, "cat /dev/zero > /proc/$PPID/fd/1", 60).await.unwrap_err();
-    assert_eq!(error.causes, ["the host sent a longer answer than 16384 KiB"]);
+    assert_eq!(error.causes, ["the host sent a longer answer than 16384 KiB".into()]);
 }
 
 /// Before the key exchange, the server sends packets of an unknown type. ssh logs a line for each.
@@ -164,7 +164,13 @@ async fn long_log_of_ssh_is_cut_in_the_error() {
         stream.shutdown(Shutdown::Write).unwrap();
         let _ = std::io::copy(&mut stream, &mut std::io::sink());
     });
-    let said = Session::connect(&host).await.unwrap_err().causes.concat();
+    let said = Session::connect(&host)
+        .await
+        .unwrap_err()
+        .causes
+        .iter()
+        .map(ToString::to_string)
+        .collect::<String>();
     assert!(said.contains("type 15") && said.len() <= 4 << 10, "{said}");
 }
 
@@ -265,7 +271,7 @@ async fn pitfall_93_a_host_key_must_be_known() {
     let unknown = sshd.destination();
     let error = Session::connect(&unknown).await.unwrap_err();
     assert_eq!(error.kind, Kind::Ssh);
-    assert!(error.hint.as_ref().unwrap().contains("paxosctl check --trust -n n1"), "{error:?}");
+    assert!(error.advice().to_string().contains("paxosctl check --trust -n n1"), "{error:?}");
 
     let keys = examine(&unknown).await.unwrap();
     assert_eq!(Vec::from_iter(keys.iter().map(|key| key.state)), [State::New]);
@@ -280,8 +286,11 @@ async fn pitfall_93_a_host_key_must_be_known() {
     let key = text.split_whitespace().take(2).collect::<Vec<_>>().join(" ");
     fs::write(&unknown.ssh.known_hosts, format!("[127.0.0.1]:{} {key}\n", sshd.port)).unwrap();
     let error = Session::connect(&unknown).await.unwrap_err();
-    assert!(error.causes.iter().any(|cause| cause.contains("another key")), "{error:?}");
-    assert!(error.hint.as_ref().unwrap().contains("--replace"), "{error:?}");
+    assert!(
+        error.causes.iter().any(|cause| cause.to_string().contains("another key")),
+        "{error:?}"
+    );
+    assert!(error.advice().to_string().contains("--replace"), "{error:?}");
 }
 
 #[tokio::test]
@@ -292,19 +301,19 @@ async fn refused_connections_suggest_a_solution() {
     keygen(&key);
     outsider.ssh.identity_file = Some(key);
     let error = Session::connect(&outsider).await.unwrap_err();
-    assert!(error.hint.as_ref().unwrap().contains("ssh-agent"), "{error:?}");
+    assert!(error.advice().to_string().contains("ssh-agent"), "{error:?}");
 
     let encrypted = sshd.trusted();
     let mut encrypt = Command::new("ssh-keygen");
     encrypt.args(["-p", "-N", "a passphrase", "-f"]).arg(sshd.folder.path().join("user_key"));
     assert!(encrypt.output().unwrap().status.success());
-    let hint = Session::connect(&encrypted).await.unwrap_err().hint.unwrap();
+    let hint = Session::connect(&encrypted).await.unwrap_err().advice().to_string();
     assert!(hint.contains("passphrase") && hint.contains("`ssh-add`"), "{hint}");
 
     let mut nobody = sshd.trusted();
     nobody.ssh.port = Some(free_port());
     let error = Session::connect(&nobody).await.unwrap_err();
-    assert!(error.causes[0].contains("refused"), "{error:?}");
+    assert!(error.causes[0].to_string().contains("refused"), "{error:?}");
 }
 
 /// A value of an inventory may contain options or line breaks. It must not add a setting to ssh,

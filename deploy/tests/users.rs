@@ -191,7 +191,8 @@ async fn error_names_the_cause_at_each_node() {
     let nodes = impatient_cluster(&[Fault::NoQuorum, Fault::Unreachable, Fault::Unreachable]);
     let error = nodes.read().await.unwrap_err();
     assert_eq!(error.kind, Kind::Unavailable);
-    assert_eq!(error.causes[1..], ["n1: no leader", "n2: cannot connect", "n3: cannot connect"]);
+    let causes = Vec::from_iter(error.causes.iter().map(ToString::to_string));
+    assert_eq!(causes[1..], ["n1: no leader", "n2: cannot connect", "n3: cannot connect"]);
     assert_eq!(cluster(&[Fault::Unreachable; 3]).read().await.unwrap_err().kind, Kind::Ssh);
 }
 

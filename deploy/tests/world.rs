@@ -32,7 +32,7 @@ pub(crate) fn refused(world: &World, says: &[&str], hint: &str) {
     for word in says {
         assert!(said.contains(word), "{word} is not in: {said}");
     }
-    assert!(error.hint.as_ref().unwrap().contains(hint), "{error:?}");
+    assert!(error.advice().to_string().contains(hint), "{error:?}");
 }
 
 pub(crate) fn identity(id: u32) -> Identity {

@@ -122,8 +122,9 @@ async fn blocking<T: Send + 'static>(
 }
 
 fn of_lab(error: LabError) -> Error {
-    let causes = error.cause.into_iter().collect();
-    Error { causes, hint: error.hint, ..Error::new(Kind::Remote, error.doing) }
+    let hints = Vec::from_iter(error.hint.map(Into::into));
+    Error { hints, ..Error::new(Kind::Remote, error.doing) }
+        .because(error.cause.unwrap_or_default())
 }
 
 /// Returns the path relative to the current folder, if possible.

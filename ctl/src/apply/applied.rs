@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::format::some_names;
+use api::messages::Command;
 use deploy::plan::{Group, Plan, Request, RiskKind};
 use hosts::Host;
 use serde_json::{Value, json};
@@ -74,7 +75,7 @@ impl<'a> Applied<'a> {
     pub fn tolerate_failures(&mut self, context: &Context) {
         self.skipped_nodes.clear();
         if !self.failed_services.is_empty() {
-            context.ui.warn_all(std::mem::take(&mut self.failed_services));
+            context.ui.warn_all(self.failed_services.drain(..).map(|error| error.message()));
             context.ui.hint(
                 "when these hosts work, `paxosctl up --no-restart` sends them the new members",
             );
@@ -83,20 +84,21 @@ impl<'a> Applied<'a> {
 
     /// Prints the result of the command. `own` has further fields for the JSON output. Returns true if
     /// the caller should print what to do next.
-    pub fn report(&self, context: &Context, command: &str, own: Value) -> bool {
+    pub fn report(&self, context: &Context, command: impl Into<Command>, own: Value) -> bool {
+        let command = command.into();
         if self.audit_id.is_none() && !self.plan.is_empty() && !context.json() {
             context.ui.say("dry run: nothing was changed");
         }
         let postponed = Vec::from_iter(self.postponed.values().flatten());
         let done = match postponed.len() {
-            0 => command.to_owned(),
+            0 => command.to_string(),
             count => format!("{command}, except on {}", some_names(&postponed, count)),
         };
         let goes_on =
             context.report(&done, self.audit_id.as_deref(), merge(self.json(context), own));
         for (kind, names) in &self.postponed {
-            let (paxosctl, names) = (&context.ui.paxosctl, names.join(","));
-            context.ui.say(format!("still to do: {paxosctl} {command} -n {names} --allow {kind}"));
+            let rest = command.clone().on_all(names).with(format!("--allow {kind}"));
+            context.ui.say(format!("still to do: {} {rest}", context.ui.paxosctl));
         }
         goes_on
     }

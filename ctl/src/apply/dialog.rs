@@ -28,7 +28,7 @@ pub(super) fn show(context: &Context, all: &[Planned<'_>], failed_count: usize) 
             }
         }
     }
-    context.ui.warn_all(all.iter().flat_map(|it| &it.plan.notes));
+    context.ui.warn_all(all.iter().flat_map(|it| it.plan.notes.clone()));
     for (lines, names) in &names_of {
         print(format!("\nPlan for {}:\n{}", names.join(", "), styled(context, lines)));
     }
@@ -46,7 +46,7 @@ fn names(all: &[Planned<'_>]) -> String {
 }
 
 fn text(context: &Context, plan: &Plan) -> String {
-    let plan = Plan { notes: context.ui.merged(&plan.notes), ..plan.clone() };
+    let plan = Plan { notes: context.ui.merged(plan.notes.clone()), ..plan.clone() };
     let text = styled(context, &plan.lines());
     let gap = if text.is_empty() { "" } else { "\n" };
     text + gap + &plan.summary()

@@ -120,7 +120,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     // This also shows that the login works, and that the user may remove keys.
     cluster.execute(&["DEL".to_owned(), KEY_PREFIX.to_owned()]).await?;
     let mut target = cluster.target.clone();
-    if context.selection_flags().is_empty() {
+    if !context.has_selection() {
         target.nodes = vec![leader(&cluster, &all).await?];
     }
     let server = Server { target, key_prefix: KEY_PREFIX, wait: None };

@@ -86,7 +86,7 @@ impl Cluster {
                     let host =
                         inventory.hosts.iter().find(|host| host.client_endpoint() == address);
                     let name = host.map_or(&address, |host| &host.name);
-                    error = error.because(format!("{name}: {}", explain(&cause)));
+                    error = error.because_on(name, explain(&cause));
                     continue;
                 }
             };

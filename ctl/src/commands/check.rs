@@ -1,6 +1,7 @@
 mod trust;
 
 use api::format::counted;
+use api::messages::{Message, message};
 use deploy::learn::facts::AllFacts;
 use deploy::learn::preflight::{self, Finding, Outcome};
 use deploy::plan::{DesiredState, Risk, RiskKind, lost_cluster};
@@ -57,10 +58,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let releases = match deploy::artifacts::release::find(&inventory.cluster.binary) {
         Ok(releases) => releases,
         Err(error) => {
-            let hint = error.hint.unwrap_or_default();
-            let message = format!("{}: {}: {hint}", error.doing, error.causes.join(": "));
-            let node = "this machine".to_owned();
-            findings.push(Finding { node, check: "binary", result: Outcome::Fail, message });
+            findings.push(Finding::new(
+                "this machine",
+                "binary",
+                Outcome::Fail,
+                in_one_line(&error),
+            ));
             Default::default()
         }
     };
@@ -109,10 +112,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
+fn in_one_line(error: &Error) -> Message {
+    message!(&*error.doing, ": ", Message::join(&error.causes, ": "), ": ", error.advice())
+}
+
 fn not_reached(error: &Error, result: Outcome) -> Finding {
-    let message =
-        format!("{}: {}", error.causes.join("; "), Vec::from_iter(error.hints()).join("; "));
-    Finding { node: error.host.as_deref().unwrap_or("?").to_owned(), check: "ssh", result, message }
+    let message = message!(Message::join(&error.causes, "; "), ": ", error.advice());
+    Finding::new(error.host.as_deref().unwrap_or("?"), "ssh", result, message)
 }
 
 /// Makes the plan of `up`, so that `check` passes nothing that `up` would refuse.
@@ -125,16 +131,13 @@ fn refusal_of_up(
         Ok(plan) => {
             let is_recorded = created::is_recorded(context, desired.inventory);
             let Risk { effect, remedy, .. } = lost_cluster::risk(&plan, facts, is_recorded)?;
-            let (node, message) = ("cluster".to_owned(), format!("`up` {effect}: {remedy}"));
-            return Some(Finding { node, check: "plan", result: Outcome::Warn, message });
+            let message = format!("`up` {effect}: {remedy}");
+            return Some(Finding::new("cluster", "plan", Outcome::Warn, message));
         }
         Err(error) => error,
     };
-    let node = error.host.as_deref().unwrap_or("cluster").to_owned();
-    let hint = error.hint.unwrap_or_default();
-    let message =
-        format!("`up` would refuse: {}: {}: {hint}", error.doing, error.causes.join(": "));
-    Some(Finding { node, check: "plan", result: Outcome::Fail, message })
+    let message = message!("`up` would refuse: ", in_one_line(&error));
+    Some(Finding::new(error.host.as_deref().unwrap_or("cluster"), "plan", Outcome::Fail, message))
 }
 
 /// Shows the failures last, so that they stay on the screen.
@@ -153,12 +156,12 @@ fn show(context: &Context, hosts: &[Host], findings: &[Finding]) {
         }
         let found = Vec::from_iter(findings.iter().filter(|finding| finding.result == result));
         let messages =
-            found.iter().map(|it| (Some(&*it.node), format!("{} {}", it.check, it.message)));
+            found.iter().map(|it| (Some(&*it.node), message!(it.check, it.message.clone())));
         // Passed checks keep the addresses of their hosts, because -v asks for details.
         let hosts = if result == Outcome::Pass { &[] } else { hosts };
         for group in repeats::group(hosts, messages) {
             let Finding { check, message, .. } = found[group.first];
-            let message = ui.complete(&group.for_all(message)).replace('\n', " ");
+            let message = ui.complete(&group.for_all(message.clone())).replace('\n', " ");
             let names = group.names.join(", ");
             ui.data_wrapped(format!("{}  {names} ({check}): {message}", ui.on_stdout(word, style)));
         }

@@ -1,3 +1,4 @@
+use api::messages::Verb;
 use deploy::learn::facts::AllFacts;
 use deploy::plan::{DesiredState, Group, Operation, Plan, Request};
 use hosts::{Host, Inventory, SshAddress};
@@ -62,7 +63,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let fleet = apply::connect_nodes(context, &request).await;
     let destroy = Destroy { args: &args, inventory: &inventory };
     let applied = apply(context, &request, &fleet, &args.lock, "destroy", &destroy).await?;
-    if applied.report(context, "destroy", Value::Null) {
+    if applied.report(context, Verb::Destroy, Value::Null) {
         let paxosctl = &context.ui.paxosctl;
         context.ui.say(format!("next: {paxosctl} up   (starts a new, empty cluster)"));
     }

@@ -101,7 +101,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         common::connect(context, &inventory, &common::select_or_nodes(context, &inventory)?).await;
     let mut errors = fleet.unasked.clone();
     if args.follow && !fleet.members.is_empty() {
-        context.ui.warn_all(errors);
+        context.ui.warn_all(errors.iter().map(Error::message));
         return follow(&args, context, &fleet).await;
     }
     let read = async |member: Member| member.session.collect("read the logs", args.request()).await;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use api::messages::{Command, Verb};
 use deploy::execute::run::Run;
 use deploy::learn::facts::AllFacts;
 use deploy::plan::cluster_settings::ClusterSettings;
@@ -120,7 +121,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 
 struct MemberCommand<'a> {
     action: &'a Change,
-    command: String,
+    command: Command,
     /// The node that is added, promoted or removed. For `replace`, this is the new node. Empty if
     /// only settings change.
     node: &'a str,
@@ -142,16 +143,16 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         }
     };
     let (wanted, command) = match action {
-        Change::Add(_) => (MemberChange::Add(node), format!("member add {node}")),
-        Change::Promote(_) => (MemberChange::Promote(node), format!("member promote {node}")),
-        Change::Rebuild(_) => (MemberChange::Rebuild(node), format!("member rebuild {node}")),
-        Change::Remove { .. } => (MemberChange::Remove(node), format!("member remove {node}")),
+        Change::Add(_) => (MemberChange::Add(node), Verb::MemberAdd.with(node)),
+        Change::Promote(_) => (MemberChange::Promote(node), Verb::MemberPromote.with(node)),
+        Change::Rebuild(_) => (MemberChange::Rebuild(node), Verb::MemberRebuild.with(node)),
+        Change::Remove { .. } => (MemberChange::Remove(node), Verb::MemberRemove.with(node)),
         Change::Replace { old, .. } => {
-            (MemberChange::Replace { old, new: node }, format!("member replace {old} {node}"))
+            (MemberChange::Replace { old, new: node }, Verb::MemberReplace.with(old).with(node))
         }
         Change::Settings { .. } => (
             MemberChange::Settings(settings),
-            format!("member settings {}", settings.flags().join(" ")),
+            Verb::MemberSettings.with(settings.flags().join(" ")),
         ),
     };
     let inventory = common::load_inventory(context)?;
@@ -169,7 +170,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     // host of the removed member is dead.
     let joining = if matches!(action, Change::Remove { .. }) { None } else { Some(node) };
     let skipped = fleet.unasked.iter().filter(|error| error.host.as_deref() != joining);
-    context.ui.warn_all(skipped.map(|error| format!("{error}; skipping this host")));
+    context.ui.warn_all(skipped.map(|error| error.message().and("; skipping this host")));
     let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: "" };
     let change = MemberCommand { action, command, node, catch_up_within, edit };
     let leaving = match action {
@@ -182,10 +183,11 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         desired,
         inventory.all_hosts().collect(),
     );
-    let applied = apply(context, &request, &fleet, lock, &change.command, &change).await;
+    let applied =
+        apply(context, &request, &fleet, lock, &change.command.to_string(), &change).await;
     let mut applied = applied.map_err(|error| match leaving {
         Some(name) if !matches!(error.kind, Kind::Usage | Kind::Guard | Kind::Lock) => {
-            error.and_hint(&format!(
+            error.and_hint(format!(
                 "if the host of {name} makes this command fail, delete its [[host]] from the inventory \
                  first, because paxosctl trusts every host there"
             ))
@@ -233,14 +235,12 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         }
     }
     let own = json!({ "redundancy": redundancy, "inventory_changed": is_inventory_changed });
-    applied.report(context, &change.command, own);
+    applied.report(context, change.command.clone(), own);
     if !is_dry_run && !context.json() {
         // Only `add` can be undone. A removed member can never return, and a voter never becomes a
         // learner again.
-        context.say_next(&match change.action {
-            Change::Add(_) => format!("member remove {node}"),
-            _ => String::new(),
-        });
+        let has_added = matches!(change.action, Change::Add(_));
+        context.say_next(has_added.then(|| Verb::MemberRemove.with(node)));
     }
     Ok(())
 }
@@ -268,7 +268,7 @@ impl apply::Change for MemberCommand<'_> {
 
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         run.catch_up_within = self.catch_up_within;
-        run.resume = format!("`paxosctl {}`", self.command);
+        run.resume = self.command.clone().into();
         if let Some(edit) = &self.edit {
             edit.save(&run, self.node)?;
         }

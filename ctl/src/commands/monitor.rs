@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api::alertmanager::Alertmanager;
+use api::messages::message;
 use api::service::{ProgramSettings, ScrapeTarget};
 use api::status::{self, Configuration, NodeStatus};
 use deploy::learn::cluster_state;
@@ -350,7 +351,9 @@ async fn warn_of_unreadable(inventory: &Inventory, context: &Context) {
     for sample in StatusReader::new(inventory, false).await.samples().await {
         if let Err(failure) = &sample.outcome {
             let node = &sample.target.node;
-            warnings.push(format!("Prometheus cannot read the metrics of {node}: {failure}"));
+            warnings.push(
+                message!("Prometheus cannot read the metrics of {node}: {failure}").about(node),
+            );
             is_forbidden |= matches!(failure, Failure::Forbidden(_));
         }
     }

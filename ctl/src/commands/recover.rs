@@ -3,6 +3,7 @@ mod report;
 use std::path::{Path, PathBuf};
 
 use api::backup::Survey;
+use api::messages::{Command, Verb, message};
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::execute::run::Run;
 use deploy::learn::facts::{AllFacts, survey, survey_all};
@@ -149,9 +150,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     if let Some(damage) = &damage {
         context.ui.warn(damage);
     }
-    let start_former = format!("start -n {}", holders.join(","));
+    let start_former = Command::from(Verb::Start).on_all(&holders);
     let restore = Restore {
-        command: "recover",
+        command: Verb::Recover,
         desired: &desired,
         file: BackupFile::open(&path)?,
         set_aside: true,
@@ -173,10 +174,11 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     restore.run(context, &fleet).await.map_err(|error| match error.kind {
         // The new cluster is partly set up, and the error names the command that finishes it.
         Kind::Partly => error,
-        _ => error.and_hint(&format!(
+        _ => error.and_hint(message!(
             "the saved data is in {file}: `paxosctl restore --set-aside {file}` starts a new \
-             cluster from it; `paxosctl {start_former}` starts the former nodes again, as long as \
-             their data was not set aside"
+             cluster from it; ",
+            start_former.clone(),
+            " starts the former nodes again, as long as their data was not set aside"
         )),
     })
 }
@@ -284,12 +286,12 @@ impl Recover<'_> {
             let name = &member.host.name;
             let survey = outcome.map_err(|error| {
                 if facts[&member.host.id].refusal().is_some_and(|refusal| !refusal.is_damage) {
-                    return error.and_hint(&format!(
+                    return error.and_hint(format!(
                         "the data of {name} differs from that of other nodes. Choose whose data stays, \
                          with `paxosctl recover --from NODE`"
                     ));
                 }
-                error.and_hint(&format!(
+                error.and_hint(format!(
                     "the disk of {name} may hold the last writes. If its data is lost permanently, \
                      remove {name} from the inventory, then run `paxosctl recover` again"
                 ))
@@ -329,7 +331,7 @@ async fn start_again(inventory: &Inventory, fleet: &Fleet, done: &Plan, error: E
         outcome = outcome.and(start.await);
     }
     let names: Vec<&str> = stopped.iter().map(|host| host.name.as_str()).collect();
-    error.and_hint(&match outcome {
+    error.and_hint(match outcome {
         Ok(()) => {
             format!("this command has started the stopped nodes again: {}", names.join(", "))
         }

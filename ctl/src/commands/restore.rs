@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::backup::CheckedBackup;
 use api::format::harmless_text;
+use api::messages::{Command, Verb};
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::execute::run::Run;
 use deploy::learn::facts::{AllFacts, survey_all};
@@ -97,7 +98,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         fresh_uuid: &common::random(16)?,
     };
     let restore = Restore {
-        command: "restore",
+        command: Verb::Restore,
         desired: &desired,
         file,
         set_aside: args.set_aside,
@@ -151,7 +152,7 @@ impl Source {
 
 /// Starts a new cluster from a backup, for `restore` and `recover`.
 pub struct Restore<'a> {
-    pub command: &'static str,
+    pub command: Verb,
     pub desired: &'a DesiredState<'a>,
     pub file: BackupFile,
     pub set_aside: bool,
@@ -173,11 +174,12 @@ impl Restore<'_> {
             Operation::Restore { file: &self.file, set_aside: self.set_aside, is_drill };
         let request =
             apply::request(context, operation, *self.desired, inventory.all_hosts().collect());
-        let mut applied = apply(context, &request, fleet, lock, &self.as_typed(), self).await?;
+        let mut applied =
+            apply(context, &request, fleet, lock, &self.as_typed().to_string(), self).await?;
         applied.tolerate_failures(context);
         monitor::follow_members(inventory, fleet, context).await;
         if applied.report(context, self.command, json!({ "file": self.file })) {
-            context.say_next("");
+            context.say_next(None);
             user::suggest_first(context, inventory, fleet).await;
         }
         Ok(())
@@ -185,11 +187,11 @@ impl Restore<'_> {
 
     /// Returns the command that does this work, and so also finishes it after an interruption. It
     /// is written into the audit log, where `status` finds it.
-    fn as_typed(&self) -> String {
+    fn as_typed(&self) -> Command {
         let path = std::path::absolute(&self.file.path).unwrap_or_else(|_| self.file.path.clone());
-        let option = if self.set_aside { " --set-aside" } else { "" };
-        let drill = if matches!(self.source, Source::MayRun) { " --drill" } else { "" };
-        format!("restore{option}{drill} {}", quote_path(&path))
+        let option = if self.set_aside { "--set-aside " } else { "" };
+        let drill = if matches!(self.source, Source::MayRun) { "--drill " } else { "" };
+        Verb::Restore.with(format!("{option}{drill}{}", quote_path(&path)))
     }
 
     async fn refuse_living(&self, fleet: &Fleet) -> Result<Vec<String>> {
@@ -230,7 +232,7 @@ impl Change for Restore<'_> {
         // The user may have answered hours after the first check. Lost hosts may have booted since
         // then, and their nodes may serve clients again.
         self.refuse_living(run.fleet).await?;
-        run.resume = format!("`paxosctl {}`", self.as_typed());
+        run.resume = self.as_typed().into();
         run.execute().await
     }
 }
@@ -258,7 +260,7 @@ mod tests {
             Start::augment_args(clap::Command::new("restore")).get_matches_from(["restore"]);
         let member = TcpListener::bind("127.0.0.1:0").unwrap();
         let restore = Restore {
-            command: "restore",
+            command: Verb::Restore,
             desired,
             file: BackupFile::default(),
             set_aside: true,

@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use api::messages::Verb;
 use deploy::learn::facts::AllFacts;
 use deploy::plan::{DesiredState, Operation, Plan};
 use serde_json::json;
@@ -43,8 +44,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let request = apply::request(context, operation, desired, inventory.all_hosts().collect());
     let mut applied = apply(context, &request, &fleet, &args.lock, &command, &args).await?;
     applied.tolerate_failures(context);
-    if applied.report(context, "skip", json!({})) {
-        context.say_next("");
+    if applied.report(context, Verb::Skip, json!({})) {
+        context.say_next(None);
     }
     Ok(())
 }

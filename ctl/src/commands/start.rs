@@ -5,6 +5,7 @@ mod local;
 
 use std::time::Duration;
 
+use api::messages::{Command, Verb};
 use deploy::execute::run::Run;
 use deploy::learn::differences::Key;
 use deploy::learn::facts::AllFacts;
@@ -61,7 +62,7 @@ pub enum Action {
 struct Installed<'a> {
     action: Action,
     /// The verb with the options that select nodes.
-    command: &'a str,
+    command: Command,
     inventory: &'a Inventory,
     options: &'a Options,
 }
@@ -85,25 +86,24 @@ pub async fn run(action: Action, options: Options, context: &Context) -> Result<
     }
     let own_machine = &Machine::own();
     let (verb, operation) = match action {
-        Action::Start => ("start", Operation::Start),
-        Action::Restart => ("restart", Operation::Restart),
-        Action::Reboot { .. } => ("restart", Operation::Reboot { own_machine }),
-        Action::RollBack => ("rollback", Operation::RollBack),
+        Action::Start => (Verb::Start, Operation::Start),
+        Action::Restart => (Verb::Restart, Operation::Restart),
+        Action::Reboot { .. } => (Verb::Restart, Operation::Reboot { own_machine }),
+        Action::RollBack => (Verb::Rollback, Operation::RollBack),
     };
     let request =
         apply::request(context, operation, DesiredState::without_release(&inventory), selected);
     let fleet = apply::connect_nodes(context, &request).await;
-    let mut command = verb.to_owned();
+    let mut command = context.with_selection(verb);
     if let Action::Reboot { .. } = action {
-        command += " --reboot";
+        command.verb = Verb::Reboot;
         let test = async |member: Member| member.ask("reboot the host", TestReboot).await;
         let tested = fleet.all(|host| request.selected.contains(&host), test).await;
         tested.map_err(|error| error.and_hint("no host was rebooted"))?;
     }
-    command += &context.selection_flags();
-    let installed =
-        Installed { action, command: &command, inventory: &inventory, options: &options };
-    let applied = apply(context, &request, &fleet, &options.lock, &command, &installed).await?;
+    let typed = command.to_string();
+    let installed = Installed { action, command, inventory: &inventory, options: &options };
+    let applied = apply(context, &request, &fleet, &options.lock, &typed, &installed).await?;
     if applied.report(context, verb, Value::Null) {
         installed.say_what_is_next(&applied.plan, context);
     }
@@ -128,7 +128,7 @@ impl Change for Installed<'_> {
         if let Action::Reboot { boots_within } = self.action {
             run.boots_within = boots_within;
         }
-        run.resume = format!("`paxosctl {}`", self.command);
+        run.resume = self.command.clone().into();
         let outcome = run.execute().await;
         let was_asked_to_stop = run.progress.stopped_because().is_some();
         outcome.map_err(|error| match self.action {
@@ -140,7 +140,8 @@ impl Change for Installed<'_> {
 
 /// Adds what helps after a rollback has failed.
 fn with_another_way_back(error: Error) -> Error {
-    let differs = |it: &Error| it.causes.iter().any(|cause| cause.contains(REPLAY_DIFFERS));
+    let differs =
+        |it: &Error| it.causes.iter().any(|cause| cause.to_string().contains(REPLAY_DIFFERS));
     if differs(&error) || error.others.iter().any(differs) {
         return error.hint(
             "the former release would change acknowledged writes. To go back with the present data, \
@@ -160,10 +161,12 @@ impl Installed<'_> {
         // that were running before.
         let started = plan.hosts.iter().filter(|host| host.steps.contains(&Step::Start));
         let started: Vec<&str> = started.map(|host| host.name.as_str()).collect();
-        context.say_next(&match self.action {
-            Action::Start if started.len() == self.inventory.hosts.len() => "stop --all".to_owned(),
-            Action::Start => format!("stop -n {}", started.join(",")),
-            _ => String::new(),
+        context.say_next(match self.action {
+            Action::Start if started.len() == self.inventory.hosts.len() => {
+                Some(Verb::StopAll.into())
+            }
+            Action::Start => Some(Command::from(Verb::Stop).on_all(&started)),
+            _ => None,
         });
         let returned = plan.hosts.iter().find_map(|host| {
             host.steps.iter().find_map(|step| match step {

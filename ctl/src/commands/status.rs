@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api::messages::{Message, Verb, message};
 use api::status::Ballot;
 use clap::ValueEnum;
 use deploy::learn::facts::{self, AllFacts};
@@ -142,7 +143,9 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     let mut details = Details::default();
     if is_wide {
         details = read_details(&args, context, &inventory, &reader).await?;
-        details.hints.retain(|hint| status.hints.iter().all(|said| said.to_string() != *hint));
+        details
+            .hints
+            .retain(|hint| status.hints.iter().all(|said| said.to_string() != hint.to_string()));
         status.hints.extend(details.hints.drain(..).map(Hint::from));
     }
     match context.json() {
@@ -159,7 +162,7 @@ struct Details {
     /// An object with more fields for the status, or null.
     json: Value,
     text: String,
-    hints: Vec<String>,
+    hints: Vec<Message>,
 }
 
 async fn read_details(
@@ -207,8 +210,8 @@ async fn watch(
             context.ui.data(status.headline());
             // A healthy cluster can have hints too, for example about a changed program.
             let new = status.hints.iter().filter(|hint| !said.contains(*hint));
-            for hint in context.ui.merged(new) {
-                context.ui.hint(hint);
+            for hint in context.ui.merged(new.cloned()) {
+                context.ui.hint(hint.to_string());
             }
             said.clone_from(&status.hints);
         }
@@ -294,8 +297,8 @@ fn view(context: &Context, status: &ClusterStatus, others: &Services, details: &
     }
     view.verbatim(details);
     others.show(&mut view, !details.is_empty());
-    for hint in context.ui.merged(&status.hints) {
-        view.text("hint: ", context.ui.complete(&hint));
+    for hint in context.ui.merged(status.hints.clone()) {
+        view.text("hint: ", context.ui.complete(&hint.to_string()));
     }
     view
 }
@@ -328,19 +331,24 @@ fn cannot_start(host: &Host, found: &facts::Facts) -> Option<Hint> {
     let name = &host.name;
     if found.has_lost_data() {
         return Some(Hint::with_up_or_start(
-            format!("{name} is down, and its data is gone or damaged"),
-            format!(
-                "check that its disk is mounted. Then `paxosctl member rebuild {name}` copies the data \
-                 from the other nodes"
+            message!("{name} is down, and its data is gone or damaged").about(name),
+            message!(
+                "check that its disk is mounted. Then ",
+                Verb::MemberRebuild.with(name),
+                " copies the data from the other nodes"
             ),
         ));
     }
     if let Some(refusal) = found.refusal() {
         let reason = &refusal.reason;
-        return Some(format!("{name} is down, because it has refused its data: {reason}").into());
+        return Some(
+            message!("{name} is down, because it has refused its data: {reason}")
+                .about(name)
+                .into(),
+        );
     }
     let trouble = found.troubles.iter().find(|trouble| diagnosis::prevents_start(trouble))?;
-    Some(diagnosis::of(host, trouble).to_string().into())
+    Some(diagnosis::of(host, trouble).message().into())
 }
 
 /// Reads all nodes at the same time, over HTTP, or through ssh if the HTTP port cannot be reached.
@@ -446,16 +454,16 @@ impl StatusReader {
             };
             let (id, logins) = (host.id, self.logins.clone());
             // Another host can use up the time, so do not stay silent then.
-            let too_late = format!(
+            let too_late = Message::from(format!(
                 "no time was left to check the node program on {}: `paxosctl status -o wide` does it",
                 host.name
-            );
+            )).about(&host.name);
             let check = async move {
                 let member = logins.member(id).await.ok()?;
                 let found = facts::read(&member).await.ok()?;
                 let changed =
                     found.damage(&member.host.name).filter(|_| !is_named).map(|it| it.hint());
-                let hint = |trouble| Hint::from(diagnosis::of(&member.host, trouble).to_string());
+                let hint = |trouble| Hint::from(diagnosis::of(&member.host, trouble).message());
                 let hints = Vec::from_iter(found.troubles.iter().map(hint).chain(changed));
                 Some((hints, Some((id, found))))
             };
@@ -471,8 +479,10 @@ impl StatusReader {
         for sample in samples.iter().filter(|sample| !facts.contains_key(&sample.target.id)) {
             if sample.outcome.as_ref().is_ok_and(|reading| reading.status.needs_host_check) {
                 let name = &sample.target.node;
-                let text = format!(
-                    "the files of {name} are damaged or unsafe: `paxosctl check -n {name}` says why"
+                let text = message!(
+                    "the files of {name} are damaged or unsafe: ",
+                    Verb::Check.on(name),
+                    " says why"
                 );
                 hints.push(text.into());
             }

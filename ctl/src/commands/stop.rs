@@ -1,3 +1,4 @@
+use api::messages::Verb;
 use deploy::learn::facts::AllFacts;
 use deploy::plan::{DesiredState, Group, Operation, Plan, Quorum, Request};
 use hosts::{Host, Inventory};
@@ -35,10 +36,9 @@ struct Stop<'a> {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let selection = context.selection_flags();
     if args.all {
         common::refuse_selection(context, "--all cannot be limited to selected nodes")?;
-    } else if selection.is_empty() {
+    } else if !context.has_selection() {
         return Err(Error::usage("no node is selected, so nothing was stopped").hint(
             "`paxosctl stop -n NODE` stops one node, and `paxosctl stop --all` the whole cluster",
         ));
@@ -57,10 +57,11 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     );
     let fleet = apply::connect_nodes(context, &request).await;
     let stop = Stop { args: &args, inventory: &inventory };
-    let command = format!("stop{}", if args.all { " --all" } else { &selection });
-    let applied = apply(context, &request, &fleet, &args.lock, &command, &stop).await?;
-    if applied.report(context, "stop", Value::Null) {
-        context.ui.say(format!("undo: {} start{selection}", context.ui.paxosctl));
+    let command = if args.all { Verb::StopAll.into() } else { context.with_selection(Verb::Stop) };
+    let applied = apply(context, &request, &fleet, &args.lock, &command.to_string(), &stop).await?;
+    if applied.report(context, Verb::Stop, Value::Null) {
+        let undo = context.with_selection(Verb::Start);
+        context.ui.say(format!("undo: {} {undo}", context.ui.paxosctl));
     }
     applied.into_result()
 }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use api::messages::{Command, Verb};
 use deploy::execute::run::Run;
 use deploy::learn::facts::{self, AllFacts};
 use deploy::plan::{DesiredState, Group, HostPlan, Operation, Plan, Request, Step};
@@ -115,28 +116,29 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let desired =
         DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: &fresh_uuid };
     let (verb, operation) = match args.no_restart {
-        true => ("up --no-restart", Operation::Reload),
-        false => ("up", Operation::Up { saved_pins: saved.as_ref().map(|saved| &saved.pins) }),
+        true => (Verb::UpNoRestart, Operation::Reload),
+        false => (Verb::Up, Operation::Up { saved_pins: saved.as_ref().map(|saved| &saved.pins) }),
     };
     let request = apply::request(context, operation, desired, selected);
-    let command = verb.to_owned() + &context.selection_flags();
+    let command = context.with_selection(verb).to_string();
     let up = Up { request: &request, options: &args.options };
     let applied = apply(context, &request, &fleet, &args.options.lock, &command, &up).await?;
     let code = exit_code(applied.differs());
     let nodes = request.selected_nodes();
     if nodes.is_empty() {
-        applied.report(context, "up", Value::Null);
+        applied.report(context, Verb::Up, Value::Null);
         return applied.into_result().map(|()| code);
     }
     monitor::follow_members(&inventory, &fleet, context).await;
     if let Some(path) = &args.out {
         saved::write(&applied.plan, path)?;
     }
-    if applied.report(context, "up", Value::Null) {
-        context.say_next(&undo(&applied.plan, &context.selection_flags()));
+    if applied.report(context, Verb::Up, Value::Null) {
+        context.say_next(undo(&applied.plan, context));
         let paxosctl = &context.ui.paxosctl;
         if nodes.len() < inventory.hosts.len() {
-            context.ui.say(format!("then: {paxosctl} {verb}   (updates the other nodes)"));
+            let rest = Command::from(verb);
+            context.ui.say(format!("then: {paxosctl} {rest}   (updates the other nodes)"));
         } else if applied.plan.unfinished_store_version.is_some() {
             context.ui.say(format!("then: {paxosctl} up --finish   (when you trust this release)"));
         }
@@ -219,15 +221,15 @@ impl Change for Up<'_> {
 }
 
 /// Returns the command that undoes this run, or an empty text if no single command can do this.
-fn undo(plan: &Plan, selection: &str) -> String {
+fn undo(plan: &Plan, context: &Context) -> Option<Command> {
     let has = |which: fn(&Step) -> bool| plan.hosts.iter().any(|host| host.steps.iter().any(which));
     if has(|step| matches!(step, Step::ChangeAddresses { .. })) {
-        String::new()
+        None
     } else if plan.restarts() > 0 {
-        format!("rollback{selection}")
+        Some(context.with_selection(Verb::Rollback))
     } else if has(|step| *step == Step::Format) {
-        "stop --all".to_owned()
+        Some(Verb::StopAll.into())
     } else {
-        String::new()
+        None
     }
 }

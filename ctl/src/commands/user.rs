@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::format::harmless_text;
+use api::messages::message;
 use api::users::{ALL_RIGHTS, NONE_YET, User};
 use clap::Subcommand;
 use config::validate::word;
@@ -165,8 +166,11 @@ async fn unless_interrupted<T>(reading: impl Future<Output = T>, context: &Conte
 async fn count_connections(found: &Found<'_, impl Node>, context: &Context) -> Result<Connections> {
     let counting = found.nodes.count_connections(found.users, &found.members);
     let connections = unless_interrupted(counting, context).await?;
-    let warning = |(node, why)| format!("{node}: cannot count its connections: {why}");
-    context.ui.warn_all(connections.uncounted.iter().map(warning));
+    let warnings = connections
+        .uncounted
+        .iter()
+        .map(|(node, why)| message!("{node}: cannot count its connections: {why}").about(node));
+    context.ui.warn_all(warnings);
     Ok(connections)
 }
 

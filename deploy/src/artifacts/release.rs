@@ -136,10 +136,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("paxos-node");
         let missing = read(&path, "a hint").unwrap_err();
-        assert_eq!(missing.hint.as_deref(), Some("a hint"));
+        assert_eq!(missing.hints, ["a hint".into()]);
         std::fs::write(&path, "#!/bin/sh\necho this is a script\n").unwrap();
         let script = read(&path, "").unwrap_err();
-        assert!(script.causes[0].contains("no ELF header"), "{script}");
+        assert!(script.causes[0].to_string().contains("no ELF header"), "{script}");
 
         let (arch, release) = read(&std::env::current_exe().unwrap(), "").unwrap();
         assert_eq!(arch, std::env::consts::ARCH);

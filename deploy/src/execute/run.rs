@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use api::messages::Message;
+
 use crate::error::{Error, Kind, Result};
 use crate::learn::cluster_state::{self, ClusterState, NodeState};
 use crate::plan::{Goal, HostPlan, Plan, Quorum, guard};
@@ -25,7 +27,7 @@ pub struct Run<'a> {
     /// Maximum time from the order to reboot until the host has started its node.
     pub boots_within: Duration,
     /// Names the command that continues an interrupted run, for the hint of the error.
-    pub resume: String,
+    pub resume: Message,
     done: AtomicUsize,
 }
 
@@ -44,7 +46,7 @@ impl<'a> Run<'a> {
             healthy_within: Duration::from_secs(60),
             catch_up_within: Duration::from_secs(600),
             boots_within: Duration::from_secs(600),
-            resume: "the same command".to_owned(),
+            resume: "the same command".into(),
             done: AtomicUsize::new(0),
         }
     }

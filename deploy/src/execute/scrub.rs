@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use api::format::counted;
+use api::messages::{Verb, message};
 use api::status::ScrubStatus;
 
 use crate::error::{Error, Kind, Result};
@@ -49,12 +50,7 @@ pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
             Scrubbed::Repaired(_) | Scrubbed::Unfinished => Outcome::Warn,
             Scrubbed::Damaged(_) => Outcome::Fail,
         };
-        Some(Finding {
-            node: member.host.name.clone(),
-            check: "scrub",
-            result,
-            message: found?.to_string(),
-        })
+        Some(Finding::new(&member.host.name, "scrub", result, found?.to_string()))
     };
     found.into_iter().filter_map(finding).collect()
 }
@@ -65,14 +61,16 @@ pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
     match scrub(member, run.healthy_within.max(SCRUB_WITHIN)).await? {
         Some(Scrubbed::Whole) | None => {}
         Some(repaired @ Scrubbed::Repaired(_)) => {
-            run.progress.warn(vec![format!("{name}: {repaired}")])
+            run.progress.warn(vec![message!("{name}: {repaired}").about(name)])
         }
         Some(why) => {
             let error =
                 Error::new(Kind::Guard, "did not stop the node, because it may not start again");
-            return Err(error.on(&**name).because(why).hint(format!(
-                "`--settle 10m` gives it more time. A repair also needs a leader and disk space. To \
-                 continue without it, run `paxosctl stop -n {name}` first"
+            return Err(error.on(&**name).because(why).hint(message!(
+                "`--settle 10m` gives it more time. A repair also needs a leader and disk space. \
+                 To continue without it, run ",
+                Verb::Stop.on(name),
+                " first"
             )));
         }
     }

@@ -1,5 +1,6 @@
 //! What `check` and the plan of `up` say about the certificates of the client ports.
 
+use api::messages::{Message, message};
 use hosts::Inventory;
 
 use crate::artifacts::certificates::{self, Checked};
@@ -21,21 +22,21 @@ pub fn findings(inventory: &Inventory, facts: &AllFacts) -> Vec<Finding> {
                 (Outcome::Warn, format!("{description}: {remedy}"))
             }
             Err(error) => {
-                let parts = [vec![error.doing], error.causes, Vec::from_iter(error.hint)];
-                (Outcome::Fail, parts.concat().join(": "))
+                let parts = [vec![error.doing.into()], error.causes, error.hints];
+                (Outcome::Fail, Message::join(&parts.concat(), ": ").to_string())
             }
         };
-        findings.push(Finding { node: host.name.clone(), check: "certificate", result, message });
+        findings.push(Finding::new(&host.name, "certificate", result, message));
     }
     findings
 }
 
 /// Returns the notes for a plan: certificates that it cannot repair.
-pub(crate) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
+pub(crate) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let mut notes = Vec::new();
     for Finding { node, result, message, .. } in findings(inventory, facts) {
         if result != Outcome::Pass {
-            notes.push(format!("the certificate of {node}: {message}"));
+            notes.push(message!("the certificate of {node}: ", message).about(&node));
         }
     }
     notes

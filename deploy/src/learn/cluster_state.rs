@@ -98,7 +98,8 @@ pub fn failed_login(error: &Error) -> Failure {
 
 /// Returns the first line of the cause of an error, for the status table.
 fn reason(error: &Error) -> String {
-    error.causes.first().unwrap_or(&error.doing).lines().next().unwrap_or_default().to_owned()
+    let cause = error.causes.first().map_or(error.doing.clone(), ToString::to_string);
+    cause.lines().next().unwrap_or_default().to_owned()
 }
 
 /// Whether a node helps the quorum.
@@ -265,7 +266,7 @@ pub fn explain(error: Error, reports: &BTreeMap<u32, NodeReport>, unasked: &[Err
         Kind::Guard if reports.is_empty() => cause,
         Kind::Unavailable | Kind::Guard => error.and(cause),
         // A planner knows that a host is missing, but not why.
-        Kind::Ssh if error.hint.is_none() && error.others.is_empty() => {
+        Kind::Ssh if error.hints.is_empty() && error.others.is_empty() => {
             let own = unasked.iter().find(|own| own.host == error.host);
             own.cloned().unwrap_or(error)
         }

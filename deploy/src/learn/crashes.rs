@@ -2,6 +2,7 @@
 
 use api::backup::Survey;
 use api::crash::{Crash, CrashReport, Position};
+use api::messages::{Verb, message};
 use hosts::{Host, Inventory};
 
 use crate::error::{Error, Kind, Result};
@@ -111,10 +112,14 @@ fn applied_by(host: &Host, position: Position) -> String {
 pub(crate) fn unknown(name: &str, why: &str) -> Error {
     Error::new(Kind::Guard, DOING)
         .because(format!("it is unknown whether {name} has executed the request: {why}"))
-        .hint(format!(
-            "if you cannot repair this, `paxosctl skip --unchecked {name}` continues anyway. Then a \
-             write that {name} has acknowledged may be lost"
-        ))
+        .hint(
+            message!(
+                "if you cannot repair this, ",
+                Verb::SkipUnchecked.with(name),
+                " continues anyway. Then a write that {name} has acknowledged may be lost"
+            )
+            .about(name),
+        )
 }
 
 /// What an operator can do about a request that crashes nodes.

@@ -8,6 +8,7 @@ mod service;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use api::messages::Message;
 use paxos_host::protocol::{Probe, ReadClock, RunProbe};
 use serde::Serialize;
 
@@ -24,7 +25,18 @@ pub struct Finding {
     pub node: String,
     pub check: &'static str,
     pub result: Outcome,
-    pub message: String,
+    pub message: Message,
+}
+
+impl Finding {
+    pub fn new(
+        node: &str,
+        check: &'static str,
+        result: Outcome,
+        message: impl Into<Message>,
+    ) -> Self {
+        Finding { node: node.to_owned(), check, result, message: message.into() }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -89,12 +101,12 @@ pub async fn check(
                 findings.extend(judge::host(&member.host, architectures, allows_volatile, &probe));
                 probes.push((member.host.clone(), probe));
             }
-            Err(error) => findings.push(Finding {
-                node: member.host.name.clone(),
-                check: "probe",
-                result: Outcome::Fail,
-                message: error.to_string(),
-            }),
+            Err(error) => findings.push(Finding::new(
+                &member.host.name,
+                "probe",
+                Outcome::Fail,
+                error.to_string(),
+            )),
         }
     }
     findings.extend(judge::together(&probes));

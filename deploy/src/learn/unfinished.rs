@@ -5,6 +5,8 @@
 //!
 //! An attacker may control the host. So the hints contain no word of its audit log.
 
+use api::messages::{Command, Message, Verb};
+
 use crate::error::Result;
 use crate::layout::{self, is_of_restore};
 use crate::learn::facts;
@@ -29,13 +31,17 @@ pub async fn replacement(member: &Member) -> Result<Option<String>> {
     let entries = audit::read(member, COMMANDS).await?;
     let last = entries.iter().rfind(|entry| is(entry, "member") && !is(entry, "member lead"));
     let Some(last) = last.filter(|last| last.result != audit::OK) else { return Ok(None) };
-    let commands = [("member replace", "OLD NEW"), ("member rebuild", "NODE")];
-    Ok(commands.iter().find(|(command, _)| is(last, command)).map(|(command, arguments)| {
-        format!(
-            "a `{command}` has begun, but has not finished. If it no longer runs, the same \
-             `paxosctl {command} {arguments}` finishes it. Do this before any other step"
-        )
-    }))
+    for (verb, arguments) in [(Verb::MemberReplace, "OLD NEW"), (Verb::MemberRebuild, "NODE")] {
+        let words = Command::from(verb).to_string();
+        if is(last, &words) {
+            let again = Message::from(verb.with(arguments));
+            return Ok(Some(format!(
+                "a `{words}` has begun, but has not finished. If it no longer runs, the same \
+                 {again} finishes it. Do this before any other step"
+            )));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the hint for an interrupted `up`, if it has not started the node of this host yet.

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use api::backup::BackupFacts;
+use api::messages::{Verb, message};
 use api::status::NodeStatus;
 use paxos_host::protocol::Downloaded;
 use tokio::io::AsyncWrite;
@@ -50,7 +51,7 @@ pub async fn take(
     let mut warnings = Vec::new();
     for member in &fleet.members {
         for trouble in found.get(&member.host.id).iter().flat_map(|facts| &facts.troubles) {
-            warnings.push(diagnosis::of(&member.host, trouble).to_string());
+            warnings.push(diagnosis::of(&member.host, trouble).message());
         }
     }
     progress.warn(warnings);
@@ -180,7 +181,7 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
             return Err(error()
                 .because(said)
                 .because(format!("there was no progress for {STALLED_AFTER:?}"))
-                .hint(format!("`paxosctl logs -n {name}` shows the reason")));
+                .hint(message!(Verb::Logs.on(name), " shows the reason")));
         }
         tokio::time::sleep(pause).await;
         pause = (2 * pause).min(PAUSE_MAX);

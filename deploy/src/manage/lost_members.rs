@@ -330,7 +330,7 @@ mod tests {
         let members: Vec<_> =
             (1..=150).map(|n| lost("n1", &format!("127.0.1.{n}:1"), "")).collect();
         let refused = refuse_living(&fleet, &members, &former(), &[], "cannot", "").await;
-        assert!(refused.unwrap_err().causes[0].contains("150 addresses"));
+        assert!(refused.unwrap_err().causes[0].to_string().contains("150 addresses"));
     }
 
     #[test]

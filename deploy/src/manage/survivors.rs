@@ -175,7 +175,7 @@ mod tests {
     fn damaged_disks_are_no_majority() {
         let (whole, damaged) = (disk(None), disk(Some("bad checksum")));
         let refused = lost(&[(2, &whole), (3, &whole)], &[]).unwrap_err();
-        assert!(refused.hint.unwrap().starts_with("`paxosctl start -n n2,n3`"));
+        assert!(refused.advice().to_string().starts_with("`paxosctl start -n n2,n3`"));
         assert!(lost(&[(2, &whole), (3, &whole)], &[2]).is_ok(), "n2 is fenced");
         let lost = lost(&[(2, &damaged), (3, &whole)], &[]).unwrap();
         let names: Vec<&str> = lost.iter().map(|member| member.name.as_str()).collect();

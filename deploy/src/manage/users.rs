@@ -133,8 +133,9 @@ impl<N: Node> Nodes<N> {
         let unreached = errors.iter().flatten().filter(is_of_ssh).count();
         let mut error = match answered {
             0 if unreached == errors.len() => {
-                let hint = errors.iter().flatten().find_map(|error| error.hint.clone());
-                Error { hint, ..Error::new(Kind::Ssh, doing) }
+                let first = errors.iter().flatten().find(|error| !error.hints.is_empty());
+                let hints = first.map(|error| error.hints.clone()).unwrap_or_default();
+                Error { hints, ..Error::new(Kind::Ssh, doing) }
             }
             0 => Error::new(Kind::Unavailable, doing)
                 .because("the users are in the replicated log, so a majority of the nodes must work")
@@ -148,10 +149,8 @@ impl<N: Node> Nodes<N> {
         };
         for (node, own) in self.all.iter().zip(errors) {
             error = match own {
-                Some(own) => error.because(own.on(node.name())),
-                None => {
-                    error.because(format!("{}: no other node confirms its answer", node.name()))
-                }
+                Some(own) => error.because_on(node.name(), Error { host: None, ..own }),
+                None => error.because_on(node.name(), "no other node confirms its answer"),
             };
         }
         error

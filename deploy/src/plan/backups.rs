@@ -1,6 +1,7 @@
 //! Plans the settings with which the hosts send backups. No node restarts for them.
 
 use api::format::duration;
+use api::messages::Message;
 use hosts::{Backup, Inventory};
 use paxos_host::protocol::{BackupDigests, BackupEnvironment};
 
@@ -42,7 +43,7 @@ pub(super) fn add_test(host: &mut HostPlan) {
 }
 
 /// Names the hosts that lack the variables of the command, if this machine lacks them too.
-pub(super) fn note(inventory: &Inventory, facts: &AllFacts) -> Option<String> {
+pub(super) fn note(inventory: &Inventory, facts: &AllFacts) -> Option<Message> {
     let backup @ Backup { environment: Some(path), .. } = inventory.backup.as_ref()? else {
         return None;
     };
@@ -56,5 +57,6 @@ pub(super) fn note(inventory: &Inventory, facts: &AllFacts) -> Option<String> {
             names.join(", "),
             path.display()
         )
+        .into()
     })
 }

@@ -1,6 +1,8 @@
 //! Plans changes of the lease length and the assumed clock drift. The leader decides whether a change is
 //! allowed.
 
+use api::messages::{Message, message};
+
 use super::{DesiredState, Goal, HostPlan, Plan, Quorum, Step};
 use crate::error::Result;
 use crate::learn::facts::{self, AllFacts};
@@ -42,10 +44,10 @@ pub fn change(
     })
 }
 
-fn notes(settings: ClusterSettings) -> Vec<String> {
+fn notes(settings: ClusterSettings) -> Vec<Message> {
     let mut notes = Vec::new();
     if settings.drift_percent.is_some_and(|percent| percent < DRIFT_PERCENT_OF_NTP) {
-        notes.push(format!(
+        notes.push(message!(
             "a clock drift below {DRIFT_PERCENT_OF_NTP} % is safe only if NTP never adjusts the speed \
              of the clocks. Otherwise a deposed leader may serve stale reads"
         ));

@@ -1,5 +1,6 @@
 //! Notes about differences between the membership and the inventory. Each note says what to do.
 
+use api::messages::{Message, Verb, message};
 use api::status::{Configuration, MemberRole};
 use hosts::{Host, Inventory};
 use monitoring::membership;
@@ -8,7 +9,7 @@ use super::{Membership, membership_of, newest_configuration};
 use crate::learn::facts::AllFacts;
 use crate::reach::diagnosis;
 
-pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
+pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let mut notes = match newest_configuration(facts) {
         Some(live) => notes_by_log(inventory, facts, live),
         None => notes_by_disks(inventory, facts),
@@ -20,17 +21,17 @@ pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
 
 /// Returns a note for each host whose installation was changed, or whose folders have a trouble. Every
 /// plan has these notes, because every command uses these files.
-pub fn warnings(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
+pub fn warnings(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let mut notes = Vec::new();
     for host in &inventory.hosts {
         let Some(found) = facts.get(&host.id) else { continue };
         notes.extend(found.damage(&host.name).map(|damage| damage.what));
-        notes.extend(found.troubles.iter().map(|trouble| diagnosis::of(host, trouble).to_string()));
+        notes.extend(found.troubles.iter().map(|trouble| diagnosis::of(host, trouble).message()));
     }
     notes
 }
 
-fn notes_by_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -> Vec<String> {
+fn notes_by_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -> Vec<Message> {
     let difference = |host: &Host| match membership_of(host.id, facts) {
         Membership::Removed => Some(membership::removed(&host.name, host.id)),
         _ => difference(host, live),
@@ -40,7 +41,7 @@ fn notes_by_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -
     notes.chain(others.map(membership::not_in_inventory)).collect()
 }
 
-pub fn difference(host: &Host, live: &Configuration) -> Option<String> {
+pub fn difference(host: &Host, live: &Configuration) -> Option<Message> {
     let wanted = match host.member_role {
         hosts::MemberRole::Voter => MemberRole::Voter,
         hosts::MemberRole::Learner => MemberRole::Learner,
@@ -49,15 +50,19 @@ pub fn difference(host: &Host, live: &Configuration) -> Option<String> {
 }
 
 /// Returns notes based on the files on the hosts, for a cluster without any running node.
-fn notes_by_disks(inventory: &Inventory, facts: &AllFacts) -> Vec<String> {
+fn notes_by_disks(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let note = |host: &Host| {
         let (name, id) = (&host.name, host.id);
         match membership_of(id, facts) {
             Membership::Member => None,
-            Membership::Newcomer => Some(format!(
-                "according to the files on the hosts, {name} (id {id}) was never a member: start the \
-                 other nodes, then add it with `paxosctl member add {name}`"
-            )),
+            Membership::Newcomer => Some(
+                message!(
+                    "according to the files on the hosts, {name} (id {id}) was never a member: \
+                     start the other nodes, then add it with ",
+                    Verb::MemberAdd.with(name)
+                )
+                .about(name),
+            ),
             Membership::Removed => Some(membership::removed(name, id)),
         }
     };

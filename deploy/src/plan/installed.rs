@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use api::messages::{Verb, message};
 use hosts::{Host, Inventory};
 use monitoring::health;
 
@@ -96,7 +97,7 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     let others = hosts.iter().filter(|host| former(host).is_some() && target(host).is_none());
     let others = others.map(|host| host.name.as_str()).collect::<Vec<_>>().join(",");
     if !others.is_empty() {
-        plan.notes.push(format!(
+        plan.notes.push(message!(
             "the present release stays on {others}. To return to the former release there too, run \
              `paxosctl rollback -n {others}`"
         ));
@@ -194,13 +195,13 @@ pub(super) fn way_back(facts: &Facts) -> Option<&Former> {
 }
 
 pub(super) fn is_installed(host: &Host, facts: &Facts) -> Result<()> {
-    let up = format!("`paxosctl up -n {}`", host.name);
+    let up = || Verb::Up.on(&host.name);
     let role = host.role();
     let error = |cause: &str| {
         Error::new(Kind::Guard, format!("cannot start the {role}"))
             .on(&*host.name)
             .because(cause)
-            .hint(format!("{up} completes the installation"))
+            .hint(message!(up(), " completes the installation"))
     };
     if is_prepared(facts) && !facts.files.contains_key("members.toml") {
         return Err(error("a `restore` or `recover` was interrupted on this host")
@@ -222,9 +223,11 @@ pub(super) fn is_installed(host: &Host, facts: &Facts) -> Result<()> {
     }
     if facts.data == Data::Blank {
         let cause = format!("{} holds no data of a {role}", host.data_dir.display());
-        return Err(error(&cause).hint(format!(
-            "if the data is on a disk that is not mounted, mount it and run the command again. If the \
-             {role} is new or has lost its disk, {up} says what to do"
+        return Err(error(&cause).hint(message!(
+            "if the data is on a disk that is not mounted, mount it and run the command again. If \
+             the {role} is new or has lost its disk, ",
+            up(),
+            " says what to do"
         )));
     }
     Ok(())

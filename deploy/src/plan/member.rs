@@ -13,6 +13,7 @@ pub use rebuild::{id_for_rebuild, rebuild};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use api::messages::{Command, Message, Verb, message};
 use api::status::{Configuration, NodeStatus};
 use hosts::Host;
 use serde::Serialize;
@@ -69,7 +70,7 @@ pub fn promote(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
             .error(Kind::Usage, name, format!("{name} is not a member of the cluster"))
             .hint(format!("`paxosctl member add {name}` adds it")));
     }
-    planner.refuse_learner(host, &format!("member promote {name}"))?;
+    planner.refuse_learner(host, Verb::MemberPromote.with(name))?;
     planner.admit(host)
 }
 
@@ -97,7 +98,7 @@ pub fn replace(desired: &DesiredState<'_>, facts: &AllFacts, old: &str, new: &st
 
 fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<Plan> {
     let host = planner.host(new)?;
-    planner.refuse_learner(host, &format!("member replace {old} {new}"))?;
+    planner.refuse_learner(host, Verb::MemberReplace.with(old).with(new))?;
     let departing = planner.departing(old, Some(host.id))?;
     if departing.is_member && !departing.is_voter {
         let cause = format!("{old} is a learner, and only voters can be replaced");
@@ -158,15 +159,17 @@ impl<'a> MembershipPlanner<'a> {
 
     /// Returns an error if the host is a learner in the inventory, because `command` would make it
     /// a voter.
-    fn refuse_learner(&self, host: &Host, command: &str) -> Result<()> {
+    fn refuse_learner(&self, host: &Host, command: Command) -> Result<()> {
         if host.votes() {
             return Ok(());
         }
         let name = &host.name;
         let cause = format!("{name} is a learner in {}", self.desired.inventory.origin);
-        Err(self.error(Kind::Usage, name, cause).hint(format!(
-            "the command takes the role from the inventory: write role = \"voter\" \
-             for {name} there, then run `paxosctl {command}` again"
+        Err(self.error(Kind::Usage, name, cause).hint(message!(
+            "the command takes the role from the inventory: write role = \"voter\" for {name} \
+             there, then run ",
+            command,
+            " again"
         )))
     }
 
@@ -469,7 +472,7 @@ impl<'a> MembershipPlanner<'a> {
         let missed = leaves.iter().filter_map(|departing| self.missed_removal(departing));
         let mut changed = super::drift::warnings(inventory, self.facts);
         changed.extend(super::backups::note(inventory, self.facts));
-        let notes = leading.map(note).chain(missed).chain(changed).collect();
+        let notes = leading.map(note).chain(missed).map(Message::from).chain(changed).collect();
         // Copy the inventory to all members, so that it does not exist on one machine only.
         for host in &inventory.hosts {
             if let Some(facts) = self.facts.get(&host.id)

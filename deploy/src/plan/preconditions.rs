@@ -1,5 +1,6 @@
 //! Conditions that must hold before a plan can be made. Each error says how to fix the problem.
 
+use api::messages::Message;
 use api::status::NodeStatus;
 use hosts::{Host, Inventory};
 use paxos_host::layout::UNFINISHED_BACKUP;
@@ -380,7 +381,7 @@ pub(super) fn free_id(inventory: &Inventory, facts: &AllFacts) -> u32 {
 /// does not support the settings of the inventory.
 pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<bool> {
     let service = &facts.service;
-    let refused = |cause: &str, hint: String| {
+    let refused = |cause: &str, hint: Message| {
         Err(Error::usage("this host does not support a setting of the inventory")
             .on(&*host.name)
             .because(cause)
@@ -388,21 +389,17 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
     };
     let has_systemd = matches!(service.offered, Boot::System | Boot::User);
     if host.supervisor == hosts::Supervisor::Systemd && !has_systemd {
-        let (account, name) = (&facts.user, &host.name);
+        let account = &facts.user;
         return match facts.init.as_str() {
             "systemd" => refused(
                 &format!(
                     "supervisor = \"systemd\", but {account} may not start services on this host"
                 ),
-                format!(
-                    "run `loginctl enable-linger {}` on the host as root, or prepare the host with \
-                     `paxosctl bootstrap -n {name} --as root`",
-                    diagnosis::login_in_hints(host)
-                ),
+                diagnosis::allow_services(host),
             ),
             init => refused(
                 &format!("supervisor = \"systemd\", but this host runs {init} instead of systemd"),
-                "write supervisor = \"auto\" in the inventory".to_owned(),
+                "write supervisor = \"auto\" in the inventory".into(),
             ),
         };
     }
@@ -411,7 +408,7 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
             "memory_max needs a systemd that can limit the memory of the node; this host has none",
             "remove memory_max from the inventory. To limit the data instead, set store_bytes_max in \
              the settings"
-                .to_owned(),
+                .into(),
         );
     }
     let is_current = service.setup == Some(render::setup(inventory, host))

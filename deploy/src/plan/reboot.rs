@@ -1,5 +1,6 @@
 //! Plans `restart --reboot`. It refuses before the first reboot if any node would not come back.
 
+use api::messages::{Verb, message};
 use hosts::{Host, Inventory};
 use paxos_host::protocol::{Boot, Machine};
 
@@ -36,7 +37,9 @@ pub fn reboot(
     })?;
     for host in plan.hosts.iter_mut().filter(|host| stays_stopped(&facts[&host.id])) {
         host.stays_out = true;
-        plan.notes.push(format!("an operator has stopped {}, so it stays stopped", host.name));
+        let name = &host.name;
+        plan.notes
+            .push(message!("an operator has stopped {name}, so it stays stopped").about(name));
     }
     plan.confirm_trials_of_others(hosts, facts);
     Ok(plan)
@@ -78,11 +81,11 @@ fn starts_at_boot(host: &Host, found: &Facts) -> Result<()> {
     let (name, service) = (&host.name, &found.service);
     let error = refusal(host, "nothing would start the node after the boot");
     if service.offered == Boot::None {
-        return Err(error.hint(format!("`paxosctl check -n {name}` says what the host needs")));
+        return Err(error.hint(message!(Verb::Check.on(name), " says what the host needs")));
     }
     // An interrupted `stop` can leave a running node marked as stopped.
     if service.boot != service.offered || service.is_stopped {
-        return Err(error.hint(format!("`paxosctl up -n {name}` repairs this")));
+        return Err(error.hint(message!(Verb::Up.on(name), " repairs this")));
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use api::messages::message;
 use hosts::{Host, Inventory};
 
 use super::installed::is_installed;
@@ -36,11 +37,13 @@ pub fn restore(
     if continues || found().any(is_ready) && all_are_ready() {
         let mut plan = up_without_backup(desired, facts)?;
         if continues {
-            plan.notes.push(format!(
+            let name = file.name();
+            let note = message!(
                 "nodes have already started from this backup. They keep their newer data, and the \
-                 backup is not loaded again. To load it again, first delete {} in the data folders",
-                file.name()
-            ));
+                 backup is not loaded again. To load it again, first delete {name} in the data \
+                 folders"
+            );
+            plan.notes.push(note);
         }
         return Ok(plan);
     }
@@ -66,7 +69,8 @@ pub fn restore(
         let has_backup = found.backup == Some(file.name());
         if set_aside && (has_begun || has_leftovers) {
             if let Some(folder) = &found.data_left_in {
-                notes.push(format!("the former data of {} stays in {folder}", host.name));
+                let name = &host.name;
+                notes.push(message!("the former data of {name} stays in {folder}").about(name));
             }
             moved.push(host.id);
             *found = without_data(found);

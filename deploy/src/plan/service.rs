@@ -1,5 +1,6 @@
 //! Plans each operation for one gateway or monitor, with the steps of a node.
 
+use api::messages::message;
 use hosts::{Host, Inventory, Role};
 
 use super::installed::{is_installed, is_under_way, restart_steps, rollback_steps, way_back};
@@ -70,7 +71,8 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
         Operation::Finish | Operation::Reboot { .. } | Operation::Skip { .. } => Goal::Inventory,
     };
     let problem = facts.service_status.as_ref().and_then(|status| status.problem.as_ref());
-    let note = |problem| format!("{} does not work: {problem}", host.name);
+    let name = &host.name;
+    let note = |problem| message!("{name} does not work: {problem}").about(name);
     Ok(Plan {
         role: host.role(),
         goal,

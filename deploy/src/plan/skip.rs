@@ -1,6 +1,7 @@
 //! The plan for `skip`: stop the nodes, check again that none has applied the request, let each of them
 //! leave it out, and start them. A stopped node stays down, so the check stays true.
 
+use api::messages::message;
 use hosts::{Host, Inventory};
 
 use super::{Goal, Membership, Plan, Quorum, Step, installed, membership_of};
@@ -34,17 +35,20 @@ pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Re
     })?;
     plan.quorum = Quorum::MayBeLost;
     let crash = crashes::latest(facts).filter(|crash| crash.position == position);
-    plan.notes.extend(crash.map(|crash| format!("nodes are {crash}")));
+    plan.notes.extend(crash.map(|crash| message!("nodes are {crash}")));
     for Host { id, name, .. } in absent {
         if facts.get(id).is_some_and(|found| found.process.is_some() || found.service.is_watched) {
             return Err(Error::new(Kind::Guard, DOING)
                 .because(format!("the data of {name} cannot be read, but its node may run"))
                 .hint("run `paxosctl stop --all` first"));
         }
-        plan.notes.push(format!(
-            "{name} keeps the request. Make sure that it does not run, and replace it with `paxosctl \
-             member replace`"
-        ));
+        plan.notes.push(
+            message!(
+                "{name} keeps the request. Make sure that it does not run, and replace it with \
+                 `paxosctl member replace`"
+            )
+            .about(name),
+        );
     }
     // The operator may have removed lost voters from the inventory.
     let removed =
@@ -52,7 +56,7 @@ pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Re
     let voters = inventory.voters().count() + removed.count();
     if 2 * plan.hosts.iter().filter(|host| host.votes).count() <= voters {
         plan.goal = Goal::Launched;
-        plan.notes.push("these nodes are no quorum: `paxosctl recover` comes next".to_owned());
+        plan.notes.push("these nodes are no quorum: `paxosctl recover` comes next".into());
     }
     Ok(plan)
 }

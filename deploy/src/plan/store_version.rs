@@ -1,5 +1,6 @@
 //! Plans `up --finish`, and refuses releases that cannot apply the log of the cluster (DESIGN §3).
 
+use api::messages::message;
 use api::status::{Member, NodeStatus};
 use config::StoreVersions;
 
@@ -38,7 +39,7 @@ pub fn finish(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         plan.hosts.push(HostPlan { steps, ..HostPlan::untouched(host, &facts[&host.id], false) });
     }
     if let Some(offered) = offered(desired).filter(|offered| *offered > to) {
-        plan.notes.push(format!(
+        plan.notes.push(message!(
             "the nodes do not run your release with store version {offered} yet: `paxosctl up` \
              installs it"
         ));

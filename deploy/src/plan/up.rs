@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api::messages::message;
 use api::status::NodeStatus;
 use hosts::{Host, Inventory};
 use paxos_host::protocol::Deployment;
@@ -53,10 +54,12 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         }
         let mut host_plan = host_plan(desired, host, found, &plan.cluster_uuid, live.is_some())?;
         if found.process.is_some() && !found.has_settings() {
-            plan.notes.push(format!(
-                "{} has lost files, so it gets no trial: repair it with the release that it runs now",
-                host.name
-            ));
+            let name = &host.name;
+            let note = message!(
+                "{name} has lost files, so it gets no trial: repair it with the release that it \
+                 runs now"
+            );
+            plan.notes.push(note.about(name));
         }
         operators::record_update(&mut host_plan, facts);
         backups::add_test(&mut host_plan);

@@ -1,10 +1,10 @@
 //! The text and the remedy for each trouble that a host finds with its folders. `check`, `up`, `status`
 //! and `backup` all show these words.
 
-use std::fmt;
 use std::path::Path;
 
 use api::format::harmless;
+use api::messages::{Message, Verb, message};
 use hosts::Host;
 use paxos_host::protocol::{Cause, Folder, NODE_ACCOUNT, Trouble};
 
@@ -16,7 +16,7 @@ pub struct Diagnosis {
     name: String,
     folder: String,
     pub cause: String,
-    pub remedy: String,
+    pub remedy: Message,
 }
 
 pub fn of(host: &Host, trouble: &Trouble) -> Diagnosis {
@@ -31,7 +31,7 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
     // A host must not choose the words of a command for root. So a remedy names only folders above ours.
     let mut above = path.ancestors().filter_map(Path::to_str);
     let known = above.find(|above| *above == place).unwrap_or("FOLDER");
-    let as_root = |command: String| format!("run `{command}` as root on the host");
+    let as_root = |command: String| message!("run `{command}` as root on the host");
     let or_move = ", or choose another folder in the inventory";
     let (cause, remedy) = match trouble.cause {
         Cause::Unmounted => (
@@ -40,76 +40,75 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
         ),
         Cause::ReadOnly => (
             format!("{folder} is read-only: {place} is mounted with the option `ro`"),
-            format!(
-                "{}. If `dmesg` shows disk errors, the kernel has made the disk read-only: replace the \
-                 disk{}",
+            message!(
                 as_root(format!("mount -o remount,rw {known}")),
+                ". If `dmesg` shows disk errors, the kernel has made the disk read-only: replace \
+                 the disk",
                 match trouble.folder {
-                    Folder::Data => format!(", and run `paxosctl member rebuild {name}`"),
-                    Folder::Deploy => String::new(),
+                    Folder::Data => message!(", and run ", Verb::MemberRebuild.with(name)),
+                    Folder::Deploy => Message::default(),
                 }
             ),
         ),
         Cause::NoExec => (
             format!("no program can run in {folder}: {place} is mounted with the option `noexec`"),
             as_root(format!("mount -o remount,exec {known}"))
-                + " and remove `noexec` from /etc/fstab"
-                + or_move,
+                .and(" and remove `noexec` from /etc/fstab")
+                .and(or_move),
         ),
         Cause::Open => (
             format!(
                 "other accounts than root can write to {place}, so they could replace the files in {folder}"
             ),
-            as_root(format!("chmod go-w {known}")) + or_move,
+            as_root(format!("chmod go-w {known}")).and(or_move),
         ),
         Cause::Foreign => (
             format!(
                 "{place} belongs to another account than root, which could replace the files in {folder}"
             ),
-            format!(
-                "check its files, then {}{or_move}",
-                as_root(format!("chown -h root: {known}"))
-            ),
+            message!("check its files, then ", as_root(format!("chown -h root: {known}")), or_move),
         ),
         Cause::Closed => (
             format!(
                 "the account {NODE_ACCOUNT} may not enter {place}, so the node cannot use {folder}"
             ),
-            as_root(format!("chmod o+x {known}")) + or_move,
+            as_root(format!("chmod o+x {known}")).and(or_move),
         ),
         Cause::DataOfOtherAccount => (
             format!("{folder} is in use, but does not belong to the account {NODE_ACCOUNT}"),
-            format!(
-                "if it holds the data of this node, {}. Otherwise, choose another data_dir in the inventory",
-                as_root(format!("chown -hR {NODE_ACCOUNT}: {folder}"))
+            message!(
+                "if it holds the data of this node, ",
+                as_root(format!("chown -hR {NODE_ACCOUNT}: {folder}")),
+                ". Otherwise, choose another data_dir in the inventory"
             ),
         ),
         Cause::NotOfLogin => (
             format!("{folder} does not belong to the login, and the login does not use sudo"),
-            format!(
+            message!(
                 "log in as its owner or as root, or allow `ssh.sudo` in the inventory{or_move}"
             ),
         ),
         Cause::Unwritable => (
             format!("the account of the node may not write to {place}"),
-            format!(
-                "correct its permissions, or prepare the host with `paxosctl bootstrap -n {name} --as root`"
+            message!(
+                "correct its permissions, or prepare the host with ",
+                Verb::Bootstrap.on(name)
             ),
         ),
         Cause::NotAFolder => {
-            (format!("{place} is a file or a broken link"), format!("remove it{or_move}"))
+            (format!("{place} is a file or a broken link"), message!("remove it{or_move}"))
         }
         Cause::NoSpace => (
             format!("cannot write to {place} (No space left on device)"),
-            "delete files on that disk".to_owned(),
+            "delete files on that disk".into(),
         ),
         Cause::Quota => (
             format!("cannot write to {place} (Disk quota exceeded)"),
-            "raise the disk quota of the node's account, or delete files".to_owned(),
+            "raise the disk quota of the node's account, or delete files".into(),
         ),
         Cause::Immutable => (
             format!("cannot write to {place} (Operation not permitted)"),
-            format!("`lsattr -d {known}` shows whether the folder is protected against changes"),
+            message!("`lsattr -d {known}` shows whether the folder is protected against changes"),
         ),
     };
     Diagnosis { name: name.to_owned(), folder, cause, remedy }
@@ -131,18 +130,26 @@ pub(crate) fn login_in_hints(host: &Host) -> &str {
     host.ssh.user.as_deref().unwrap_or("ACCOUNT")
 }
 
+/// The remedy for a login that may not start services of systemd.
+pub(crate) fn allow_services(host: &Host) -> Message {
+    let login = login_in_hints(host);
+    message!(
+        "run `loginctl enable-linger {login}` on the host as root, or prepare the host with ",
+        Verb::Bootstrap.on(&host.name)
+    )
+}
+
 impl Diagnosis {
     pub(crate) fn refusal(self) -> Error {
         Error::new(Kind::Remote, format!("the node cannot use {}", self.folder))
             .on(self.name)
             .because(self.cause)
-            .hint(format!("{}; nothing was changed", self.remedy))
+            .hint(self.remedy.and("; nothing was changed"))
     }
-}
 
-impl fmt::Display for Diagnosis {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "on {}, {}: {}", self.name, self.cause, self.remedy)
+    pub fn message(self) -> Message {
+        let Diagnosis { name, cause, remedy, .. } = self;
+        message!("on {name}, {cause}: ", remedy).about(&name)
     }
 }
 
@@ -155,7 +162,7 @@ mod tests {
         let remedy = |place: &str| {
             let trouble =
                 Trouble { folder: Folder::Deploy, place: place.to_owned(), cause: Cause::Open };
-            explain("n1", Path::new("/opt/paxos"), &trouble).remedy
+            explain("n1", Path::new("/opt/paxos"), &trouble).remedy.to_string()
         };
         assert!(remedy("/opt").contains("`chmod go-w /opt`"));
         for forged in ["/etc/shadow", "/opt; reboot", "/op"] {

@@ -56,8 +56,8 @@ impl Backups {
         }
         let failed = by_reason.into_iter().map(|(reason, nodes)| Finding {
             severity: if self.age_ms.is_some() { Severity::Advice } else { Severity::Degrades },
-            what: format!("the last backup of {} has failed ({reason})", nodes.join(", ")),
-            next_step: "repair the cause. Each host tries again in its next turn".to_owned(),
+            what: format!("the last backup of {} has failed ({reason})", nodes.join(", ")).into(),
+            next_step: "repair the cause. Each host tries again in its next turn".into(),
             needs_up: false,
         });
         self.too_old().into_iter().chain(failed).collect()
@@ -69,8 +69,8 @@ impl Backups {
         let every = duration(self.every_ms);
         Some(Finding {
             severity: Severity::Degrades,
-            what: format!("the newest backup is {age} old, but one is due every {every}"),
-            next_step: "`paxosctl backup` saves the data on this machine now".to_owned(),
+            what: format!("the newest backup is {age} old, but one is due every {every}").into(),
+            next_step: "`paxosctl backup` saves the data on this machine now".into(),
             needs_up: false,
         })
     }
@@ -98,7 +98,10 @@ mod tests {
             ..NodeStatus::default()
         });
         let backups = Backups::of(&[&first, &second]).unwrap();
-        (backups.fact(), backups.findings().into_iter().map(|it| (it.severity, it.what)).collect())
+        (
+            backups.fact(),
+            backups.findings().into_iter().map(|it| (it.severity, it.what.to_string())).collect(),
+        )
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! the operator can do. A comment names the alert that has the same limit.
 
 use api::format::{counted, duration, mebibytes, millis, used_percent};
+use api::messages::{Message, Verb, message};
 use api::status::{CERTIFICATE_WARNING_DAYS, NodeStatus, RESTARTS_WITHIN_MS};
 
 use super::hint::Hint;
@@ -22,8 +23,8 @@ pub(super) enum Severity {
 pub struct Finding {
     pub(super) severity: Severity,
     /// What is wrong, and where.
-    pub what: String,
-    pub(super) next_step: String,
+    pub what: Message,
+    pub(super) next_step: Message,
     /// True if `next_step` names `paxosctl up`.
     pub(super) needs_up: bool,
 }
@@ -33,20 +34,24 @@ impl Finding {
     pub fn changed(name: &str, part: &str) -> Finding {
         Finding {
             severity: Severity::Advice,
-            what: format!(
+            what: message!(
                 "the node {part} on {name} was changed or deleted after its installation"
-            ),
+            )
+            .about(name),
             needs_up: true,
-            next_step: format!(
-                "find out who has done this. `paxosctl up -n {name}` installs it again"
+            next_step: message!(
+                "find out who has done this. ",
+                Verb::Up.on(name),
+                " installs it again"
             ),
         }
     }
 
     pub fn hint(&self) -> Hint {
+        let (what, next_step) = (self.what.clone(), self.next_step.clone());
         match self.needs_up {
-            true => Hint::with_up_or_start(&self.what, &self.next_step),
-            false => format!("{}: {}", self.what, self.next_step).into(),
+            true => Hint::with_up_or_start(what, next_step),
+            false => message!(what, ": ", next_step).into(),
         }
     }
 }
@@ -88,11 +93,12 @@ fn lost_data(status: &NodeStatus) -> Option<Finding> {
     let name = &status.name;
     status.has_lost_data.then(|| Finding {
         severity: Severity::Unreliable,
-        what: format!("the data folder of {name} is gone, so {name} cannot start again"),
+        what: message!("the data folder of {name} is gone, so {name} cannot start again")
+            .about(name),
         needs_up: false,
-        next_step: format!(
-            "if the folder was only moved or unmounted, put it back. Otherwise run `paxosctl member \
-             rebuild {name}`"
+        next_step: message!(
+            "if the folder was only moved or unmounted, put it back. Otherwise run ",
+            Verb::MemberRebuild.with(name)
         ),
     })
 }
@@ -103,24 +109,26 @@ fn damage(status: &NodeStatus) -> Option<Finding> {
     if let Some(slots) = status.lost_slots() {
         return Some(Finding {
             severity: Severity::Unreliable,
-            what: format!(
+            what: Message::from(format!(
                 "{name} has lost the slots {} to {} with a damaged file",
                 slots.start(),
                 slots.end()
-            ),
+            ))
+            .about(name),
             needs_up: false,
-            next_step: "it fetches them as soon as it reaches a node that has them".to_owned(),
+            next_step: "it fetches them as soon as it reaches a node that has them".into(),
         });
     }
     if scrub.damaged_count > 0 {
         let files = counted(scrub.damaged_count as usize, "damaged file");
         return Some(Finding {
             severity: Severity::Unreliable,
-            what: format!("{name} has {files}, so it may not start again"),
+            what: message!("{name} has {files}, so it may not start again").about(name),
             needs_up: false,
-            next_step: format!(
-                "do not stop it, because it repairs them from its memory. If this lasts although its disk \
-                 has space, run `paxosctl member rebuild {name}`"
+            next_step: message!(
+                "do not stop it, because it repairs them from its memory. If this lasts although \
+                 its disk has space, run ",
+                Verb::MemberRebuild.with(name)
             ),
         });
     }
@@ -128,10 +136,12 @@ fn damage(status: &NodeStatus) -> Option<Finding> {
     let files = counted(scrub.repaired_count as usize, "damaged file");
     Some(Finding {
         severity: Severity::Advice,
-        what: format!("{name} has repaired {files}, last {ago} ago"),
+        what: message!("{name} has repaired {files}, last {ago} ago"),
         needs_up: false,
-        next_step: format!(
-            "its disk may fail again. `paxosctl logs -n {name} --grep damage` names the files"
+        next_step: message!(
+            "its disk may fail again. ",
+            Verb::DamageLogs.on(name),
+            " names the files"
         ),
     })
 }
@@ -140,14 +150,14 @@ fn stuck(status: &NodeStatus) -> Option<Finding> {
     let (name, age) = (&status.name, duration(status.age_ms));
     status.is_stuck().then(|| Finding {
         severity: Severity::Unreliable,
-        what: format!("{name} runs, but its event loop has been stuck for {age}"),
+        what: message!("{name} runs, but its event loop has been stuck for {age}"),
         needs_up: false,
         next_step: restart_if_frozen(name),
     })
 }
 
-pub(super) fn restart_if_frozen(name: &str) -> String {
-    format!("if it stays frozen, `paxosctl restart -n {name}` ends it and starts it again")
+pub(super) fn restart_if_frozen(name: &str) -> Message {
+    message!("if it stays frozen, ", Verb::Restart.on(name), " ends it and starts it again")
 }
 
 fn restarts(status: &NodeStatus) -> Option<Finding> {
@@ -164,9 +174,9 @@ fn restarts(status: &NodeStatus) -> Option<Finding> {
         if is_over { format!(", but has run for {}", duration(*last_ms)) } else { "".into() };
     Some(Finding {
         severity: if is_over { Severity::Advice } else { Severity::Unreliable },
-        what: format!("{name} restarted {times} in {minutes} minutes{since}"),
+        what: message!("{name} restarted {times} in {minutes} minutes{since}"),
         needs_up: false,
-        next_step: format!("`paxosctl logs -n {name}` shows why it crashes"),
+        next_step: message!(Verb::Logs.on(name), " shows why it crashes"),
     })
 }
 
@@ -198,11 +208,12 @@ fn disk(status: &NodeStatus) -> Option<Finding> {
     };
     Some(Finding {
         severity,
-        what: format!("the disk of {name} {state}, {effect}"),
+        what: message!("the disk of {name} {state}, {effect}"),
         needs_up: false,
-        next_step: format!(
-            "delete {delete} files on it, but in the data folder only `replaced-*`. `paxosctl exec \
-             -n {name} -- df {df}` shows the disks"
+        next_step: message!(
+            "delete {delete} files on it, but in the data folder only `replaced-*`. ",
+            Verb::Exec.on(name).with(format!("df {df}")),
+            " shows the disks"
         ),
     })
 }
@@ -224,9 +235,9 @@ pub(super) fn read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<
     };
     leader.is_read_only.then(|| Finding {
         severity: Severity::RefusesWrites,
-        what: format!("read-only: {cause}, so only reads and deletions work"),
+        what: message!("read-only: {cause}, so only reads and deletions work"),
         needs_up: false,
-        next_step: next_step.to_owned(),
+        next_step: next_step.into(),
     })
 }
 
@@ -247,11 +258,12 @@ pub(super) fn memory(status: &NodeStatus, refused_ago_ms: Option<u64>) -> Option
     };
     Some(Finding {
         severity,
-        what: format!("{what} ({} of data, limit {})", mebibytes(bytes), mebibytes(limit)),
+        what: format!("{what} ({} of data, limit {})", mebibytes(bytes), mebibytes(limit)).into(),
         needs_up: true,
-        next_step: format!(
-            "delete keys, or raise `store_bytes_max` and run `paxosctl up -n {name}`. If the limit \
-             is lower than this setting, the host needs more free memory"
+        next_step: message!(
+            "delete keys, or raise `store_bytes_max` and run ",
+            Verb::Up.on(name),
+            ". If the limit is lower than this setting, the host needs more free memory"
         ),
     })
 }
@@ -261,16 +273,17 @@ fn slow_sync(status: &NodeStatus) -> Option<Finding> {
     let name = &status.name;
     Some(Finding {
         severity: Severity::Advice,
-        what: format!(
+        what: message!(
             "the disk of {name} is slow: a sync takes {took} (99th percentile of the last minute)"
         ),
         needs_up: false,
-        next_step: format!("`paxosctl check -n {name}` measures the disk"),
+        next_step: message!(Verb::Check.on(name), " measures the disk"),
     })
 }
 
 /// PaxosCertificateExpiresSoon.
 fn certificate(status: &NodeStatus) -> Option<Finding> {
+    let name = &status.name;
     let left_ms = status.certificate_expires_ms?.saturating_sub(status.time_ms);
     let (severity, state) = match left_ms.div_ceil(DAY_MS) {
         0 => (Severity::Degrades, "has expired, so clients refuse to connect".to_owned()),
@@ -282,10 +295,10 @@ fn certificate(status: &NodeStatus) -> Option<Finding> {
     Some(Finding {
         needs_up: true,
         severity,
-        what: format!("the certificate of {} {state}", status.name),
+        what: message!("the certificate of {name} {state}").about(name),
         next_step: "`paxosctl up` replaces it without a restart. If the inventory names your own \
                     certificate files, renew them first"
-            .to_owned(),
+            .into(),
     })
 }
 
@@ -300,13 +313,14 @@ fn slow_processor(leader: &NodeStatus, choice: &[&NodeStatus]) -> Option<Finding
     let (name, other, percent) = (&leader.name, &other.name, own.waiting * 100.0);
     waits.then(|| Finding {
         severity: Severity::Degrades,
-        what: format!(
+        what: message!(
             "{name} leads but is slow, because it waits for a processor {percent:.0}% of the time"
         ),
         needs_up: false,
-        next_step: format!(
-            "`paxosctl member lead {other}` makes requests faster. Then look for other programs or \
-             a CPU limit on the host of {name}"
+        next_step: message!(
+            Verb::MemberLead.with(other),
+            " makes requests faster. Then look for other programs or a CPU limit on the host of \
+             {name}"
         ),
     })
 }
@@ -318,12 +332,12 @@ fn slower_disk(leader: &NodeStatus, choice: &[&NodeStatus]) -> Option<Finding> {
     let (name, took, other_took) = (&leader.name, millis(own_us), millis(other_us));
     (own_us >= SLOW_LEADER_US.max(other_us.saturating_mul(4))).then(|| Finding {
         severity: Severity::Advice,
-        what: format!(
+        what: message!(
             "the disk of the leader {name} is slower than that of {other} (a sync takes {took}, on \
              {other} {other_took})"
         ),
         needs_up: false,
-        next_step: format!("`paxosctl member lead {other}` makes writes faster"),
+        next_step: message!(Verb::MemberLead.with(other), " makes writes faster"),
     })
 }
 
@@ -336,7 +350,7 @@ mod tests {
         let on_day = |day: u64, certificate_expires_ms| {
             let (name, time_ms) = ("n1".to_owned(), day * DAY_MS);
             let status = NodeStatus { name, time_ms, certificate_expires_ms, ..Default::default() };
-            of_node(&status).next().map(|finding| (finding.severity, finding.what))
+            of_node(&status).next().map(|finding| (finding.severity, finding.what.to_string()))
         };
         let expires_ms = Some(100 * DAY_MS);
         assert_eq!((on_day(69, expires_ms), on_day(200, None)), (None, None));

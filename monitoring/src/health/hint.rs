@@ -2,31 +2,35 @@
 
 use std::fmt;
 
+use api::messages::{Message, Verb, message};
 use serde::{Deserialize, Serialize};
 
 /// A problem, and what the operator can do. In JSON, a hint is one sentence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "String", into = "String")]
+#[serde(from = "String", into = "Message")]
 pub struct Hint {
-    text: String,
+    text: Message,
     /// The next step, if it is `paxosctl up` or `paxosctl start`. Other steps are a part of `text`.
-    up_or_start: Option<String>,
+    up_or_start: Option<Message>,
     /// The node, if the next step is to start only this one.
     started: Option<String>,
 }
 
 impl Hint {
     /// Returns a hint whose `next_step` names `paxosctl up` or `paxosctl start`.
-    pub fn with_up_or_start(what: impl Into<String>, next_step: impl Into<String>) -> Hint {
+    pub fn with_up_or_start(what: impl Into<Message>, next_step: impl Into<Message>) -> Hint {
         Hint { text: what.into(), up_or_start: Some(next_step.into()), started: None }
     }
 
     pub(super) fn down(name: &str, reason: &str) -> Hint {
-        let next_step = format!(
-            "`paxosctl logs -n {name}` shows why, `paxosctl start -n {name}` starts it again"
-        );
+        let next_step =
+            message!(Verb::Logs.on(name), " shows why, ", Verb::Start.on(name), " starts it again");
         let hint = Hint::with_up_or_start(format!("{name} is down ({reason})"), next_step);
         Hint { started: Some(name.to_owned()), ..hint }
+    }
+
+    pub(super) fn about(self, name: &str) -> Hint {
+        Hint { text: self.text.about(name), ..self }
     }
 
     pub(super) fn is_to_start(&self, name: &str) -> bool {
@@ -40,21 +44,29 @@ impl Hint {
     }
 }
 
-impl From<String> for Hint {
-    fn from(text: String) -> Hint {
+impl From<Message> for Hint {
+    fn from(text: Message) -> Hint {
         Hint { text, up_or_start: None, started: None }
     }
 }
 
-impl From<Hint> for String {
-    fn from(hint: Hint) -> String {
-        hint.to_string()
+impl From<String> for Hint {
+    fn from(text: String) -> Hint {
+        Message::from(text).into()
+    }
+}
+
+impl From<Hint> for Message {
+    fn from(hint: Hint) -> Message {
+        match hint.up_or_start {
+            Some(next_step) => message!(hint.text, ": ", next_step),
+            None => hint.text,
+        }
     }
 }
 
 impl fmt::Display for Hint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)?;
-        self.up_or_start.as_ref().map_or(Ok(()), |next_step| write!(f, ": {next_step}"))
+        Message::from(self.clone()).fmt(f)
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use api::messages::{Message, Verb, message};
 use api::status::{Ballot, MemberRole, NodeStatus, Refused, Role, writers_slowed};
 use api::users;
 
@@ -48,6 +49,7 @@ impl View<'_> {
                 .or_else(|| self.unreachable_hint(row, rows, verdict))
                 .map(Hint::from)
                 .or_else(|| node_hint(sample, row, self.is_alive_but_unread(sample)))
+                .map(|hint| hint.about(&row.node))
         };
         hints.extend(samples.iter().zip(rows).filter_map(hint));
         let slowed = self.leader.and_then(|leader| writers_slowed(&leader.peers));
@@ -97,39 +99,44 @@ impl View<'_> {
 
     /// Describes a member that reaches no other node, although the others have a leader. If they
     /// refuse this member, another hint says why.
-    fn isolation_hint(&self, sample: &Sample) -> Option<String> {
+    fn isolation_hint(&self, sample: &Sample) -> Option<Message> {
         let status = &sample.outcome.as_ref().ok()?.status;
         let leader = self.leader.filter(|leader| leader.id != status.id)?;
         let (name, is_refused) =
             (&status.name, !status.refused.is_empty() || !leader.refused.is_empty());
         let is_cut_off = status.alone.is_some() && status.listens_elsewhere.is_empty();
         (is_cut_off && !is_refused && self.is_member(status.id)).then(|| {
-            format!(
+            message!(
                 "{name} runs, but reaches no other node: check the network and the firewall of its \
-                 host. `paxosctl logs -n {name}` shows why its connections fail"
+                 host. ",
+                Verb::Logs.on(name),
+                " shows why its connections fail"
             )
         })
     }
 
     /// Describes a host that does not answer. Only a quorum of healthy voters can replace a member.
-    fn unreachable_hint(&self, row: &Row, rows: &[Row], verdict: Health) -> Option<String> {
+    fn unreachable_hint(&self, row: &Row, rows: &[Row], verdict: Health) -> Option<Message> {
         let (name, reason) = (&row.node, row.reason.as_ref()?);
         if row.state != State::Unreachable {
             return None;
         }
-        let mut hint = format!(
+        let mut hint = message!(
             "the host of {name} answers neither HTTP nor ssh ({reason}): check its power and its \
-             network; `paxosctl check -n {name}` tries again"
+             network; ",
+            Verb::Check.on(name),
+            " tries again"
         );
         if verdict == Health::Degraded
             && self.healthy.len() >= self.quorum
             && self.is_member(row.id)
             && let Some(id) = self.id_for_replacement(row, rows)
         {
-            hint += &format!(
-                ". If the host is lost for good, add a `[[host]]` with the name n{id} and the id {id} \
-                 to the inventory, and run `paxosctl member replace {name} n{id}`"
-            );
+            hint = hint.and(message!(
+                ". If the host is lost for good, add a `[[host]]` with the name n{id} and the id \
+                 {id} to the inventory, and run ",
+                Verb::MemberReplace.with(format!("{name} n{id}"))
+            ));
         }
         Some(hint)
     }
@@ -192,13 +199,13 @@ impl View<'_> {
 
     /// Returns one hint for each pair of members that are not connected, because one refuses the
     /// other.
-    fn refused_hints(&self) -> Vec<String> {
+    fn refused_hints(&self) -> Vec<Message> {
         let mut pairs = BTreeMap::new();
         for status in &self.statuses {
             let others = status.refused.iter().filter(|refused| refused.older_copy.is_none());
             for Refused { name, why, .. } in others {
                 let one = &status.name;
-                let hint = || format!("{one} and {name} are not connected: {why}");
+                let hint = || message!("{one} and {name} are not connected: {why}").about(one);
                 pairs.entry((one.min(name), one.max(name))).or_insert_with(hint);
             }
         }
@@ -229,17 +236,24 @@ impl View<'_> {
         let behind = members().filter(|status| supported(status) < newest.max(in_effect));
         let hints = behind.map(|status| {
             let (name, own) = (&status.name, supported(status));
-            if own < in_effect {
-                Hint::with_up_or_start(format!(
-                    "{name} supports store versions up to {own}, but {in_effect} is in effect, so \
-                     {name} no longer applies commands"), "`paxosctl up` installs the newer release"
+            let what = format!("{name} supports store versions up to {own}");
+            let hint = if own < in_effect {
+                Hint::with_up_or_start(
+                    format!(
+                        "{what}, but {in_effect} is in effect, so {name} no longer applies commands"
+                    ),
+                    "`paxosctl up` installs the newer release",
                 )
             } else {
-                Hint::with_up_or_start(format!("{name} supports store versions up to {own}, others up to {newest}"), format!(
+                Hint::with_up_or_start(
+                    format!("{what}, others up to {newest}"),
+                    format!(
                         "the store version cannot be raised before {name} runs a newer release, \
-                         which `paxosctl up` installs")
+                         which `paxosctl up` installs"
+                    ),
                 )
-            }
+            };
+            hint.about(name)
         });
         hints.collect()
     }
@@ -260,7 +274,7 @@ impl View<'_> {
             .then(|| Hint::with_up_or_start(what, "`paxosctl up --finish` waits for new ones"))
     }
 
-    fn membership_hints(&self, rows: &[Row]) -> Vec<String> {
+    fn membership_hints(&self, rows: &[Row]) -> Vec<Message> {
         if self.configuration.members.is_empty() {
             return Vec::new();
         }
@@ -292,13 +306,15 @@ impl View<'_> {
 /// PaxosNodeFenced.
 fn older_copy_hint(name: &str) -> Hint {
     Hint::with_up_or_start(
-        format!(
+        message!(
             "{name} does not count, because its data folder is an older copy and lacks votes that \
              {name} has given"
-        ),
-        format!(
-            "`paxosctl member rebuild {name}` copies the data from the other nodes. If the newest data \
-             folder still exists, you can instead stop {name}, put that folder back, and start {name}"
+        )
+        .about(name),
+        message!(
+            Verb::MemberRebuild.with(name),
+            " copies the data from the other nodes. If the newest data folder still exists, you \
+             can instead stop {name}, put that folder back, and start {name}"
         ),
     )
 }
@@ -313,8 +329,8 @@ fn why_unknown(rows: &[Row]) -> &'static str {
 }
 
 /// Describes a node whose process runs, but does not return its status.
-pub fn frozen_hint(name: &str) -> String {
-    format!("{name} runs, but it does not answer: {}", findings::restart_if_frozen(name))
+pub fn frozen_hint(name: &str) -> Message {
+    message!("{name} runs, but it does not answer: ", findings::restart_if_frozen(name))
 }
 
 /// Describes the problem of one member, if it has one. `is_alive` is true if the status of the node
@@ -327,22 +343,28 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
         (_, Ok(reading)) if findings::unreliable(&reading.status).is_some() => return None,
         (State::Down, _) => Hint::down(name, reason),
         (_, Err(Failure::Frozen(_))) => frozen_hint(name).into(),
-        (State::NoAnswer, _) => Hint::from(format!(
+        (State::NoAnswer, _) => Hint::from(message!(
             "{name} has not answered in time ({reason}): `paxosctl status --timeout 60s` waits \
-             longer. If the node is frozen, `paxosctl restart -n {name}` ends it and starts it again"
+             longer. If the node is frozen, ",
+            Verb::Restart.on(name),
+            " ends it and starts it again"
         )),
         (State::Unreadable, Err(Failure::Forbidden(_))) => Hint::with_up_or_start(
             format!("{name} is alive, but does not let this machine read its status ({reason})"),
             "add this machine to `scrape_from` in the inventory and run `paxosctl up`, or repair the \
              ssh login to its host. If the login is slow, `paxosctl status --timeout 60s` waits longer",
         ),
-        (State::Unreadable, Err(Failure::NoLogin(_))) if !is_alive => Hint::from(format!(
+        (State::Unreadable, Err(Failure::NoLogin(_))) if !is_alive => Hint::from(message!(
             "the host of {name} answers, but this machine cannot read the status of the node \
-             ({reason}): repair the ssh login; `paxosctl check -n {name}` shows what is wrong"
+             ({reason}): repair the ssh login; ",
+            Verb::Check.on(name),
+            " shows what is wrong"
         )),
-        (State::Unreadable, _) => Hint::from(format!(
-            "{name} is alive, because other nodes reach it, but this machine cannot read its status \
-             ({reason}): `paxosctl check -n {name}` shows what is wrong with ssh"
+        (State::Unreadable, _) => Hint::from(message!(
+            "{name} is alive, because other nodes reach it, but this machine cannot read its \
+             status ({reason}): ",
+            Verb::Check.on(name),
+            " shows what is wrong with ssh"
         )),
         (State::Crashing, _) => format!("{name} is {reason}").into(),
         (State::Loading, _) => format!("{name} is starting: {reason}").into(),

@@ -97,7 +97,7 @@ impl<'a> View<'a> {
             return Some("is refused as an older copy".to_owned());
         }
         if let Some(finding) = findings::unreliable(status) {
-            return Some(finding.what);
+            return Some(finding.what.to_string());
         }
         if let Err(reason) = status.readiness(self.lag_slots_max) {
             return Some(reason);

@@ -1,3 +1,4 @@
+use api::messages::Verb;
 use api::status::NodeStatus;
 use deploy::learn::cluster_state;
 use deploy::manage::admin::{Transfer, transfer_leadership};
@@ -94,6 +95,6 @@ fn report(context: &Context, transfer: &Transfer, audit_id: Option<&str>) {
     }
     let own = json!({ "from": from, "leader": to, "took_ms": took_ms });
     if context.report("member lead", audit_id, own) {
-        context.say_next(&format!("member lead {from}"));
+        context.say_next(Some(Verb::MemberLead.with(from)));
     }
 }

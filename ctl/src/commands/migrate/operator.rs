@@ -66,7 +66,7 @@ impl<'a> Terminal<'a> {
                 "the source has all data, but the copy is unfinished. To continue, run the command again",
             );
         }
-        self.undo_hints.take().iter().fold(error, |error, hint| error.and_hint(hint))
+        self.undo_hints.take().into_iter().fold(error, Error::and_hint)
     }
 
     fn log(&self, is_urgent: bool, text: &str) {

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use api::messages::{Verb, message};
 use hosts::Host;
 use serde_json::json;
 
@@ -57,7 +58,7 @@ async fn until_started(nodes: &[LocalNode], within: Duration, context: &Context)
                 let (name, doing) =
                     (&node.name, format!("the node did not start within {within:?}"));
                 let error = Error::new(Kind::Remote, doing).on(&**name);
-                return Err(error.hint(format!("`paxosctl logs -n {name}` shows why")));
+                return Err(error.hint(message!(Verb::Logs.on(name), " shows why")));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }

@@ -1,6 +1,7 @@
 //! The table of hosts in `paxosctl status -o wide`: the process, release and data on each host.
 
 use api::format::duration;
+use api::messages::{Message, message};
 use deploy::learn::facts::{Data, Facts, Identity};
 use deploy::protocol::Boot;
 use hosts::{Host, Inventory};
@@ -41,16 +42,16 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
         })
     };
     let rows = hosts.iter().map(|host| row(host, facts.get(&host.id)));
-    let hints = errors.iter().map(|error| match &error.hint {
-        Some(hint) => format!("{error}: {hint}"),
-        None => error.to_string(),
+    let hints = errors.iter().map(|error| match &error.hints[..] {
+        [] => error.message(),
+        hints => message!(error.message(), ": ", Message::join(hints, "\nhint: ")),
     });
     let diagnoses = |host: &&Host| {
         let troubles = facts.get(&host.id).into_iter().flat_map(|facts| &facts.troubles);
         let troubles =
-            troubles.map(|trouble| deploy::reach::diagnosis::of(host, trouble).to_string());
+            troubles.map(|trouble| deploy::reach::diagnosis::of(host, trouble).message());
         let damage = facts.get(&host.id).and_then(|facts| facts.damage(&host.name));
-        Vec::from_iter(troubles.chain(damage.map(|it| it.hint().to_string())))
+        Vec::from_iter(troubles.chain(damage.map(|it| it.hint().into())))
     };
     Ok(Details {
         json: json!({ "hosts": hosts.iter().map(json).collect::<Vec<Value>>() }),

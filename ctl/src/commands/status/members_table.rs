@@ -2,6 +2,7 @@
 //! with the inventory.
 
 use api::format::counted;
+use api::messages::Message;
 use api::status::{self, Configuration, Member, MemberRole};
 use deploy::plan::cluster_settings::ClusterSettings;
 use hosts::{Host, Inventory};
@@ -97,13 +98,13 @@ fn row(id: u32, host: Option<&Host>, live: &Configuration) -> (Value, Vec<Cell>)
 }
 
 /// Returns a hint if an address of the member in the log differs from the inventory.
-fn other_address(host: &Host, member: &Member) -> Option<String> {
+fn other_address(host: &Host, member: &Member) -> Option<Message> {
     let wanted = [host.peer_endpoint(), host.client_endpoint(), host.http_endpoint()];
     let pairs = [&member.peer, &member.client, &member.http].into_iter().zip(wanted);
     let (live, wanted) =
         pairs.into_iter().find(|(live, wanted)| !live.is_empty() && *live != wanted)?;
-    Some(format!(
+    Some(Message::from(format!(
         "{} has the address {live}, but {wanted} in the inventory: `paxosctl up` changes the address",
         host.name
-    ))
+    )).about(&host.name))
 }

@@ -1,6 +1,7 @@
 //! What `paxosctl status` says about a monitor that runs.
 
 use api::format::{counted, harmless, some_names};
+use api::messages::{Message, Verb, message};
 use api::service::Status;
 
 use crate::ui::{Cell, Style};
@@ -43,39 +44,43 @@ pub(super) fn facts(status: &Status) -> Vec<Cell> {
     facts
 }
 
-pub(super) fn hints(name: &str, status: &Status) -> Vec<String> {
+pub(super) fn hints(name: &str, status: &Status) -> Vec<Message> {
     let mut hints = Vec::new();
     if status.problem.is_none() && status.unread_count > 0 {
-        hints.push(format!(
-            "Prometheus needs some seconds for a new target. If it never reads one that runs, `paxosctl \
-             check -n {name}` looks for a firewall"
+        hints.push(message!(
+            "Prometheus needs some seconds for a new target. If it never reads one that runs, ",
+            Verb::Check.on(name),
+            " looks for a firewall"
         ));
     }
     if let Some(problem) = &status.dashboard_problem {
-        hints.push(format!("{problem:.300}. `paxosctl logs -n {name}` has the details"));
+        hints.push(message!("{problem:.300}. ", Verb::Logs.on(name), " has the details"));
     }
     let Some(alerts) = &status.alerts else {
-        hints.push(format!(
-            "{name} runs release 0.2, which sends no alerts to the receivers of [monitoring.alerts]: \
-             `paxosctl up -n {name}` updates it"
+        hints.push(message!(
+            "{name} runs release 0.2, which sends no alerts to the receivers of \
+             [monitoring.alerts]: ",
+            Verb::Up.on(name),
+            " updates it"
         ));
         return hints;
     };
     for alert in alerts.critical.iter().take(3) {
-        hints.push(format!(
+        hints.push(Message::from(format!(
             "the critical alert {:.60} fires, and ends about a minute after its cause. `paxosctl monitor \
              page` leads to the runbook",
             harmless(alert)
-        ));
+        )));
     }
     if !alerts.failing.is_empty() {
         let error = alerts.last_error.as_deref().unwrap_or("the receiver does not accept them");
-        hints.push(format!(
-            "alerts are not delivered: {error:.300}. After the repair, run `paxosctl monitor test-alert`"
+        hints.push(message!(
+            "alerts are not delivered: {error:.300}. After the repair, run `paxosctl monitor \
+             test-alert`"
         ));
     }
     if let Some(problem) = &alerts.heartbeat_problem {
-        hints.push(format!("{name} sends no heartbeat: {problem:.200}"));
+        hints.push(message!("{name} sends no heartbeat: {problem:.200}"));
     }
     hints
 }
@@ -87,6 +92,6 @@ mod tests {
     #[test]
     fn monitor_after_a_rollback_to_0_2_is_named() {
         let status = Status::parse(r#"{"programs":["prometheus","alertmanager"]}"#).unwrap();
-        assert!(hints("monitor", &status)[0].contains("sends no alerts"));
+        assert!(hints("monitor", &status)[0].to_string().contains("sends no alerts"));
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::format::{counted, harmless};
+use api::messages::{Message, Verb, message};
 use api::service::Status;
 use deploy::reach::fleet::in_parallel;
 use deploy::role;
@@ -183,40 +184,45 @@ impl Reading {
         facts
     }
 
-    fn hints(&self, members: &Inventory, cluster: &ClusterStatus) -> Vec<String> {
+    fn hints(&self, members: &Inventory, cluster: &ClusterStatus) -> Vec<Message> {
         let (name, kind) = (&self.host.name, self.host.role());
         let status = match &self.report {
             Ok(Report::Running(status)) => status,
             Ok(Report::Silent) => {
-                return vec![format!(
-                    "`paxosctl logs -n {name}` may show why a {kind} does not answer, and `paxosctl restart -n \
-                     {name}` starts it again"
+                return vec![message!(
+                    Verb::Logs.on(name),
+                    " may show why a {kind} does not answer, and ",
+                    Verb::Restart.on(name),
+                    " starts it again"
                 )];
             }
             Ok(Report::Stopped) => {
-                return vec![format!(
-                    "`paxosctl logs -n {name}` shows why a {kind} is down, and `paxosctl start -n {name}` \
-                     starts it. A new one needs `up`"
+                return vec![message!(
+                    Verb::Logs.on(name),
+                    " shows why a {kind} is down, and ",
+                    Verb::Start.on(name),
+                    " starts it. A new one needs `up`"
                 )];
             }
             Err(_) => {
-                return vec![format!(
-                    "`paxosctl check -n {name}` says why a {kind} cannot be read"
-                )];
+                return vec![message!(Verb::Check.on(name), " says why a {kind} cannot be read")];
             }
         };
         let mut hints = Vec::new();
         if let Some(problem) = &status.problem {
-            hints.push(format!(
-                "{name} is not ready: {problem:.200}; `paxosctl logs -n {name}` has the details"
+            hints.push(message!(
+                "{name} is not ready: {problem:.200}; ",
+                Verb::Logs.on(name),
+                " has the details"
             ));
         }
         if self.host.monitor().is_some() {
             hints.extend(monitor::hints(name, status));
         } else if status.problem.is_some() && cluster.leader.is_some() {
-            hints.push(format!(
-                "the nodes serve, but programs behind {name} get errors: `paxosctl check -n {name}` \
-                 looks for a firewall"
+            hints.push(message!(
+                "the nodes serve, but programs behind {name} get errors: ",
+                Verb::Check.on(name),
+                " looks for a firewall"
             ));
         }
         // Without a leader, it is not known which hosts are members.
@@ -231,12 +237,13 @@ impl Reading {
             } else {
                 "members or CA"
             };
-            hints.push(format!(
-                "{name} lacks the current {facts}: `paxosctl up --no-restart` sends them"
-            ));
+            hints.push(
+                message!("{name} lacks the current {facts}: `paxosctl up --no-restart` sends them")
+                    .about(name),
+            );
         }
         if cluster.rows.iter().all(|row| row.version.as_ref() != Some(&status.release)) {
-            hints.push(format!(
+            hints.push(message!(
                 "a {kind} runs another release than the nodes: `paxosctl up` updates it"
             ));
         }

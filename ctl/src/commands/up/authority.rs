@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::SystemTime;
 
+use api::messages::message;
 use deploy::artifacts::certificates::Authority;
 use deploy::learn::certificate_findings::needs_first_authority;
 use deploy::learn::facts::AllFacts;
@@ -30,7 +31,7 @@ pub fn plan(
         Authority::create(ca, ca_key, SystemTime::now())?;
         (draft(*desired)?, "created")
     };
-    plan.notes.push(format!("{verb} {}", describe(ca, ca_key)));
+    plan.notes.push(message!("{verb} ", describe(ca, ca_key)));
     Ok(plan)
 }
 

@@ -1,5 +1,6 @@
 //! `paxosctl up --finish`.
 
+use api::messages::Verb;
 use deploy::learn::facts::AllFacts;
 use deploy::plan::{DesiredState, Operation, Plan, Step};
 use hosts::Inventory;
@@ -22,8 +23,8 @@ pub(super) async fn run(context: &Context, inventory: &Inventory, lock: &LockWai
     let fleet = common::connect_to_change(context, inventory).await;
     let mut applied = apply(context, &request, &fleet, lock, COMMAND, &Finish).await?;
     applied.tolerate_failures(context);
-    if applied.report(context, COMMAND, Value::Null) {
-        context.say_next("");
+    if applied.report(context, Verb::UpFinish, Value::Null) {
+        context.say_next(None);
     }
     Ok(applied.plan)
 }

@@ -3,6 +3,8 @@
 
 use std::time::Instant;
 
+use api::messages::{Verb, message};
+
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
 use crate::learn::cluster_state;
@@ -23,7 +25,7 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, store_version: u32) -> R
             return Err(Error::new(Kind::Unavailable, "the new snapshots are not complete")
                 .on(&**name)
                 .because(format!("after {:?}: {state}", run.catch_up_within))
-                .hint(format!("`paxosctl logs -n {name}` shows the reason")));
+                .hint(message!(Verb::Logs.on(name), " shows the reason")));
         }
         run.progress.tick(name, state);
         tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use api::backup_job::{FailureKind, Report};
+use api::messages::{Message, Verb, message};
 use paxos_host::protocol::{BackupEnvironment, Boot, WriteBackupJob};
 
 use crate::artifacts::{backup_job, render};
@@ -48,7 +49,7 @@ pub(crate) async fn try_once(run: &Run<'_>, member: &Member, plan: &HostPlan) ->
         ));
         let has_sandbox = facts::read(member).await.is_ok_and(|it| it.service.boot == Boot::System);
         if failure.kind == FailureKind::CommandFailed && has_sandbox {
-            return Err(error.and_hint(&sandbox_hint(run, member)));
+            return Err(error.and_hint(sandbox_hint(run, member)));
         }
         return Err(error);
     }
@@ -57,14 +58,17 @@ pub(crate) async fn try_once(run: &Run<'_>, member: &Member, plan: &HostPlan) ->
     Ok(())
 }
 
-fn sandbox_hint(run: &Run<'_>, member: &Member) -> String {
+fn sandbox_hint(run: &Run<'_>, member: &Member) -> Message {
     let (name, unit) = (&member.host.name, render::setup(run.inventory, &member.host).unit);
-    format!(
+    message!(
         "if the storage is a folder of the host: the sandbox of systemd hides /home and /tmp, and \
          makes all other folders read-only, except data_dir. Prefer storage on another machine. To \
-         allow a folder, run `systemctl edit {unit}` as root on {name}, and add the lines [Service] \
-         and ReadWritePaths=FOLDER. Then run `paxosctl stop -n {name}` and `paxosctl start -n \
-         {name}`. Repeat this for each voter"
+         allow a folder, run `systemctl edit {unit}` as root on {name}, and add the lines \
+         [Service] and ReadWritePaths=FOLDER. Then run ",
+        Verb::Stop.on(name),
+        " and ",
+        Verb::Start.on(name),
+        ". Repeat this for each voter"
     )
 }
 
@@ -81,5 +85,5 @@ async fn await_end(run: &Run<'_>, member: &Member, test_id: &str) -> Result<Repo
         }
     }
     let error = member.session.error(Kind::Remote, DOING).because("the job reports no result");
-    Err(error.hint(format!("`paxosctl logs -n {}` shows the reason", member.host.name)))
+    Err(error.hint(message!(Verb::Logs.on(&member.host.name), " shows the reason")))
 }

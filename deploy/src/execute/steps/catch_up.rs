@@ -4,6 +4,8 @@
 
 use std::time::{Duration, Instant};
 
+use api::messages::{Verb, message};
+
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
 use crate::execute::steps::exit::exited;
@@ -68,9 +70,9 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
             return Err(Error::new(Kind::Unavailable, "the new node has not caught up")
                 .on(&*plan.name)
                 .because(format!("after {within:?}: {behind}"))
-                .hint(format!(
-                    "`paxosctl logs -n {}` shows the reason; `--catch-up TIME` waits longer",
-                    plan.name
+                .hint(message!(
+                    Verb::Logs.on(&plan.name),
+                    " shows the reason; `--catch-up TIME` waits longer"
                 )));
         }
         run.progress.tick(&plan.name, format!("catching up: {behind}"));

@@ -1,5 +1,6 @@
 //! The error for a process that has ended while a step waited for it.
 
+use api::messages::{Verb, message};
 use paxos_host::protocol::ReadLogs;
 
 use crate::error::{Error, Kind};
@@ -16,5 +17,5 @@ pub(crate) async fn exited(member: &Member) -> Error {
     Error::new(Kind::Remote, format!("the {role} has stopped unexpectedly"))
         .on(&*member.host.name)
         .because(format!("the {role} has exited; the end of its log:\n{said}"))
-        .hint(format!("`paxosctl logs -n {}` shows the full log", member.host.name))
+        .hint(message!(Verb::Logs.on(&member.host.name), " shows the full log"))
 }

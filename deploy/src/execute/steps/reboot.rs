@@ -98,7 +98,7 @@ async fn await_boot(
                     .because("the connection was lost, but the node still runs")
                     .hint("check the host and the network, then run the command again"));
             }
-            Err(error) => error.causes.first().unwrap_or(&error.doing).clone(),
+            Err(error) => error.causes.first().map_or(error.doing.clone(), ToString::to_string),
         };
         if began.elapsed() > run.boots_within {
             let doing = format!("the host is not back {:?} after its reboot", run.boots_within);
@@ -143,7 +143,7 @@ fn with_hosts_left(run: &Run<'_>, failed: &HostPlan, error: Error) -> Error {
     reboots.retain(|it| matches!(it.step, Step::Reboot { .. }));
     let left = reboots.iter().flat_map(|it| &it.hosts).skip_while(|host| host.id != failed.id);
     let names = Vec::from_iter(left.map(|host| &*host.name)).join(",");
-    error.and_hint(&format!(
+    error.and_hint(format!(
         "`paxosctl restart --reboot -n {names}` reboots only the unfinished hosts"
     ))
 }

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use api::messages::{Verb, message};
 use paxos_host::protocol::{TextFile, WriteAlertSecrets};
 
 use super::exit::exited;
@@ -51,8 +52,10 @@ pub(super) async fn wait(
             Report::Running(status)
                 if status.missing_programs.iter().any(|it| it == "prometheus") =>
             {
-                return Err(failed().because("its host lacks Prometheus").hint(format!(
-                    "`paxosctl check -n {name}` names the package. Install it, and run `paxosctl restart -n {name}`"
+                return Err(failed().because("its host lacks Prometheus").hint(message!(
+                    Verb::Check.on(name),
+                    " names the package. Install it, and run ",
+                    Verb::Restart.on(name)
                 )));
             }
             Report::Running(status) => status.problem,
@@ -63,8 +66,11 @@ pub(super) async fn wait(
             }
             None => {}
             Some(problem) if Instant::now() > deadline => {
-                return Err(failed().because(problem).hint(format!(
-                    "`paxosctl logs -n {name}` and `paxosctl check -n {name}` show the reason"
+                return Err(failed().because(problem).hint(message!(
+                    Verb::Logs.on(name),
+                    " and ",
+                    Verb::Check.on(name),
+                    " show the reason"
                 )));
             }
             Some(_) => healthy_since = None,

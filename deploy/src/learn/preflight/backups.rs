@@ -25,7 +25,7 @@ pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> 
             ),
             Err(error) => (Outcome::Fail, error.to_string()),
         };
-        findings.push(Finding { node: member.host.name.clone(), check: "backup", result, message });
+        findings.push(Finding::new(&member.host.name, "backup", result, message));
     }
     findings
 }
@@ -34,7 +34,6 @@ fn missing_environment(backup: &Backup) -> Option<Finding> {
     let path = backup.environment.as_ref()?.display();
     let message =
         format!("this machine cannot read {path}, so `up` gives the hosts no new variables");
-    let finding =
-        Finding { node: "cluster".to_owned(), check: "backup", result: Outcome::Warn, message };
+    let finding = Finding::new("cluster", "backup", Outcome::Warn, message);
     matches!(backup_job::environment(backup), Ok(BackupEnvironment::Keep)).then_some(finding)
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::format::{harmless_text, mebibytes};
+use api::messages::{Message, message};
 use hosts::Host;
 use paxos_host::protocol::{Boot, Disk, Folder, NODE_ACCOUNT, PortUse, Probe, Volatile};
 
@@ -26,17 +27,17 @@ const NOFILE_WARN: u64 = 65_536;
 /// With a lower limit, the node does not start (`LIMIT_MIN` in `node/src/os/descriptors.rs`).
 const NOFILE_FAIL: u64 = 512;
 
-type Judgement = (Outcome, String);
+type Judgement = (Outcome, Message);
 
-fn pass(message: impl Into<String>) -> Judgement {
+fn pass(message: impl Into<Message>) -> Judgement {
     (Outcome::Pass, message.into())
 }
 
-fn warn(message: impl Into<String>) -> Judgement {
+fn warn(message: impl Into<Message>) -> Judgement {
     (Outcome::Warn, message.into())
 }
 
-fn fail(message: impl Into<String>) -> Judgement {
+fn fail(message: impl Into<Message>) -> Judgement {
     (Outcome::Fail, message.into())
 }
 
@@ -61,8 +62,7 @@ pub(super) fn host(
         ("logind", logind(host, facts, probe)),
         ("boot", vec![boot(host, facts, probe)]),
     ];
-    let finding =
-        |check, (result, message)| Finding { node: host.name.clone(), check, result, message };
+    let finding = |check, (result, message)| Finding::new(&host.name, check, result, message);
     let of_check = |(check, judgements): (&'static str, Vec<Judgement>)| {
         judgements.into_iter().map(move |judgement| finding(check, judgement))
     };
@@ -123,7 +123,7 @@ fn clock(probe: &Examined) -> Judgement {
         CLOCK_WARN_MS.. => (Outcome::Warn, remedy),
         _ => (Outcome::Pass, ""),
     };
-    (result, format!("the clock differs from this machine by {offset:+} ms (±{doubt} ms){remedy}"))
+    (result, message!("the clock differs from this machine by {offset:+} ms (±{doubt} ms){remedy}"))
 }
 
 fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
@@ -142,7 +142,7 @@ fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
 fn folders(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     let troubles = facts.troubles.iter().chain(probe.troubles.iter().take(2));
     let diagnoses = troubles.map(|trouble| diagnosis::of(host, trouble));
-    let troubles = Vec::from_iter(diagnoses.map(|it| fail(format!("{}: {}", it.cause, it.remedy))));
+    let troubles = Vec::from_iter(diagnoses.map(|it| fail(message!(it.cause, ": ", it.remedy))));
     if troubles.is_empty() {
         let (deploy_dir, data_dir) = (host.deploy_dir.display(), host.data_dir.display());
         return vec![pass(format!("{deploy_dir} and {data_dir}"))];
@@ -199,7 +199,7 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
         ));
     }
     if let Some(damage) = facts.damage(&host.name) {
-        return warn(damage.hint().to_string());
+        return warn(damage.hint());
     }
     if !is_wanted {
         return pass(format!(
@@ -211,15 +211,10 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
         return pass(format!("{} starts the {role} at boot and after a crash", service.offered));
     }
     let remedy = match init.as_str() {
-        "systemd" if host.supervisor.allows_systemd() => format!(
-            "run `loginctl enable-linger {}` on the host as root, or prepare the host with \
-             `paxosctl bootstrap -n {} --as root`",
-            diagnosis::login_in_hints(host),
-            host.name
-        ),
-        _ => "install cron, or run `paxosctl start` after each reboot".to_owned(),
+        "systemd" if host.supervisor.allows_systemd() => diagnosis::allow_services(host),
+        _ => "install cron, or run `paxosctl start` after each reboot".into(),
     };
-    warn(format!("nothing can start the {role} when this host starts: {remedy}"))
+    warn(message!("nothing can start the {role} when this host starts: ", remedy))
 }
 
 pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
@@ -324,7 +319,7 @@ fn syncs(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
 pub(super) fn together(probes: &[(Arc<Host>, Examined)]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut say = |host: &Host, check, result, message| {
-        findings.push(Finding { node: host.name.clone(), check, result, message });
+        findings.push(Finding::new(&host.name, check, result, message));
     };
     let machines = Vec::from_iter(probes.iter().map(|(_, examined)| &examined.facts.machine));
     let hosts = probes.iter().map(|(host, _)| &**host);
@@ -401,7 +396,7 @@ mod tests {
         assert_eq!(odd.len(), expect.len(), "{odd:?}");
         for (finding, (check, result, word)) in odd.iter().zip(expect) {
             assert_eq!((finding.check, finding.result), (*check, *result), "{finding:?}");
-            assert!(finding.message.contains(word), "{finding:?}");
+            assert!(finding.message.to_string().contains(word), "{finding:?}");
         }
     }
 
@@ -483,8 +478,8 @@ mod tests {
         };
         let findings = together(&probes([("b1", "aa", 0), ("b2", "aa", 20), ("b3", "bb", 900)]));
         assert_eq!(findings.len(), 2, "{findings:?}");
-        assert!(findings[0].message.contains("same machine id as n1"));
-        assert!(findings[1].message.contains("900 ms ahead of n1"));
+        assert!(findings[0].message.to_string().contains("same machine id as n1"));
+        assert!(findings[1].message.to_string().contains("900 ms ahead of n1"));
 
         let findings = together(&probes([("b1", "aa", 0), ("b2", "bb", 0), ("b2", "bb", 0)]));
         assert_eq!(findings.len(), 1, "{findings:?}");

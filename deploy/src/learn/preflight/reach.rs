@@ -7,6 +7,7 @@
 
 use std::net::SocketAddr;
 
+use api::messages::Message;
 use futures_util::future::join_all;
 use hosts::{ConfigChoice, Host, Inventory, endpoint};
 use paxos_host::network::connect_all;
@@ -120,7 +121,7 @@ async fn try_from_hosts(targets: &[&Host], fleet: &Fleet) -> Network {
                 network.listeners.extend(found.listeners);
             }
             Err(error) => {
-                let why = error.causes.join("; ");
+                let why = Message::join(&error.causes, "; ");
                 let message = format!("the connections to the other hosts were not checked: {why}");
                 network.untried.push(finding(&member.host.name, Outcome::Warn, message));
             }
@@ -198,7 +199,7 @@ fn is_private(host: &Host) -> bool {
 }
 
 fn finding(node: &str, result: Outcome, message: String) -> Finding {
-    Finding { node: node.to_owned(), check: "reach", result, message }
+    Finding::new(node, "reach", result, message)
 }
 
 /// Names the hosts of `attempts`. If there are no `others`, the text is the same for each target.
@@ -237,8 +238,10 @@ impl Network {
         let longest = trips.iter_mut().max_by(|one, other| one.0.total_cmp(&other.0));
         if let Some((_, finding)) = longest.filter(|(ms, _)| *ms >= RTT_WARN_MS && !is_wan) {
             finding.result = Outcome::Warn;
-            finding.message +=
-                ": for hosts this far apart, write config = \"wan\" in the inventory";
+            finding.message = finding
+                .message
+                .clone()
+                .and(": for hosts this far apart, write config = \"wan\" in the inventory");
         }
         trips.into_iter().map(|(_, finding)| finding).collect()
     }
@@ -375,7 +378,7 @@ mod tests {
             let own =
                 OwnAttempt { to: 1, port: Port::Client, address, answer, advertised: Blocked };
             let Finding { result, message, .. } = network.public_port(host, &own);
-            assert!(result == Outcome::Warn && message.contains(words), "{message}");
+            assert!(result == Outcome::Warn && message.to_string().contains(words), "{message}");
         }
     }
 

@@ -34,7 +34,7 @@ pub async fn check_service(
                 Ok(verdict) => verdict,
                 Err(error) => (Outcome::Fail, error.to_string()),
             };
-        findings.push(Finding { node: host.name.clone(), check: "alerts", result, message });
+        findings.push(Finding::new(&host.name, "alerts", result, message));
     }
     findings.push(firewalls(inventory, member).await?);
     Ok(findings)
@@ -62,9 +62,8 @@ async fn packages(
 ) -> Result<Vec<Finding>> {
     let host = &member.host;
     let mut findings = Vec::new();
-    let mut say = |check, result, message| {
-        findings.push(Finding { node: host.name.clone(), check, result, message })
-    };
+    let mut say =
+        |check, result, message| findings.push(Finding::new(&host.name, check, result, message));
     for command in monitoring::monitor::commands(
         &host.data_dir,
         &role::settings::monitor_settings(inventory, host, monitor),
@@ -133,5 +132,5 @@ async fn firewalls(inventory: &Inventory, member: &Member) -> Result<Finding> {
                 (Outcome::Warn, format!("no answer from {blocked}: check the firewalls on the way"))
             }
         };
-    Ok(Finding { node: member.host.name.clone(), check: "reach", result, message })
+    Ok(Finding::new(&member.host.name, "reach", result, message))
 }

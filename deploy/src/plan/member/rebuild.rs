@@ -1,6 +1,7 @@
 //! Plans `member rebuild`: a voter is replaced by a new node on its own host. The old node may have forgotten
 //! votes, so only its name and its addresses stay.
 
+use api::messages::{Verb, message};
 use api::status::{NodeStatus, older_copies};
 use hosts::Host;
 
@@ -47,8 +48,9 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
     let host = planner.host(name)?;
     let Some(former) = former_id(&planner, host) else {
         let mut plan = planner.admit(host)?;
-        plan.notes.push(format!(
-            "{name} is healthy. To rebuild it anyway, first run `paxosctl stop -n {name}`"
+        plan.notes.push(message!(
+            "{name} is healthy. To rebuild it anyway, first run ",
+            Verb::Stop.on(name)
         ));
         return Ok(plan);
     };

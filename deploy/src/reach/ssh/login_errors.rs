@@ -2,6 +2,8 @@
 
 use std::io;
 
+use api::messages::{Message, Verb, message};
+
 use super::destination::Destination;
 use crate::error::{Error, Kind, LoginFailure};
 
@@ -26,10 +28,12 @@ pub(super) fn connect_error(destination: &Destination, failure: LoginFailure) ->
     Error { login: Some(failure), ..Error::new(Kind::Ssh, doing).on(&*destination.name) }
 }
 
-pub(super) fn unreachable_hint(destination: &Destination) -> String {
+pub(super) fn unreachable_hint(destination: &Destination) -> Message {
     let name = &destination.name;
-    format!(
-        "check that the host is up and that sshd runs there; `paxosctl check -n {name}` tries again"
+    message!(
+        "check that the host is up and that sshd runs there; ",
+        Verb::Check.on(name),
+        " tries again"
     )
 }
 
@@ -39,9 +43,10 @@ pub(super) fn changed_key(destination: &Destination) -> Error {
             "the host presents another key than the recorded one: either a new machine uses the old \
              address, or an attacker intercepts the connection",
         )
-        .hint(format!(
-            "if you know why the key has changed, run `paxosctl check --trust -n {name} --replace`, and \
-             compare the new fingerprint with the output of `ssh-keygen -lf \
+        .hint(message!(
+            "if you know why the key has changed, run ",
+            Verb::TrustNewKey.on(name),
+            ", and compare the new fingerprint with the output of `ssh-keygen -lf \
              /etc/ssh/ssh_host_ed25519_key.pub` on the host"
         ))
 }
@@ -71,9 +76,11 @@ pub(super) fn explain(destination: &Destination, said: &str) -> Error {
     match failure {
         LoginFailure::ChangedKey => changed_key(destination).because(&said),
         LoginFailure::UnknownKey => {
-            out.because("this machine does not know the ssh key of the host yet").hint(format!(
-                "run `paxosctl check --trust -n {name}`, and compare the fingerprint that it shows with the \
-                 output of `ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub` on the host"
+            out.because("this machine does not know the ssh key of the host yet").hint(message!(
+                "run ",
+                Verb::Trust.on(name),
+                ", and compare the fingerprint that it shows with the output of `ssh-keygen -lf \
+                 /etc/ssh/ssh_host_ed25519_key.pub` on the host"
             ))
         }
         LoginFailure::Refused => out.because("the host accepts none of your ssh keys").hint(
@@ -88,8 +95,8 @@ pub(super) fn explain(destination: &Destination, said: &str) -> Error {
         }
         LoginFailure::Unreachable if !destination.ssh.jump.is_empty() => {
             // The log of the ssh process for a jump host is not available.
-            let keys = format!("`paxosctl check --trust -n {name}` checks the keys of the jump hosts");
-            out.hint(unreachable_hint(destination)).and_hint(&keys)
+            let keys = message!(Verb::Trust.on(name), " checks the keys of the jump hosts");
+            out.hint(unreachable_hint(destination)).and_hint(keys)
         }
         LoginFailure::Unreachable => out.hint(unreachable_hint(destination)),
     }

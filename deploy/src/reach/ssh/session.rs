@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::format::harmless_text;
+use api::messages::{Verb, message};
 use hosts::HostKeys;
 use paxos_host::protocol::{
     AnyRequest, Download, Downloaded, Failure, Folder, Held, Holder, Place, Put, Request,
@@ -230,7 +231,7 @@ impl Session {
                 .because("another operator removed the lock that this command was holding, or it has expired"),
             Failure::Disk(text) => error(Kind::Remote)
                 .because(excerpt(&text, 8))
-                .hint(format!("`paxosctl check -n {name}` shows what is wrong with the folders")),
+                .hint(message!(Verb::Check.on(name), " shows what is wrong with the folders")),
             Failure::BadBackup(text) => error(Kind::Usage).because(excerpt(&text, 8)).hint(
                 "the file is damaged, is not a backup, or was written by a newer release: use another backup",
             ),

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, OnceLock};
 
+use api::messages::{Verb, message};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::destination::Destination;
@@ -152,9 +153,9 @@ impl Refusal {
                     Some(_) => "the login is not root, and must use sudo".to_owned(),
                     None => format!("the login needs sudo to write to {deploy_dir} and {data_dir}"),
                 };
-                error.because(need).because(said).hint(format!(
-                    "allow the login to run all commands with sudo, or prepare the host once with \
-                     `paxosctl bootstrap -n {name} --as root`"
+                error.because(need).because(said).hint(message!(
+                    "allow the login to run all commands with sudo, or prepare the host once with ",
+                    Verb::Bootstrap.on(name)
                 ))
             }
         }

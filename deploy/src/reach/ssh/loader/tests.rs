@@ -166,7 +166,7 @@ async fn login_that_runs_no_command_is_explained() {
     host.write(".bashrc", b"echo this account is locked; exit\n");
     let error = host.log_in(&["bash"]).await.unwrap_err();
     assert!(error.to_string().contains("this account is locked"), "{error}");
-    assert!(error.hint.unwrap().contains("a normal login shell"));
+    assert!(error.advice().to_string().contains("a normal login shell"));
 }
 
 #[tokio::test]
@@ -204,7 +204,7 @@ async fn full_and_noexec_temporary_folders_are_skipped() {
 
     let mounts = format!("{two} && mount -t tmpfs -o size=4k none /dev/shm && HOME=/tmp");
     let error = log_in_after(&host, &mounts).await.unwrap().unwrap_err();
-    assert!(error.hint.unwrap().contains("has free space and allows programs"));
+    assert!(error.advice().to_string().contains("has free space and allows programs"));
 }
 
 #[tokio::test]

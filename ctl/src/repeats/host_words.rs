@@ -1,0 +1,55 @@
+//! Replaces the name, the addresses and the HTTP port of a known host in free text. Such text quotes
+//! ssh, the operating system and the nodes, which do not give these words as values.
+
+use hosts::Host;
+
+/// Stand for the [`words_of`] a host: the character in a pattern, and the word in a merged message.
+const PLACEHOLDERS: [(&str, &str); 4] =
+    [("\u{1}", "NODE"), ("\u{2}", "HOST"), ("\u{3}", "HOST"), ("\u{4}", "PORT")];
+
+fn words_of(host: &Host) -> [String; 4] {
+    [host.name.clone(), host.address.clone(), host.advertise.clone(), host.http_port.to_string()]
+}
+
+/// Returns a text that is equal for all hosts of which `text` says the same.
+pub(super) fn pattern(text: &str, host: &Host) -> String {
+    let mut text = text.to_owned();
+    for (word, (mark, _)) in words_of(host).iter().zip(PLACEHOLDERS) {
+        text = replace_word(&text, word, mark);
+    }
+    text
+}
+
+/// `text` is about the first of `hosts`. Writes placeholders for the words in which the others differ.
+pub(super) fn generalize(text: &str, hosts: &[&Host]) -> String {
+    let mut text = text.to_owned();
+    let Some(first) = hosts.first() else { return text };
+    for (index, word) in words_of(first).iter().enumerate() {
+        if hosts.iter().any(|host| words_of(host)[index] != *word) {
+            text = replace_word(&text, word, PLACEHOLDERS[index].1);
+        }
+    }
+    text
+}
+
+pub(super) fn has_name(text: &str, name: &str) -> bool {
+    places(text, name).next().is_some()
+}
+
+/// Returns the positions of `word`, except inside longer words: `n1` is not in `n10`.
+fn places(text: &str, word: &str) -> impl Iterator<Item = usize> {
+    let is_of_word = |c: char| c.is_alphanumeric() || c == '-' || c == '_';
+    text.match_indices(word).map(|(at, _)| at).filter(move |at| {
+        !text[..*at].ends_with(is_of_word) && !text[at + word.len()..].starts_with(is_of_word)
+    })
+}
+
+fn replace_word(text: &str, word: &str, by: &str) -> String {
+    let (mut replaced, mut rest) = (String::new(), 0);
+    for at in places(text, word) {
+        replaced += &text[rest..at];
+        replaced += by;
+        rest = at + word.len();
+    }
+    replaced + &text[rest..]
+}
