@@ -491,7 +491,7 @@ impl Releases {
         self.name()
     }
 
-    fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         deploy::digest::name(&deploy::digest::of_file(&self.binary).unwrap()).to_owned()
     }
 

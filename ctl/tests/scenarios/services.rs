@@ -1,9 +1,9 @@
 //! Gateways and a monitor from the inventory. Prometheus and Alertmanager are real, and Grafana is a stand-in.
 
 mod alerts;
-mod inbox;
+pub(super) mod inbox;
 mod long_runs;
-mod system;
+pub(super) mod system;
 
 use std::fs;
 use std::net::TcpStream;
@@ -25,7 +25,7 @@ fn whole_system_runs_from_one_inventory_with_systemd() {
 }
 
 /// Without it, says that the test is skipped.
-fn has_alertmanager() -> bool {
+pub(super) fn has_alertmanager() -> bool {
     let is_installed = Command::new("prometheus-alertmanager").arg("--version").output().is_ok();
     if !is_installed {
         skipped("Alertmanager is not installed (Debian: prometheus-alertmanager)");

@@ -6,6 +6,8 @@
 //! The clients are behind gateways, one of each release, and none may get an error. Only some waiters and
 //! subscribers connect to the nodes, so they notice restarts.
 
+mod services;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -193,17 +195,8 @@ struct Cluster {
 impl Cluster {
     fn of_older_release(site: Site) -> Cluster {
         let releases = Releases::of(site);
-        let older = match std::env::var_os("UPGRADE_FROM") {
-            Some(folder) => {
-                // Both revisions may build the same program, but the update needs two releases.
-                releases.build("newer");
-                PathBuf::from(folder)
-            }
-            None => {
-                write_later_release(&releases.binary, 1);
-                programs()
-            }
-        };
+        let older = older_programs();
+        build_newer(&releases);
         let old = store_versions_of(&older.join("paxos-node"));
         let new = store_versions_of(&releases.binary);
         show(&format!("the older release applies {old}, the newer one {new}"));
@@ -306,6 +299,19 @@ impl Cluster {
         let count = before.values().flatten().count();
         assert!(count > 0, "unknown: no key of the backup was compared");
         show(&format!("restored the backup of the older release: {count} compared keys are equal"));
+    }
+}
+
+fn older_programs() -> PathBuf {
+    std::env::var_os("UPGRADE_FROM").map_or_else(programs, PathBuf::from)
+}
+
+fn build_newer(releases: &Releases) {
+    if std::env::var_os("UPGRADE_FROM").is_some() {
+        // Both revisions may build the same program, but the update needs two releases.
+        releases.build("newer");
+    } else {
+        write_later_release(&releases.binary, 1);
     }
 }
 

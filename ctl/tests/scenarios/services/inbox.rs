@@ -17,15 +17,15 @@ struct Message {
 
 type Messages = Arc<Mutex<Vec<Message>>>;
 
-pub(super) struct Inbox {
-    pub(super) web: SocketAddr,
-    pub(super) mail: SocketAddr,
+pub(crate) struct Inbox {
+    pub(crate) web: SocketAddr,
+    pub(crate) mail: SocketAddr,
     messages: Messages,
 }
 
 impl Inbox {
     /// The servers are threads of the test, so they outlast a reboot of the host.
-    pub(super) fn on(site: &Site, host: &str) -> Inbox {
+    pub(crate) fn on(site: &Site, host: &str) -> Inbox {
         let sshd = site.lab.processes(host, "sshd").unwrap()[0];
         let network = File::open(format!("/proc/{sshd}/ns/net")).unwrap();
         let listen = thread::spawn(move || {
@@ -42,7 +42,7 @@ impl Inbox {
     }
 
     /// Returns the texts that have come for this path.
-    pub(super) fn at(&self, path: &str) -> Vec<String> {
+    pub(crate) fn at(&self, path: &str) -> Vec<String> {
         let messages = self.messages.lock().unwrap();
         messages.iter().filter(|it| it.path == path).map(|it| it.text.clone()).collect()
     }

@@ -12,24 +12,24 @@ use wait::blocking::{eventually, until};
 
 use crate::lab_site::{Releases, Said, Site};
 
-pub(super) struct System {
-    pub(super) releases: Releases,
+pub(crate) struct System {
+    pub(crate) releases: Releases,
     /// The inventory without its hosts.
-    pub(super) head: String,
+    pub(crate) head: String,
 }
 
 impl System {
-    pub(super) fn of(site: Site) -> System {
+    pub(crate) fn of(site: Site) -> System {
         let releases = Releases::of(site);
         let text = fs::read_to_string(&releases.inventory).unwrap();
         System { head: text.split_once("[[host]]").unwrap().0.to_owned(), releases }
     }
 
-    pub(super) fn site(&self) -> &Site {
+    pub(crate) fn site(&self) -> &Site {
         &self.releases.site
     }
 
-    pub(super) fn write_inventory(&self, node_ids: &[u32], services: &str) {
+    pub(crate) fn write_inventory(&self, node_ids: &[u32], services: &str) {
         let node = |id| {
             let address = self.site().address(&format!("n{id}"));
             format!("[[host]]\nname = 'n{id}'\nid = {id}\naddress = '{address}'\n")
@@ -39,7 +39,7 @@ impl System {
     }
 
     /// Returns the table of a gateway that this machine can use.
-    pub(super) fn gateway(&self, name: &str, host: &str) -> String {
+    pub(crate) fn gateway(&self, name: &str, host: &str) -> String {
         let address = self.site().address(host);
         format!(
             "[[gateway]]\nname = '{name}'\naddress = '{address}'\nlisten = '0.0.0.0'\nclient_port = 7382\n"
@@ -47,36 +47,36 @@ impl System {
     }
 
     /// Returns the table of a monitor, which the test can continue.
-    pub(super) fn monitor(&self, host: &str) -> String {
+    pub(crate) fn monitor(&self, host: &str) -> String {
         format!("[monitoring.host]\naddress = '{}'\n", self.site().address(host))
     }
 
     /// Drops the packets from `host` to this port of all machines, until [`System::unblock`].
-    pub(super) fn block(&self, host: &str, port: u16) {
+    pub(crate) fn block(&self, host: &str, port: u16) {
         let chain =
             format!("chain out {{ type filter hook output priority 0; tcp dport {port} drop; }};");
         self.sh(host, &format!("nft 'table inet blocked {{ {chain} }}'"));
     }
 
-    pub(super) fn unblock(&self, host: &str) {
+    pub(crate) fn unblock(&self, host: &str) {
         self.sh(host, "nft delete table inet blocked");
     }
 
-    pub(super) fn ctl(&self, words: &str) -> Said {
+    pub(crate) fn ctl(&self, words: &str) -> Said {
         self.site().ctl(&self.releases.inventory, &Vec::from_iter(words.split(' ')))
     }
 
     #[track_caller]
-    pub(super) fn await_status(&self, words: &[&str]) {
+    pub(crate) fn await_status(&self, words: &[&str]) {
         self.site().until_said(&self.releases.inventory, 0, words);
     }
 
-    pub(super) fn sh(&self, host: &str, script: &str) -> String {
+    pub(crate) fn sh(&self, host: &str, script: &str) -> String {
         self.site().lab.output(host, script).unwrap()
     }
 
     /// Waits until the gateway of `host` serves.
-    pub(super) fn connect(&self, host: &str) -> redis::Connection {
+    pub(crate) fn connect(&self, host: &str) -> redis::Connection {
         let client = redis::Client::open((self.site().address(host), 7382)).unwrap();
         eventually("the gateway serves", || {
             let mut connection = client.get_connection().ok()?;
@@ -85,7 +85,7 @@ impl System {
     }
 
     /// Runs `work` while jobs go from the gateway of one host to that of another. Any error fails the test.
-    pub(super) fn with_queue(&self, hosts: [&str; 2], work: impl FnOnce()) {
+    pub(crate) fn with_queue(&self, hosts: [&str; 2], work: impl FnOnce()) {
         let [mut producer, mut worker] = hosts.map(|host| self.connect(host));
         let (works, has_ended) = mpsc::channel::<()>();
         let queue = std::thread::spawn(move || {
@@ -103,7 +103,7 @@ impl System {
         crate::show(&format!("{} jobs went through the gateways", queue.join().unwrap()));
     }
 
-    pub(super) fn open_tunnel(&self, program: &str) -> Tunnel {
+    pub(crate) fn open_tunnel(&self, program: &str) -> Tunnel {
         let mut command =
             self.site().command(&self.releases.inventory, &["monitor", "page", program]);
         let mut paxosctl = command.stderr(Stdio::piped()).spawn().unwrap();
@@ -117,10 +117,10 @@ impl System {
     }
 }
 
-pub(super) struct Tunnel {
+pub(crate) struct Tunnel {
     paxosctl: Child,
-    pub(super) address: String,
-    pub(super) path: String,
+    pub(crate) address: String,
+    pub(crate) path: String,
 }
 
 impl Drop for Tunnel {
