@@ -32,12 +32,15 @@ pub mod blocking {
     pub fn within<T>(patience: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> {
         let began = Instant::now();
         loop {
+            let asked = Instant::now();
             let answer = ask();
             if answer.is_some() || began.elapsed() >= patience {
                 return answer;
             }
-            // The pauses grow with the wait, because many of these conditions start a process.
-            std::thread::sleep((began.elapsed() / 10).clamp(PAUSE, 10 * PAUSE));
+            // The pauses grow with the wait. They grow further if the condition is costly, such as a
+            // run of `paxosctl`, because it takes the processor from the servers that it waits for.
+            let pause_max = (4 * asked.elapsed()).clamp(10 * PAUSE, 100 * PAUSE);
+            std::thread::sleep((began.elapsed() / 5).clamp(PAUSE, pause_max));
         }
     }
 
