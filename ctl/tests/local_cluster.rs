@@ -13,7 +13,7 @@ use api::status::NodeStatus;
 use config::{Behaviour, ClientSecurity, MemberConfig};
 use ctl::local::{LocalCluster, LocalNode, Spec, last_lines};
 use proof::check::{Limits, Verdict};
-use proof::load::{Finished, Load};
+use proof::load::{Finished, Load, Spec as LoadSpec};
 use redis_client::resp::Reply;
 use redis_client::{Client, CommandResult, Target};
 use serde_json::Value;
@@ -386,4 +386,11 @@ pub(crate) fn copy_dir(from: &Path, to: &Path) {
             fs::copy(entry.path(), target).unwrap();
         }
     }
+}
+
+/// Returns a load of at most 200 commands a second. It is for tests that mostly wait for `paxosctl` or
+/// Prometheus, where a full load would slow down all other tests for minutes.
+pub(crate) fn light_load(target: Target, clients: usize) -> LoadSpec {
+    let pause = Some(Duration::from_millis(5 * clients as u64));
+    LoadSpec { pause, ..LoadSpec::new(target, clients) }
 }

@@ -38,6 +38,9 @@ pub struct Spec {
     pub mix: Mix,
     /// Number of commands that a client sends before it waits for replies.
     pub pipeline: usize,
+    /// Time between the replies and the next commands of a client. Without it, the load uses all
+    /// processors.
+    pub pause: Option<Duration>,
     pub value_bytes: usize,
     /// First part of every key, so that two workloads have no key in common.
     pub prefix: String,
@@ -54,6 +57,7 @@ impl Spec {
             clients,
             mix: Mix::default(),
             pipeline: 1,
+            pause: None,
             value_bytes: 100,
             prefix: "load".to_owned(),
             history_max: 20_000,
@@ -186,6 +190,8 @@ impl Worker {
             }
             if refused {
                 tokio::time::sleep(PAUSE_AFTER_REFUSAL).await;
+            } else if let Some(pause) = self.spec.pause {
+                tokio::time::sleep(pause).await;
             }
         }
         (self.ledger, self.history)

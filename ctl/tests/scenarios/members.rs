@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::lab_site::{HEALTHY, Said, Site};
-use crate::local_cluster::SOON;
+use crate::local_cluster::{SOON, light_load};
 use crate::show;
 use proof::check::{Limits, Verdict};
 use proof::load::{Finished, Load, Spec as LoadSpec};
@@ -91,7 +91,7 @@ impl Cluster {
     }
 
     fn load(&self, clients: usize, machines: &[&str]) -> Load {
-        Load::start(LoadSpec::new(self.target(machines), clients))
+        Load::start(light_load(self.target(machines), clients))
     }
 }
 
@@ -240,7 +240,7 @@ async fn three_hosts_are_replaced_by_three_others_under_load() {
     cluster.ctl(&["member", "lead", "n1"]).expect(0);
     // No client uses n3, because its host is switched off later. Pending writes of its own clients
     // would have an unknown outcome, which this test does not allow.
-    let load = cluster.load(16, &["n1", "n2", "n4", "n5", "n6"]);
+    let load = Load::start(LoadSpec::new(cluster.target(&["n1", "n2", "n4", "n5", "n6"]), 16));
     writes_go_on(&load).await;
     let stats = load.stats().clone();
     for (old, new, id) in [("n1", "n4", 4), ("n2", "n5", 5), ("n3", "n6", 6)] {

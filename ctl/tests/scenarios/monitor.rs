@@ -13,11 +13,12 @@ use super::hostile_hosts::node_that_answers;
 use crate::gateway::process::Gateway;
 use crate::inventory::paxosctl;
 use crate::lab_site::{HEALTHY, Said, Site};
+use crate::local_cluster::light_load;
 use crate::make_target::free_base_port;
 use crate::node_program::paxosctl_binary;
 use crate::skipped;
 use monitoring::monitor::grafana::{DETAILS, OVERVIEW};
-use proof::load::{Load, Spec};
+use proof::load::Load;
 use redis_client::Target;
 use serde_json::Value;
 use wait::blocking::eventually;
@@ -41,7 +42,7 @@ async fn every_panel_has_data_after_a_leader_was_killed() {
     watched.wait_for("the gateway is scraped", |w| {
         w.number("paxos_gateway_serving_nodes") == Some(3.0)
     });
-    let load = Load::start(Spec::new(Target::open(clients), 2));
+    let load = Load::start(light_load(Target::open(clients), 2));
 
     watched.wait_for("three nodes are scraped", |w| w.number("cluster:up:sum") == Some(3.0));
     watched.wait_for("the headroom is one", |w| {

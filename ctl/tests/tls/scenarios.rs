@@ -11,7 +11,7 @@ use redis_client::Target;
 
 use super::issue;
 use crate::lab_site::{Said, Site};
-use crate::local_cluster::{assert_no_lost_writes, wait_for_writes};
+use crate::local_cluster::{assert_no_lost_writes, light_load, wait_for_writes};
 
 const ISSUED: &str = r#"ca = "ca.pem", ca_key = "ca.key""#;
 const OWN: &str = r#"ca = "ca.pem", certificate = "{name}.pem", key = "{name}.key""#;
@@ -53,13 +53,14 @@ impl Cluster {
 
     async fn load(&self, is_encrypted: bool) -> Load {
         let (prefix, target) = (format!("tls-{is_encrypted}"), self.target(is_encrypted));
-        let load = Load::start(Spec { prefix, ..Spec::new(target, 2) });
+        let load = Load::start(Spec { prefix, ..light_load(target, 2) });
         wait_for_writes(&load, 10).await;
         load
     }
 
     async fn assert_undisturbed(&self, load: Load) {
-        wait_for_writes(&load, 10).await;
+        // A verdict needs 100 operations, and the history has only a third of them.
+        wait_for_writes(&load, 400).await;
         let finished = load.stop().await;
         let errors = finished.stats.total().words;
         assert!(errors.is_empty(), "{errors:?}");
