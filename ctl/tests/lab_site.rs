@@ -206,14 +206,14 @@ impl Site {
     }
 
     /// Runs a command repeatedly, and breaks each run off at the first step that no earlier run has
-    /// reached. A step is a new phase or a new progress line about a host. The kinds of breaks
-    /// alternate. After each break, calls `check` with its kind and the line of the step. Returns the
-    /// output of the first run that has no new step.
+    /// reached. A step is a new phase or a new progress line about a host. `breaks` says what happens at
+    /// these steps. After each break, calls `check` with its kind and the line of the step. Returns the
+    /// output of the first run without a break.
     pub(crate) fn break_at_each_step(
         &self,
         inventory: &Path,
         args: &[&str],
-        first: Break,
+        breaks: Breaks,
         mut check: impl FnMut(Break, &str),
     ) -> Said {
         let hosts = self.lab.host_names();
@@ -221,7 +221,7 @@ impl Site {
         // characters.
         let host_of =
             |line: &str| hosts.iter().find(|host| line.starts_with(&format!("{host:12} ")));
-        let (mut seen, mut how) = (BTreeSet::new(), first);
+        let (mut seen, mut breaks) = (BTreeSet::new(), breaks.iter().cycle());
         for _ in 0..100 {
             let mut step = None;
             let ended = self.disturb(inventory, args, |line, tool| {
@@ -232,7 +232,8 @@ impl Site {
                 if step.is_some() || !is_step || !seen.insert(format!("{first} {words}")) {
                     return false;
                 }
-                step = Some(line.to_owned());
+                let Some(how) = *breaks.next().unwrap() else { return false };
+                step = Some((how, line.to_owned()));
                 if how == Break::CutSsh {
                     // Freeze the command, or it would be several steps further at the cut.
                     kill_process(tool, Signal::STOP).unwrap();
@@ -243,12 +244,11 @@ impl Site {
                 }
                 how == Break::Kill
             });
-            let Some(step) = step else { return ended.unwrap() };
+            let Some((how, step)) = step else { return ended.unwrap() };
             if let Some(said) = ended {
                 said.never_says("panicked").never_says("error[INTERNAL]");
             }
             check(how, &step);
-            how = if how == Break::Kill { Break::CutSsh } else { Break::Kill };
         }
         panic!("the command never finishes its work: {seen:#?}");
     }
@@ -355,6 +355,13 @@ pub(crate) enum Break {
     Kill,
     CutSsh,
 }
+
+/// The breaks for the steps of a command. The list repeats itself. `None` lets a step pass.
+pub(crate) type Breaks = &'static [Option<Break>];
+
+pub(crate) const KILL_FIRST: Breaks = &[Some(Break::Kill), Some(Break::CutSsh)];
+pub(crate) const CUT_FIRST: Breaks = &[Some(Break::CutSsh), Some(Break::Kill)];
+pub(crate) const EVERY_OTHER_STEP: Breaks = &[Some(Break::Kill), None, Some(Break::CutSsh), None];
 
 fn command_line(pid: i32) -> String {
     fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default()

@@ -4,7 +4,7 @@ use std::fs;
 
 use wait::blocking::eventually;
 
-use crate::lab_site::{Break, HEALTHY, SMALL_FILES, Site};
+use crate::lab_site::{HEALTHY, KILL_FIRST, SMALL_FILES, Site};
 
 /// Changes a byte in the checkpoint of the oldest segment.
 const SPOIL_JOURNAL: &str = "printf X | dd bs=1 seek=4096 conv=notrunc of=$(ls /var/lib/paxos/journal/segment-* | head -n 1)";
@@ -174,7 +174,7 @@ fn rebuild_needs_a_quorum_and_finishes_after_each_interruption() {
     site.break_at_each_step(
         &inventory,
         &["member", "rebuild", "n2", "--yes"],
-        Break::Kill,
+        KILL_FIRST,
         |_, _| (),
     )
     .expect(0);

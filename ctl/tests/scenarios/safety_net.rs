@@ -2,8 +2,8 @@
 //! connections are cut. After each break, no node may stay down, `status` must name the right next
 //! step, and acknowledged writes must be there. The same command must then finish the work.
 //!
-//! The two kinds of breaks alternate. The tests in [`long_runs`] begin with the other kind, and use
-//! other kinds of hosts.
+//! The two kinds of breaks alternate. The full suite breaks every other step. The tests in
+//! [`long_runs`] break all steps, and use more kinds of hosts.
 
 mod bad_releases;
 mod bad_watchers;
@@ -14,7 +14,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::lab_site::{Break, Said};
+use crate::lab_site::{Breaks, CUT_FIRST, EVERY_OTHER_STEP, KILL_FIRST, Said};
 use crate::show;
 use mixed_hosts::{HostKind, MIXES, MixedHosts};
 use wait::blocking::eventually;
@@ -26,17 +26,17 @@ const CHANGING: [&str; 8] =
 
 #[test]
 fn pitfall_90_interrupted_run_is_finished_by_the_next() {
-    install_update_and_restart(&MIXES[0], Break::Kill);
+    install_update_and_restart(&MIXES[0], EVERY_OTHER_STEP);
 }
 
 #[test]
 fn pitfall_77_interrupted_replacement_is_finished_by_the_same_command() {
-    replace_a_member(&MIXES[0], Break::Kill);
+    replace_a_member(&MIXES[0], EVERY_OTHER_STEP);
 }
 
 #[test]
 fn interrupted_restore_and_recover_are_finished_by_the_same_command() {
-    restore_and_recover(&MIXES[0], Break::Kill);
+    restore_and_recover(&MIXES[0], EVERY_OTHER_STEP);
 }
 
 mod long_runs {
@@ -44,25 +44,28 @@ mod long_runs {
 
     #[test]
     fn installation_update_and_restart_are_finished() {
-        install_update_and_restart(&MIXES[1], Break::CutSsh);
-        install_update_and_restart(&MIXES[2], Break::Kill);
+        install_update_and_restart(&MIXES[0], KILL_FIRST);
+        install_update_and_restart(&MIXES[1], CUT_FIRST);
+        install_update_and_restart(&MIXES[2], KILL_FIRST);
     }
 
     #[test]
     fn replacement_is_finished() {
-        replace_a_member(&MIXES[1], Break::CutSsh);
-        replace_a_member(&MIXES[2], Break::Kill);
+        replace_a_member(&MIXES[0], KILL_FIRST);
+        replace_a_member(&MIXES[1], CUT_FIRST);
+        replace_a_member(&MIXES[2], KILL_FIRST);
     }
 
     #[test]
     fn restore_and_recover_are_finished() {
-        restore_and_recover(&MIXES[1], Break::CutSsh);
-        restore_and_recover(&MIXES[2], Break::Kill);
+        restore_and_recover(&MIXES[0], KILL_FIRST);
+        restore_and_recover(&MIXES[1], CUT_FIRST);
+        restore_and_recover(&MIXES[2], KILL_FIRST);
     }
 }
 
-fn install_update_and_restart(kinds: &[HostKind], first: Break) {
-    let Some(net) = Net::new("broken", &kinds[..3], first) else { return };
+fn install_update_and_restart(kinds: &[HostKind], breaks: Breaks) {
+    let Some(net) = Net::new("broken", &kinds[..3], breaks) else { return };
     net.first_up();
     net.hosts.check_kinds();
     let old = net.hosts.release_of("n1");
@@ -75,8 +78,8 @@ fn install_update_and_restart(kinds: &[HostKind], first: Break) {
 
 /// After each break, the cluster must have three running voters. The new node must be unable to start
 /// until it is a member, because it would not learn of removals. Its disk must be formatted only once.
-fn replace_a_member(kinds: &[HostKind], first: Break) {
-    let Some(net) = Net::new("swap", kinds, first) else { return };
+fn replace_a_member(kinds: &[HostKind], breaks: Breaks) {
+    let Some(net) = Net::new("swap", kinds, breaks) else { return };
     let hosts = &net.hosts;
     hosts.ctl(&["up"]).expect(0);
     hosts.add_to_inventory("n4");
@@ -115,8 +118,8 @@ fn replace_a_member(kinds: &[HostKind], first: Break) {
     hosts.ctl(&["debug", "audit"]).expect(0).says("member replace n1 n4");
 }
 
-fn restore_and_recover(kinds: &[HostKind], first: Break) {
-    let Some(net) = Net::new("again", &kinds[..3], first) else { return };
+fn restore_and_recover(kinds: &[HostKind], breaks: Breaks) {
+    let Some(net) = Net::new("again", &kinds[..3], breaks) else { return };
     let hosts = &net.hosts;
     hosts.ctl(&["up"]).expect(0);
     net.writes_go_on();
@@ -139,27 +142,28 @@ fn restore_and_recover(kinds: &[HostKind], first: Break) {
 
 struct Net {
     hosts: MixedHosts,
-    first: Break,
+    breaks: Breaks,
     /// The number of acknowledged writes. Each one has added a number to the set `written`.
     writes: Cell<usize>,
 }
 
 impl Net {
-    fn new(purpose: &str, kinds: &[HostKind], first: Break) -> Option<Net> {
-        Some(Net { hosts: MixedHosts::new(purpose, kinds)?, first, writes: Cell::new(0) })
+    fn new(purpose: &str, kinds: &[HostKind], breaks: Breaks) -> Option<Net> {
+        Some(Net { hosts: MixedHosts::new(purpose, kinds)?, breaks, writes: Cell::new(0) })
     }
 
     /// Breaks the command off at each step, and calls `check` after each break. Returns the output of
     /// the last run, which nothing has disturbed. The command must have at least `steps_min` steps.
     fn break_off(&self, args: &[&str], steps_min: usize, mut check: impl FnMut()) -> Said {
         let (site, inventory) = (self.hosts.site(), &self.hosts.releases.inventory);
-        let mut steps = 0;
-        let said = site.break_at_each_step(inventory, args, self.first, |how, step| {
+        let mut count = 0;
+        let said = site.break_at_each_step(inventory, args, self.breaks, |how, step| {
             show(&format!("{}: {how:?} at `{step}`", args[0]));
-            steps += 1;
+            count += 1;
             check();
         });
-        assert!(steps >= steps_min, "{args:?} has only {steps} steps: {said:?}");
+        let count_min = self.breaks.iter().cycle().take(steps_min).flatten().count();
+        assert!(count >= count_min, "{args:?} had only {count} breaks: {said:?}");
         said
     }
 

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::mixed_hosts::{HostKind, MIXES, MixedHosts};
 use super::{FIRST_HOSTS, Net};
-use crate::lab_site::{Break, Said};
+use crate::lab_site::{KILL_FIRST, Said};
 use crate::node_program::node_binary;
 use wait::blocking::eventually;
 
@@ -45,7 +45,7 @@ impl Trials {
     }
 
     fn named(purpose: &str, kinds: &[HostKind]) -> Option<Trials> {
-        let net = Net::new(purpose, &kinds[..3], Break::Kill)?;
+        let net = Net::new(purpose, &kinds[..3], KILL_FIRST)?;
         let hosts = &net.hosts;
         for host in FIRST_HOSTS {
             let good = hosts.site().disk(host).join(&GOOD[1..]);

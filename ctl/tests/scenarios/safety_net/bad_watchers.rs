@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use super::mixed_hosts::MIXES;
 use super::{FIRST_HOSTS, Net};
-use crate::lab_site::{Break, Said};
+use crate::lab_site::{KILL_FIRST, Said};
 use crate::node_program::{host_binary, paxosctl_binary};
 use deploy::digest;
 use rustix::process::{Pid, Signal, kill_process};
@@ -74,7 +74,7 @@ fn good() -> String {
 impl Net {
     /// The hosts use systemd, cron and `systemd --user`.
     fn with_good_watchers(purpose: &str) -> Option<Net> {
-        let net = Net::new(purpose, &MIXES[0][..3], Break::Kill)?;
+        let net = Net::new(purpose, &MIXES[0][..3], KILL_FIRST)?;
         net.hosts.ctl(&["up"]).expect(0);
         fs::copy(paxosctl_binary(), net.hosts.site().path("paxosctl")).unwrap();
         Some(net)

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::mixed_hosts::MIXES;
 use super::{FIRST_HOSTS, Net};
-use crate::lab_site::Break;
+use crate::lab_site::KILL_FIRST;
 use wait::blocking::eventually;
 
 const REBOOT: [&str; 3] = ["restart", "--reboot", "--yes"];
@@ -79,7 +79,7 @@ mod long_runs {
 
 impl Net {
     fn before_reboots(purpose: &str) -> Option<Net> {
-        let net = Net::new(purpose, &MIXES[0][..3], Break::Kill)?;
+        let net = Net::new(purpose, &MIXES[0][..3], KILL_FIRST)?;
         net.hosts.ctl(&["up"]).expect(0);
         net.writes_go_on();
         Some(net)
