@@ -26,11 +26,6 @@ const CLIENTS: usize = 8;
 const CLOSE_SLOTS: u64 = 500;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_come_and_go_over_plain_links() {
-    come_and_go(PeerSecurity::Plain).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_come_and_go_over_tls() {
     come_and_go(PeerSecurity::Tls).await;
 }
@@ -479,5 +474,10 @@ mod long_runs {
             show(&format!("  {kind}, {} times: {median:?}, {worst:?}", pauses.len()));
         }
         verify(&mut cluster, load).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn members_come_and_go_over_plain_links() {
+        come_and_go(PeerSecurity::Plain).await;
     }
 }

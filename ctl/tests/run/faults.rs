@@ -72,24 +72,6 @@ fn chaos_run_explains_the_harm_of_a_broken_rule() {
     assert!(html.contains("A waiting client or a subscriber was served wrongly"), "{html}");
 }
 
-/// The clients of the run know nothing of the `FLUSHALL`. For them, the cluster loses confirmed writes.
-#[tokio::test]
-async fn chaos_run_explains_a_lost_write() {
-    let (dir, port) = (tempfile::tempdir().unwrap(), free_base_port());
-    let mut child = start(&args(dir.path(), port, &["--chaos", "--seed", SEED_FOR_FREEZE]));
-    let mut stdout = BufReader::new(child.stdout.take().unwrap());
-    let mut out = lines_until(&mut stdout, "freezing ");
-    let mut client = Client::new(Target::open(vec![format!("127.0.0.1:{port}")]), 0);
-    call(&mut client, &[b"FLUSHALL"]).await;
-    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
-    stdout.read_to_string(&mut out).unwrap();
-    assert_eq!(child.wait().unwrap().code(), Some(6), "{out}");
-    let html = report(&out);
-    assert!(html.contains("The database has broken its promises."), "{html}");
-    assert!(html.contains("Contradictory answers about the key"), "{html}");
-    assert!(html.contains("<p>Client "), "{html}");
-}
-
 /// The gateway closes a client whose link gets `CLIENT KILL`. No data is harmed.
 #[tokio::test]
 async fn chaos_run_fails_if_clients_behind_the_gateway_are_closed() {
@@ -125,4 +107,26 @@ fn interrupted_chaos_run_leaves_a_report_and_no_frozen_node() {
     assert!(status.success(), "{status}\n{out}");
     assert!(report(&out).contains("frozen for "), "{out}");
     assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process is left");
+}
+
+mod long_runs {
+    use super::*;
+
+    /// The clients of the run know nothing of the `FLUSHALL`. For them, the cluster loses confirmed writes.
+    #[tokio::test]
+    async fn chaos_run_explains_a_lost_write() {
+        let (dir, port) = (tempfile::tempdir().unwrap(), free_base_port());
+        let mut child = start(&args(dir.path(), port, &["--chaos", "--seed", SEED_FOR_FREEZE]));
+        let mut stdout = BufReader::new(child.stdout.take().unwrap());
+        let mut out = lines_until(&mut stdout, "freezing ");
+        let mut client = Client::new(Target::open(vec![format!("127.0.0.1:{port}")]), 0);
+        call(&mut client, &[b"FLUSHALL"]).await;
+        kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+        stdout.read_to_string(&mut out).unwrap();
+        assert_eq!(child.wait().unwrap().code(), Some(6), "{out}");
+        let html = report(&out);
+        assert!(html.contains("The database has broken its promises."), "{html}");
+        assert!(html.contains("Contradictory answers about the key"), "{html}");
+        assert!(html.contains("<p>Client "), "{html}");
+    }
 }

@@ -60,19 +60,6 @@ fn path() -> String {
 }
 
 #[test]
-fn gateway_is_compared_with_haproxy() {
-    let dir = tempfile::tempdir().unwrap();
-    let report = json(&bench(&path(), dir.path(), "one socket", &["--duration=1s", "--rounds=1"]));
-    let numbers = row(&report["gateway"], "gateway: 64 on one socket", "paxos-gateway").unwrap();
-    assert!(number(&numbers["per_second"]["median"]) > 0.0, "{numbers}");
-    if report["versions"]["paxos-haproxy"].is_null() {
-        return crate::skipped("haproxy is not installed (Debian: haproxy)");
-    }
-    assert!(number(&numbers["of_haproxy"]["median"]) > 0.0, "{numbers}");
-    assert_eq!(left_behind(dir.path()), [""; 0]);
-}
-
-#[test]
 fn all_installed_servers_are_measured_in_turns() {
     let dir = tempfile::tempdir().unwrap();
     let more = ["--duration=700ms", "--rounds=2", "--servers=paxos,redis-replicated,etcd,redis"];
@@ -106,26 +93,6 @@ fn all_installed_servers_are_measured_in_turns() {
     assert!(!dir.path().join("paxos").exists(), "the data of the nodes is left");
 }
 
-/// Each server is measured with both commands, and a wrong reply to either fails the measurement.
-#[test]
-fn current_redis_and_valkey_wait_with_their_better_command() {
-    let (empty, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let servers = "--servers=redis-replicated,valkey-replicated";
-    let more = ["--duration=200ms", "--rounds=1", servers, CURRENT_SERVERS];
-    let report = json(&bench(empty.path().to_str().unwrap(), dir.path(), "64 clients", &more));
-    for (server, release) in [("redis-replicated", "8.8."), ("valkey-replicated", "9.")] {
-        let Some(version) = report["versions"][server].as_str() else {
-            return crate::skipped(
-                "a server is missing: ctl/dev/scripts/servers redis-8.8 valkey-9",
-            );
-        };
-        assert!(version.starts_with(release), "{report}");
-        let wait = &row(&report["comparison"], "64 clients", server).unwrap()["wait"];
-        assert!(wait == "WAIT 1 (1x)" || wait == "WAITAOF 1 1 (1x)", "{report}");
-    }
-    assert_eq!(left_behind(dir.path()), [""; 0]);
-}
-
 #[test]
 fn paxos_is_compared_with_a_baseline_without_other_servers() {
     let (empty, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -138,71 +105,6 @@ fn paxos_is_compared_with_a_baseline_without_other_servers() {
     let report = json(&output);
     let servers = report["comparison"].as_array().unwrap().iter().map(|row| &row["server"]);
     assert_eq!(Vec::from_iter(servers), ["baseline", "paxos", "paxos-gateway", "paxos-spread"]);
-}
-
-/// An error reply fails a measurement, so this also shows that the servers execute the commands.
-#[test]
-fn other_commands_are_compared_with_set() {
-    let dir = tempfile::tempdir().unwrap();
-    let more = ["--duration=300ms", "--servers=paxos,redis", CURRENT_SERVERS];
-    let report = json(&bench(&path(), dir.path(), "HSET|LPUSH|ZADD|XADD|lock", &more));
-    for name in ["HSET", "LPUSH", "ZADD", "XADD", "lock script"] {
-        let loads = report["loads"].as_array().unwrap().iter();
-        let ours = loads.filter(|it| it["name"] == name && it["server"] == "paxos");
-        let [set, other] = Vec::from_iter(ours.map(|it| number(&it["per_second"])))[..] else {
-            panic!("{report}")
-        };
-        let of_set = row(&report["commands"], name, "paxos").unwrap()["of_set"].as_f64();
-        assert!((of_set.unwrap() - other / set).abs() < 1e-9, "{report}");
-    }
-}
-
-/// A refused command fails the measurement.
-#[test]
-fn commands_on_collections_are_compared_with_redis() {
-    let dir = tempfile::tempdir().unwrap();
-    let report = json(&bench(
-        &path(),
-        dir.path(),
-        "large collections",
-        &["--duration=20ms", CURRENT_SERVERS],
-    ));
-    if report["versions"]["redis"].is_string() {
-        let numbers = row(&report["collections"], "SUNION set other", "paxos").unwrap();
-        assert!(number(&numbers["of_redis"]) > 0.0, "{numbers}");
-    }
-}
-
-/// This also runs the daily scrub, with its pauses.
-#[test]
-fn scrub_is_measured_beside_a_load_without_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let report = json(&bench(&path(), dir.path(), "scrub", &["--duration=20ms", "--rounds=1"]));
-    let rows = report["scrub"].as_array().unwrap();
-    assert!(rows.len() == 2 && number(&rows[1]["megabytes"]) > 10.0, "{report}");
-}
-
-#[test]
-fn queues_and_messages_are_measured() {
-    let dir = tempfile::tempdir().unwrap();
-    let report = json(&bench(&path(), dir.path(), "queue|message", &["--duration=1s"]));
-    let rows = report["queues"].as_array().unwrap().iter();
-    let ours: Vec<&Value> = rows.filter(|row| row["server"] == "paxos").collect();
-    let [alone, rivals, single, steady, backlog, idle, message] = ours[..] else {
-        panic!("{report}")
-    };
-    for numbers in [alone, rivals] {
-        assert!(numbers["of_set"].as_f64().unwrap() > 0.0, "{numbers}");
-    }
-    for numbers in [single, steady, backlog] {
-        let shares = numbers["shares"].as_array().unwrap().iter();
-        let sum: f64 = shares.map(|share| share.as_f64().unwrap()).sum();
-        assert!((sum - 1.0).abs() < 1e-9, "{numbers}");
-    }
-    // These two numbers do not depend on the speed of the machine.
-    assert_eq!(idle["log_entries"], 0, "{idle}");
-    assert_eq!(message["log_entries"], 1, "{message}");
-    assert_eq!(left_behind(dir.path()), Vec::<String>::new());
 }
 
 #[test]
@@ -232,5 +134,105 @@ mod long_runs {
         assert_eq!(page.matches("<svg").count(), 4 + 2 + 3);
         assert!(!page.contains("NaN") && !page.contains("inf,"), "{page}");
         assert!(dir.path().join("curve-latency-2.svg").exists());
+    }
+
+    #[test]
+    fn gateway_is_compared_with_haproxy() {
+        let dir = tempfile::tempdir().unwrap();
+        let report =
+            json(&bench(&path(), dir.path(), "one socket", &["--duration=1s", "--rounds=1"]));
+        let numbers =
+            row(&report["gateway"], "gateway: 64 on one socket", "paxos-gateway").unwrap();
+        assert!(number(&numbers["per_second"]["median"]) > 0.0, "{numbers}");
+        if report["versions"]["paxos-haproxy"].is_null() {
+            return crate::skipped("haproxy is not installed (Debian: haproxy)");
+        }
+        assert!(number(&numbers["of_haproxy"]["median"]) > 0.0, "{numbers}");
+        assert_eq!(left_behind(dir.path()), [""; 0]);
+    }
+
+    /// Each server is measured with both commands, and a wrong reply to either fails the measurement.
+    #[test]
+    fn current_redis_and_valkey_wait_with_their_better_command() {
+        let (empty, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let servers = "--servers=redis-replicated,valkey-replicated";
+        let more = ["--duration=200ms", "--rounds=1", servers, CURRENT_SERVERS];
+        let report = json(&bench(empty.path().to_str().unwrap(), dir.path(), "64 clients", &more));
+        for (server, release) in [("redis-replicated", "8.8."), ("valkey-replicated", "9.")] {
+            let Some(version) = report["versions"][server].as_str() else {
+                return crate::skipped(
+                    "a server is missing: ctl/dev/scripts/servers redis-8.8 valkey-9",
+                );
+            };
+            assert!(version.starts_with(release), "{report}");
+            let wait = &row(&report["comparison"], "64 clients", server).unwrap()["wait"];
+            assert!(wait == "WAIT 1 (1x)" || wait == "WAITAOF 1 1 (1x)", "{report}");
+        }
+        assert_eq!(left_behind(dir.path()), [""; 0]);
+    }
+
+    /// An error reply fails a measurement, so this also shows that the servers execute the commands.
+    #[test]
+    fn other_commands_are_compared_with_set() {
+        let dir = tempfile::tempdir().unwrap();
+        let more = ["--duration=300ms", "--servers=paxos,redis", CURRENT_SERVERS];
+        let report = json(&bench(&path(), dir.path(), "HSET|LPUSH|ZADD|XADD|lock", &more));
+        for name in ["HSET", "LPUSH", "ZADD", "XADD", "lock script"] {
+            let loads = report["loads"].as_array().unwrap().iter();
+            let ours = loads.filter(|it| it["name"] == name && it["server"] == "paxos");
+            let [set, other] = Vec::from_iter(ours.map(|it| number(&it["per_second"])))[..] else {
+                panic!("{report}")
+            };
+            let of_set = row(&report["commands"], name, "paxos").unwrap()["of_set"].as_f64();
+            assert!((of_set.unwrap() - other / set).abs() < 1e-9, "{report}");
+        }
+    }
+
+    /// A refused command fails the measurement.
+    #[test]
+    fn commands_on_collections_are_compared_with_redis() {
+        let dir = tempfile::tempdir().unwrap();
+        let report = json(&bench(
+            &path(),
+            dir.path(),
+            "large collections",
+            &["--duration=20ms", CURRENT_SERVERS],
+        ));
+        if report["versions"]["redis"].is_string() {
+            let numbers = row(&report["collections"], "SUNION set other", "paxos").unwrap();
+            assert!(number(&numbers["of_redis"]) > 0.0, "{numbers}");
+        }
+    }
+
+    /// This also runs the daily scrub, with its pauses.
+    #[test]
+    fn scrub_is_measured_beside_a_load_without_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let report = json(&bench(&path(), dir.path(), "scrub", &["--duration=20ms", "--rounds=1"]));
+        let rows = report["scrub"].as_array().unwrap();
+        assert!(rows.len() == 2 && number(&rows[1]["megabytes"]) > 10.0, "{report}");
+    }
+
+    #[test]
+    fn queues_and_messages_are_measured() {
+        let dir = tempfile::tempdir().unwrap();
+        let report = json(&bench(&path(), dir.path(), "queue|message", &["--duration=1s"]));
+        let rows = report["queues"].as_array().unwrap().iter();
+        let ours: Vec<&Value> = rows.filter(|row| row["server"] == "paxos").collect();
+        let [alone, rivals, single, steady, backlog, idle, message] = ours[..] else {
+            panic!("{report}")
+        };
+        for numbers in [alone, rivals] {
+            assert!(numbers["of_set"].as_f64().unwrap() > 0.0, "{numbers}");
+        }
+        for numbers in [single, steady, backlog] {
+            let shares = numbers["shares"].as_array().unwrap().iter();
+            let sum: f64 = shares.map(|share| share.as_f64().unwrap()).sum();
+            assert!((sum - 1.0).abs() < 1e-9, "{numbers}");
+        }
+        // These two numbers do not depend on the speed of the machine.
+        assert_eq!(idle["log_entries"], 0, "{idle}");
+        assert_eq!(message["log_entries"], 1, "{message}");
+        assert_eq!(left_behind(dir.path()), Vec::<String>::new());
     }
 }

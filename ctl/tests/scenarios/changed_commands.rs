@@ -109,19 +109,23 @@ fn updated_node_fails_its_trial_or_is_outvoted_and_goes_back() {
     assert_eq!(peers(), peers_before);
 }
 
-#[test]
-fn former_release_takes_over_by_a_backup_after_the_majority_has_computed_other_data() {
-    let Some(cluster) = Cluster::new("changed-most", 3) else { return };
-    cluster.ctl(&["up", "--yes"]).expect(0);
-    let script = SCRIPT.replace("no such", "No such");
-    assert_eq!(cluster.ask("n1", &["EVAL", &script, "0"]).unwrap(), 100);
-    let refused = cluster.ctl(&["rollback", "--yes"]).says(REASON).says("restore --set-aside");
-    assert_ne!(refused.code, 0);
+mod long_runs {
+    use super::*;
 
-    cluster.ctl(&HEALTHY).expect(0);
-    cluster.ctl(&["backup", "present.paxos"]).expect(0);
-    cluster.ctl(&["stop", "--all", "--yes"]).expect(0);
-    fs::copy(node_binary(), &cluster.releases.binary).unwrap();
-    cluster.ctl(&["restore", "--set-aside", "present.paxos", "--yes"]).expect(0);
-    cluster.good_release_serves(100);
+    #[test]
+    fn former_release_takes_over_by_a_backup_after_the_majority_has_computed_other_data() {
+        let Some(cluster) = Cluster::new("changed-most", 3) else { return };
+        cluster.ctl(&["up", "--yes"]).expect(0);
+        let script = SCRIPT.replace("no such", "No such");
+        assert_eq!(cluster.ask("n1", &["EVAL", &script, "0"]).unwrap(), 100);
+        let refused = cluster.ctl(&["rollback", "--yes"]).says(REASON).says("restore --set-aside");
+        assert_ne!(refused.code, 0);
+
+        cluster.ctl(&HEALTHY).expect(0);
+        cluster.ctl(&["backup", "present.paxos"]).expect(0);
+        cluster.ctl(&["stop", "--all", "--yes"]).expect(0);
+        fs::copy(node_binary(), &cluster.releases.binary).unwrap();
+        cluster.ctl(&["restore", "--set-aside", "present.paxos", "--yes"]).expect(0);
+        cluster.good_release_serves(100);
+    }
 }

@@ -67,20 +67,6 @@ fn a_run_shows_live_lines_and_ends_with_a_verdict() {
     made.says("proof   passed");
 }
 
-/// Runs a short soak test. The command must report whether the leader has changed, and find no lost
-/// write.
-#[test]
-fn a_soak_says_whether_the_leader_stayed() {
-    let (port, _leftovers) = own_port();
-    let made = documented("make soak", &["DURATION=3s", "CLIENTS=16", &port]);
-    // A soak test succeeds only if the leader stays the same. On a machine that is busy with other
-    // tests, the leader may change. In this case, `make soak` must report an error.
-    let stayed = made.stdout.contains("changes after the first election: 0\n");
-    let made = made.expect(if stayed { 0 } else { 2 });
-    assert_eq!(made.complaints().is_empty(), stayed, "{}", made.stderr);
-    made.says("with 3 servers, 16 clients").says("proof   passed");
-}
-
 #[test]
 fn bad_servers_and_taken_ports_get_one_clear_line() {
     let (port, _leftovers) = own_port();
@@ -182,5 +168,23 @@ struct Down {
 impl Drop for Down {
     fn drop(&mut self) {
         let _ = Lab::down(&self.labs, &self.name);
+    }
+}
+
+mod long_runs {
+    use super::*;
+
+    /// Runs a short soak test. The command must report whether the leader has changed, and find no lost
+    /// write.
+    #[test]
+    fn a_soak_says_whether_the_leader_stayed() {
+        let (port, _leftovers) = own_port();
+        let made = documented("make soak", &["DURATION=3s", "CLIENTS=16", &port]);
+        // A soak test succeeds only if the leader stays the same. On a machine that is busy with other
+        // tests, the leader may change. In this case, `make soak` must report an error.
+        let stayed = made.stdout.contains("changes after the first election: 0\n");
+        let made = made.expect(if stayed { 0 } else { 2 });
+        assert_eq!(made.complaints().is_empty(), stayed, "{}", made.stderr);
+        made.says("with 3 servers, 16 clients").says("proof   passed");
     }
 }

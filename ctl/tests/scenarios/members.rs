@@ -232,49 +232,6 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     prove(load.stop().await, &cluster.target(&["n1", "n3"]), &[]).await;
 }
 
-/// Three hosts are replaced by three others: first the leader, then a running follower, then a dead
-/// one.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_hosts_are_replaced_by_three_others_under_load() {
-    let Some(cluster) = Cluster::new("swap", 6, 3) else { return };
-    cluster.ctl(&["member", "lead", "n1"]).expect(0);
-    // No client uses n3, because its host is switched off later. Pending writes of its own clients
-    // would have an unknown outcome, which this test does not allow.
-    let load = Load::start(LoadSpec::new(cluster.target(&["n1", "n2", "n4", "n5", "n6"]), 16));
-    writes_go_on(&load).await;
-    let stats = load.stats().clone();
-    for (old, new, id) in [("n1", "n4", 4), ("n2", "n5", 5), ("n3", "n6", 6)] {
-        if old == "n3" {
-            cluster.ctl(&["member", "lead", "n5"]).expect(0);
-            writes_go_on(&load).await;
-            cluster.site.lab.switch_off("n3").unwrap();
-        }
-        cluster.write_host(new, id, new, "");
-        stats.reset_gap();
-        let said = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
-        said.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
-        writes_go_on(&load).await;
-        show(&format!(
-            "replace {old} by {new}: longest time without an acknowledged write {:?}",
-            stats.longest_gap()
-        ));
-        if old != "n3" {
-            let left = cluster.site.lab.output(old, "cat /var/lib/paxos/tombstone").unwrap();
-            assert!(left.contains("removed by configuration"), "{left}");
-            assert!(cluster.site.lab.processes(old, "paxos-node").unwrap().is_empty());
-        }
-    }
-    assert_eq!(cluster.voters(), ["n4", "n5", "n6"]);
-    cluster.ctl(&["up"]).expect(0);
-    cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).says("No changes");
-    cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
-    // Allow `CONNECT` errors, because clients also try hosts whose node is not running. Allow
-    // `CLUSTERDOWN`, because a node cannot serve before it is added or after it is removed. Both errors
-    // mean that the command was not executed.
-    let target = cluster.target(&["n4", "n5", "n6"]);
-    prove(load.stop().await, &target, &["CONNECT", "CLUSTERDOWN"]).await;
-}
-
 /// PITFALLS 113: all other members were replaced while n3 was stopped, so n3 knows none of the
 /// current members. `up` must start n3 and give it the address of a current member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -419,5 +376,52 @@ fn removal_warns_if_it_is_not_on_the_disk_of_a_learner() {
     // On a slow machine, the sync may end before the command does.
     if admin("member list").replace(' ', "").contains(r#""change_under_way":true"#) {
         said.says("a member that has missed the removal");
+    }
+}
+
+mod long_runs {
+    use super::*;
+
+    /// Three hosts are replaced by three others: first the leader, then a running follower, then a dead
+    /// one.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn three_hosts_are_replaced_by_three_others_under_load() {
+        let Some(cluster) = Cluster::new("swap", 6, 3) else { return };
+        cluster.ctl(&["member", "lead", "n1"]).expect(0);
+        // No client uses n3, because its host is switched off later. Pending writes of its own clients
+        // would have an unknown outcome, which this test does not allow.
+        let load = Load::start(LoadSpec::new(cluster.target(&["n1", "n2", "n4", "n5", "n6"]), 16));
+        writes_go_on(&load).await;
+        let stats = load.stats().clone();
+        for (old, new, id) in [("n1", "n4", 4), ("n2", "n5", 5), ("n3", "n6", 6)] {
+            if old == "n3" {
+                cluster.ctl(&["member", "lead", "n5"]).expect(0);
+                writes_go_on(&load).await;
+                cluster.site.lab.switch_off("n3").unwrap();
+            }
+            cluster.write_host(new, id, new, "");
+            stats.reset_gap();
+            let said = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
+            said.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
+            writes_go_on(&load).await;
+            show(&format!(
+                "replace {old} by {new}: longest time without an acknowledged write {:?}",
+                stats.longest_gap()
+            ));
+            if old != "n3" {
+                let left = cluster.site.lab.output(old, "cat /var/lib/paxos/tombstone").unwrap();
+                assert!(left.contains("removed by configuration"), "{left}");
+                assert!(cluster.site.lab.processes(old, "paxos-node").unwrap().is_empty());
+            }
+        }
+        assert_eq!(cluster.voters(), ["n4", "n5", "n6"]);
+        cluster.ctl(&["up"]).expect(0);
+        cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).says("No changes");
+        cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
+        // Allow `CONNECT` errors, because clients also try hosts whose node is not running. Allow
+        // `CLUSTERDOWN`, because a node cannot serve before it is added or after it is removed. Both errors
+        // mean that the command was not executed.
+        let target = cluster.target(&["n4", "n5", "n6"]);
+        prove(load.stop().await, &target, &["CONNECT", "CLUSTERDOWN"]).await;
     }
 }
