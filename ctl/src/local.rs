@@ -20,6 +20,7 @@ use config::{
     Security, Trace,
 };
 use deploy::learn::facts::Identity;
+use deploy::poll::Poll;
 use redis_client::Target;
 use tokio::time::Instant;
 
@@ -246,6 +247,7 @@ impl LocalCluster {
         is_reached: impl Fn(&[LocalNode], u32, &[Option<NodeStatus>], Duration) -> bool,
     ) -> Result<u32> {
         let began = Instant::now();
+        let poll = Poll::within(within, Duration::from_millis(20));
         loop {
             let waited = began.elapsed();
             let statuses = self.statuses().await;
@@ -256,11 +258,10 @@ impl LocalCluster {
                 return Ok(leader);
             }
             self.nobody_died()?;
-            if began.elapsed() >= within {
+            if !poll.next_try().await {
                 return Err(Error::new(Kind::Unavailable, format!("{what} within {within:?}"))
                     .because(self.describe(&statuses)));
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
@@ -272,12 +273,10 @@ impl LocalCluster {
     /// after the time `patience`.
     pub async fn stop(&mut self, patience: Duration) -> Vec<String> {
         self.nodes.iter_mut().for_each(LocalNode::terminate);
-        let deadline = Instant::now() + patience;
+        let poll = Poll::within(patience, Duration::from_millis(5));
         let mut killed = Vec::new();
         for node in &mut self.nodes {
-            while !node.has_ended() && Instant::now() < deadline {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+            while !node.has_ended() && poll.next_try().await {}
             if !node.has_ended() {
                 killed.push(node.name.clone());
                 node.kill();

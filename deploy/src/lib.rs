@@ -23,4 +23,4 @@ pub mod reach;
 pub mod role;
 
 pub use error::{Error, Kind, LoginFailure, Result};
-pub use paxos_host::{digest, layout, protocol, tail};
+pub use paxos_host::{digest, layout, poll, protocol, tail};

@@ -20,6 +20,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use api::format::{counted, grouped};
 use ctl::agreement::{ballots_led, compare_states};
+use deploy::poll::Poll;
 use monitoring::date::rfc3339;
 use proof::check::{Limits, Verdict};
 use proof::delivery::Actors;
@@ -31,7 +32,7 @@ use proof::verify::Proof;
 use redis_client::Target;
 use serde_json::json;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::common::{Context, write_atomically};
 use crate::error::{Error, Kind, Result};
@@ -344,14 +345,14 @@ impl Run<'_> {
     }
 
     async fn wait_for_write(&mut self) -> Result<()> {
-        let (count, began) = (self.stats.total().writes_ok, Instant::now());
+        let count = self.stats.total().writes_ok;
+        let poll = Poll::within(LOADING_MAX, Duration::from_millis(10));
         while self.stats.total().writes_ok == count {
             self.cluster.nobody_died()?;
-            if began.elapsed() >= LOADING_MAX {
+            if !poll.next_try().await {
                 let doing = format!("no write was confirmed within {LOADING_MAX:?}");
                 return Err(Error::new(Kind::Unavailable, doing));
             }
-            sleep(Duration::from_millis(10)).await;
         }
         Ok(())
     }

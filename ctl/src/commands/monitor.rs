@@ -10,6 +10,7 @@ use api::alertmanager::Alertmanager;
 use api::service::{ProgramSettings, ScrapeTarget};
 use api::status::{self, Configuration, NodeStatus};
 use deploy::learn::cluster_state;
+use deploy::poll::Poll;
 use deploy::reach::fleet::Fleet;
 use deploy::reach::route::{Port, Routes};
 use deploy::role::settings::scrape_target;
@@ -315,14 +316,13 @@ fn replace_file(folder: &Path, file: &monitor::File) -> io::Result<bool> {
 }
 
 async fn warn_of_broken_dashboards(dir: &Path, command: &CommandLine, context: &Context) {
-    let deadline = tokio::time::Instant::now() + DASHBOARDS_WITHIN;
+    let poll = Poll::within(DASHBOARDS_WITHIN, Duration::from_secs(1));
     while let Err(failure) = grafana::check(command.listen).await {
-        if tokio::time::Instant::now() >= deadline {
+        if !poll.next_try().await {
             let log = process::log_file(dir, command.name);
             context.ui.warn(format!("{failure}. Grafana's log is {}", log.display()));
             return;
         }
-        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 

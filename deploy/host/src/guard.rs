@@ -23,6 +23,7 @@ use crate::failure::{Context, Result, fail};
 use crate::files::system_text;
 use crate::installation::{self, OWN_PROGRAM, STARTS_WITHIN};
 use crate::node::{self, ABSENT_MAX};
+use crate::poll::Poll;
 use crate::protocol::{FailedTrial, Failure, Trial};
 use crate::site::{Rights, Site};
 use crate::state::{Installation, State};
@@ -140,14 +141,14 @@ impl Turn<'_> {
         }
         boot::launch_on_trial(site, tried, &id)?;
         let began = Instant::now();
+        let poll = Poll::within(STARTS_WITHIN, LOOK_AT_START_EVERY);
         while node::order(site, &Order::Report)?.is_none() {
             if began.elapsed() > ABSENT_MAX && processes_of(site, &id).is_empty() {
                 return fail(HAS_ENDED);
             }
-            if began.elapsed() > STARTS_WITHIN {
+            if !poll.next_try_blocking() {
                 return fail("the new watcher (paxos-host) does not answer");
             }
-            sleep(LOOK_AT_START_EVERY);
         }
         Ok(())
     }

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::failure::{Context, Result, fail};
 use crate::files::{Readers, last_lines};
 use crate::node::{ASK_EVERY, report};
+use crate::poll::Poll;
 use crate::protocol::{Deployment, STOP_BOUND, Setup};
 use crate::site::Site;
 use crate::state::{Installation, State};
@@ -102,12 +102,11 @@ pub(crate) fn launch(site: &Site) -> Result<()> {
     let began = Instant::now();
     while began.elapsed() < STARTS_WITHIN {
         boot::launch(site, &installed.setup, boot)?;
-        let launched = Instant::now();
-        while launched.elapsed() < LAUNCH_EVERY {
+        let poll = Poll::within(LAUNCH_EVERY, ASK_EVERY);
+        while poll.next_try_blocking() {
             if report(site, &Order::Report)?.is_some() {
                 return Ok(());
             }
-            sleep(ASK_EVERY);
         }
     }
     ends_at_once(site)
@@ -115,14 +114,13 @@ pub(crate) fn launch(site: &Site) -> Result<()> {
 
 /// Ends the node and its watcher until the next launch or boot. Returns whether the node was running.
 pub(crate) fn end_watcher(site: &Site) -> Result<bool> {
-    let began = Instant::now();
+    let poll = Poll::within(STOP_BOUND + STARTS_WITHIN, ASK_EVERY);
     let mut was_running = false;
     while let Some(report) = report(site, &Order::Stop)? {
         was_running |= report.node.is_some();
-        if began.elapsed() > STOP_BOUND + STARTS_WITHIN {
+        if !poll.next_try_blocking() {
             return fail("the node does not end, even by SIGKILL: its disk may hang");
         }
-        sleep(ASK_EVERY);
     }
     Ok(was_running)
 }

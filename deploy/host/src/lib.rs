@@ -25,6 +25,7 @@ mod lock;
 mod logs;
 pub mod network;
 pub mod node;
+pub mod poll;
 mod probe;
 mod process;
 pub mod protocol;

@@ -6,12 +6,12 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::failure::{Context, Result, fail};
 use crate::files::{Dir, is_same_file};
 use crate::layout;
+use crate::poll::Poll;
 use crate::process;
 use crate::protocol::{Downloaded, Failure, Output, PIECE_BYTES, Page};
 use crate::site::{Rights, Site};
@@ -38,13 +38,13 @@ pub(crate) fn order(site: &Site, order: &Order) -> Result<Option<Answer>> {
 /// Like [`order`], but `None` also means that no node uses the data. A watcher is found by its deploy
 /// folder, so it is not found if this folder has changed while its node runs.
 pub(crate) fn report(site: &Site, sent: &Order) -> Result<Option<Report>> {
-    let began = Instant::now();
+    let poll = Poll::within(ABSENT_MAX, ASK_EVERY);
     loop {
         if let Some(answer) = order(site, sent)? {
             return Ok(Some(answer.report));
         }
         let Some(pid) = user_of_data(site) else { return Ok(None) };
-        if began.elapsed() > ABSENT_MAX {
+        if !poll.next_try_blocking() {
             return fail(format!(
                 "process {pid} uses the data in {}, but it was not started from {}. If you have \
                  changed or moved deploy_dir, undo this until the node is stopped. Otherwise, end the \
@@ -53,7 +53,6 @@ pub(crate) fn report(site: &Site, sent: &Order) -> Result<Option<Report>> {
                 site.deploy.path.display()
             ));
         }
-        sleep(ASK_EVERY);
     }
 }
 

@@ -1,13 +1,13 @@
 //! Starts and stops the node, and confirms its trials. The watcher does the work: this module gives
 //! it orders, and writes the state file.
 
-use std::thread::sleep;
 use std::time::Instant;
 
 use crate::failure::{Result, fail};
 use crate::guard::Turn;
 use crate::installation::{self, STARTS_WITHIN, ends_at_once};
 use crate::node::{ASK_EVERY, report};
+use crate::poll::Poll;
 use crate::protocol::{Deployment, FailedTrial, STOP_BOUND, Start, Started, Stopped, Trial};
 use crate::site::Site;
 use crate::state::{Installation, State};
@@ -71,8 +71,7 @@ fn refuse_damaged(site: &Site, deployment: &Deployment) -> Result<Installation> 
 /// Sends an order that starts a node, and waits until this node has a process.
 fn await_node(site: &Site, order: &Order) -> Result<Running> {
     let mut now = report(site, order)?;
-    // `progress` is the last time at which the former node was still ending.
-    let mut progress = Instant::now();
+    let mut poll = Poll::within(STARTS_WITHIN, ASK_EVERY);
     loop {
         match now {
             Some(Report { node: Some(node), .. }) if !node.is_ending => return Ok(node),
@@ -82,14 +81,14 @@ fn await_node(site: &Site, order: &Order) -> Result<Running> {
                      node: mount the disk, then run this command again"
                 ));
             }
-            Some(Report { node: Some(_), .. }) => progress = Instant::now(),
+            // The former node is still ending, so the time begins again.
+            Some(Report { node: Some(_), .. }) => poll = Poll::within(STARTS_WITHIN, ASK_EVERY),
             Some(_) => {}
             None => return ends_at_once(site),
         }
-        if progress.elapsed() > STARTS_WITHIN {
+        if !poll.next_try_blocking() {
             return ends_at_once(site);
         }
-        sleep(ASK_EVERY);
         now = report(site, &Order::Report)?;
     }
 }

@@ -1,7 +1,7 @@
 //! Lets a running node check and repair its files now. After a stop, it could no longer repair them.
 
 use std::fmt;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::format::counted;
 use api::status::ScrubStatus;
@@ -11,6 +11,7 @@ use crate::execute::run::Run;
 use crate::learn::cluster_state;
 use crate::learn::preflight::{Finding, Outcome};
 use crate::manage::admin;
+use crate::poll::Poll;
 use crate::reach::fleet::{Fleet, Member};
 
 /// `--settle` can raise this limit.
@@ -81,7 +82,7 @@ pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
 
 /// Returns `None` if the node cannot scrub: it is down or frozen, crashes, has no data folder, or runs release 0.1.
 async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
-    let deadline = Instant::now() + within;
+    let poll = Poll::within(within, BETWEEN_READINGS);
     let Some(first) = read(member).await? else { return Ok(None) };
     let answer = admin::request(member, &["scrub"]).await?.ok();
     let Some(awaited_count) = answer.and_then(|it| it["finished_count"].as_u64()) else {
@@ -89,7 +90,7 @@ async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
     };
     let mut last = first;
     while last.finished_count < awaited_count || last.damaged_count > 0 {
-        if Instant::now() > deadline {
+        if !poll.next_try().await {
             let count = last.damaged_count;
             return Ok(Some(if count > 0 {
                 Scrubbed::Damaged(count)
@@ -97,7 +98,6 @@ async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
                 Scrubbed::Unfinished
             }));
         }
-        tokio::time::sleep(BETWEEN_READINGS).await;
         match read(member).await? {
             // A new process knows nothing of the request.
             Some(now) if (now.finished_count, now.age_ms) < (last.finished_count, last.age_ms) => {

@@ -11,10 +11,16 @@ use monitoring::sample::Failure;
 use paxos_host::protocol::{Page, ReadStatus};
 
 use crate::error::{Error, Kind, LoginFailure, Result};
+use crate::poll::Poll;
 use crate::reach::fleet::{Fleet, Member};
 
 /// Pause between two readings of the state, while a command waits for a change.
 pub(crate) const BETWEEN_READINGS: Duration = Duration::from_millis(50);
+
+/// Paces the readings of a command that waits at most this long for a change.
+pub(crate) fn poll(within: Duration) -> Poll {
+    Poll::within(within, BETWEEN_READINGS)
+}
 
 /// The answer of a host about its node. A host that could not be asked has no report, but an error.
 #[derive(Clone, Debug, PartialEq)]

@@ -74,16 +74,15 @@ async fn request_with(
 }
 
 pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeStatus)> {
-    let began = Instant::now();
+    let poll = cluster_state::poll(LEADERLESS_FOR);
     loop {
         let now = cluster_state::read(fleet).await;
         if let Some((leader, status)) = now.leader() {
             return Ok((leader.clone(), status.clone()));
         }
-        if began.elapsed() > LEADERLESS_FOR {
+        if !poll.next_try().await {
             return Err(now.no_leader(doing));
         }
-        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
     }
 }
 
@@ -165,7 +164,7 @@ pub async fn transfer_leadership(
     not: Option<u32>,
 ) -> Result<Transfer> {
     let doing = "transfer leadership";
-    let began = Instant::now();
+    let poll = cluster_state::poll(REFUSED_FOR);
     let mut first: Option<String> = None;
     loop {
         let (leader, status) = await_leader(fleet, doing).await?;
@@ -196,11 +195,10 @@ pub async fn transfer_leadership(
             }
             Err(refusal) => refusal,
         };
-        if refusal.is_final || began.elapsed() > REFUSED_FOR {
+        if refusal.is_final || !poll.next_try().await {
             let error = leader.session.error(Kind::Guard, doing).because(refusal.said);
             return Err(error
                 .hint("the same node still leads; `paxosctl status -o wide` shows the members"));
         }
-        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
     }
 }

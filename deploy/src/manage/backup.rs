@@ -12,6 +12,7 @@ use crate::error::{Kind, Result};
 use crate::learn::facts::{self, AllFacts, Facts};
 use crate::learn::{cluster_state, crashes};
 use crate::manage::admin;
+use crate::poll::Poll;
 use crate::progress::Progress;
 use crate::reach::diagnosis;
 use crate::reach::fleet::{Fleet, Member};
@@ -128,8 +129,8 @@ pub(crate) fn copied(
 /// new leader does not know yet which entries are chosen, so first wait until it serves requests.
 async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
     let error = |kind| leader.session.error(kind, doing);
-    let began = Instant::now();
-    while began.elapsed() < READY_WITHIN {
+    let poll = Poll::within(READY_WITHIN, PAUSE);
+    loop {
         // Ask the admin socket, because the status page may show an older state.
         let answer = admin::request(leader, &["status"]).await?;
         let answer = answer.map_err(|refusal| error(Kind::Remote).because(refusal.said))?;
@@ -137,14 +138,15 @@ async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
         if status.leader == Some(status.id) && status.is_ready_to_serve {
             return Ok(status.first_unchosen);
         }
-        tokio::time::sleep(PAUSE).await;
+        if !poll.next_try().await {
+            return Err(error(Kind::Unavailable)
+                .because("this node led the cluster, but does not serve requests now")
+                .hint(
+                    "run the command again when the cluster has a leader; `paxosctl status` shows \
+                     which node leads",
+                ));
+        }
     }
-    Err(error(Kind::Unavailable)
-        .because("this node led the cluster, but does not serve requests now")
-        .hint(
-            "run the command again when the cluster has a leader; `paxosctl status` shows which \
-             node leads",
-        ))
 }
 
 /// Asks a node for a snapshot of all slots before `below`, and waits until it is complete. Returns

@@ -4,7 +4,7 @@
 //! or does not vote.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::status;
 
@@ -134,7 +134,7 @@ const REDUNDANT_WITHIN: Duration = Duration::from_secs(10);
 /// Waits until every voter has caught up, for at most `REDUNDANT_WITHIN`, because a dead voter
 /// never catches up.
 pub async fn redundancy(fleet: &Fleet) -> Redundancy {
-    let began = Instant::now();
+    let poll = cluster_state::poll(REDUNDANT_WITHIN);
     let mut goal = None;
     loop {
         let now = cluster_state::read(fleet).await;
@@ -148,11 +148,10 @@ pub async fn redundancy(fleet: &Fleet) -> Redundancy {
             missing: missing.map(|v| (v.name.clone(), v.state.to_string())).collect(),
         };
         let is_whole = found.has_leader && found.caught_up == found.voters && goal.is_some();
-        if is_whole || began.elapsed() > REDUNDANT_WITHIN {
+        if is_whole || !poll.next_try().await {
             return found;
         }
         goal = now.chosen_slot();
-        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
     }
 }
 

@@ -8,7 +8,7 @@
 //! A host refuses each change without its lock. It frees the lock when the command has ended or is
 //! silent, so a crashed laptop does not block other operators for long.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::format::harmless_text;
 use paxos_host::protocol::{
@@ -18,6 +18,7 @@ pub use paxos_host::protocol::{Held, Holder};
 use tokio::task::JoinSet;
 
 use crate::error::{Error, Kind, Result};
+use crate::poll::Poll;
 use crate::progress::Progress;
 use crate::reach::fleet::{Fleet, Member};
 
@@ -134,15 +135,13 @@ pub async fn live(fleet: &Fleet) -> Option<Holder> {
 /// request may still stop a node.
 pub async fn await_last_requests(fleet: &Fleet, progress: &Progress) {
     let wait = async |member: Member| {
-        let (began, mut has_told) = (Instant::now(), false);
-        while look(&member).await?.is_some_and(|held| held.is_ending)
-            && began.elapsed() < LAST_REQUEST_WITHIN
-        {
+        let poll = Poll::within(LAST_REQUEST_WITHIN, LOOK_EVERY);
+        let mut has_told = false;
+        while look(&member).await?.is_some_and(|held| held.is_ending) && poll.next_try().await {
             if !std::mem::replace(&mut has_told, true) {
                 progress
                     .step(&member.host.name, "waiting for the last request of an earlier command");
             }
-            tokio::time::sleep(LOOK_EVERY).await;
         }
         Ok(())
     };

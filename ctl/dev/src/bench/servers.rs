@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use bench::relay::Relay;
 use config::{Members, PeerSecurity};
+use deploy::poll::Poll;
 use monitoring::metrics::{JOURNAL_SYNC_DURATION, SNAPSHOT_SLOT};
 use proof::speed::{self, Wait, succeeded};
 use redis_client::resp::Reply;
 use redis_client::{Connection, Target};
-use tokio::time::Instant;
 
 use super::Args;
 use ctl::common::{self, Context, file_error, internal};
@@ -500,16 +500,16 @@ async fn until_ready<T>(
     log: &Path,
     ask: impl AsyncFn() -> speed::Result<T>,
 ) -> Result<T> {
-    let deadline = Instant::now() + START_WITHIN;
+    let poll = Poll::within(START_WITHIN, Duration::from_millis(50));
     loop {
         match ask().await {
             Ok(answer) => return Ok(answer),
-            Err(cause) if Instant::now() >= deadline => {
+            Err(_) if poll.next_try().await => {}
+            Err(cause) => {
                 let doing = format!("{name} is not ready after {START_WITHIN:?}");
                 let error = Error::new(Kind::Unavailable, doing).because(cause);
                 return Err(error.because(last_lines(log, 5)));
             }
-            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
+use deploy::poll::Poll;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -62,14 +63,12 @@ impl Detached {
 
     /// Ends the process. Returns false if it had to be killed after the time `within`.
     pub(super) async fn stop(self, within: Duration) -> io::Result<bool> {
-        let deadline = tokio::time::Instant::now() + within;
         match kill_process(self.pid, Signal::TERM) {
             Ok(()) | Err(Errno::SRCH) => {}
             Err(error) => return Err(error.into()),
         }
-        while self.runs() && tokio::time::Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let poll = Poll::within(within, Duration::from_millis(50));
+        while self.runs() && poll.next_try().await {}
         let has_ended = !self.runs();
         if !has_ended {
             let _ = kill_process(self.pid, Signal::KILL);

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use deploy::poll::Poll;
 use hosts::Host;
 use serde_json::json;
 
@@ -48,18 +49,18 @@ pub(super) async fn run(
 }
 
 async fn until_started(nodes: &[LocalNode], within: Duration, context: &Context) -> Result<()> {
+    let poll = Poll::within(within.saturating_sub(context.began.elapsed()), LOOK_EVERY);
     for node in nodes {
         while node.status().await.is_none() {
             if context.interrupt.is_requested() {
                 return Err(Error::new(Kind::Interrupted, "stopped waiting for the node"));
             }
-            if context.began.elapsed() >= within {
+            if !poll.next_try().await {
                 let (name, doing) =
                     (&node.name, format!("the node did not start within {within:?}"));
                 let error = Error::new(Kind::Remote, doing).on(&**name);
                 return Err(error.hint(format!("`paxosctl logs -n {name}` shows why")));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
         }
     }
     Ok(())

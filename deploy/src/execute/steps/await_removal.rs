@@ -11,7 +11,7 @@
 //! node gets the tombstone.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::status::{Configuration, NodeStatus};
 use paxos_host::protocol::Retire;
@@ -27,10 +27,9 @@ use crate::reach::fleet::Member;
 const STOPS_WITHIN: Duration = Duration::from_secs(20);
 
 pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
-    let began = Instant::now();
+    let poll = cluster_state::poll(STOPS_WITHIN);
     let mut found = facts::read(member).await?;
-    while found.process.is_some() && began.elapsed() < STOPS_WITHIN {
-        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
+    while found.process.is_some() && poll.next_try().await {
         found = facts::read(member).await?;
     }
     let has_stopped_itself = found.process.is_none() && found.is_removed;
@@ -54,7 +53,7 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Resu
 /// Waits until a quorum of the voters in the newest configuration reports this configuration.
 /// Returns the number of the configuration.
 async fn known_by_a_quorum(run: &Run<'_>, leaving: &str) -> Result<u32> {
-    let began = Instant::now();
+    let poll = cluster_state::poll(STOPS_WITHIN);
     loop {
         let now = cluster_state::read(run.fleet).await;
         let Some(newest) = now.configuration() else {
@@ -65,7 +64,7 @@ async fn known_by_a_quorum(run: &Run<'_>, leaving: &str) -> Result<u32> {
         if unaware.len() <= (newest.voters().count() - 1) / 2 {
             return Ok(newest.number);
         }
-        if began.elapsed() > STOPS_WITHIN {
+        if !poll.next_try().await {
             return Err(Error::new(Kind::Guard, "cannot stop the removed node yet")
                 .on(leaving)
                 .because(format!(
@@ -78,7 +77,6 @@ async fn known_by_a_quorum(run: &Run<'_>, leaving: &str) -> Result<u32> {
                      `paxosctl up`, then run the same command again"
                 )));
         }
-        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
     }
 }
 

@@ -1,8 +1,6 @@
 //! Waits until the nodes have replaced their snapshots of an older store version. The nodes do this by
 //! themselves, so an interruption of this step does no harm.
 
-use std::time::Instant;
-
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
 use crate::learn::cluster_state;
@@ -10,7 +8,8 @@ use crate::plan::Step;
 use crate::reach::fleet::Member;
 
 pub(crate) async fn run(run: &Run<'_>, member: &Member, store_version: u32) -> Result<()> {
-    let (began, name) = (Instant::now(), &member.host.name);
+    let name = &member.host.name;
+    let poll = cluster_state::poll(run.catch_up_within);
     loop {
         run.pause(&Step::AwaitSnapshots { store_version }.words(run.plan.role).title)?;
         let report = cluster_state::read_one(member.clone()).await?;
@@ -19,14 +18,13 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, store_version: u32) -> R
             Some(_) => "the node still has an older snapshot",
             None => "the node does not answer",
         };
-        if began.elapsed() > run.catch_up_within {
+        run.progress.tick(name, state);
+        if !poll.next_try().await {
             return Err(Error::new(Kind::Unavailable, "the new snapshots are not complete")
                 .on(&**name)
                 .because(format!("after {:?}: {state}", run.catch_up_within))
                 .hint(format!("`paxosctl logs -n {name}` shows the reason")));
         }
-        run.progress.tick(name, state);
-        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
     }
     run.progress.step(name, format!("needs only store version {store_version} now"));
     Ok(())

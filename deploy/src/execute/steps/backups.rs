@@ -11,6 +11,7 @@ use crate::error::{Kind, Result};
 use crate::execute::run::Run;
 use crate::learn::{cluster_state, facts};
 use crate::plan::HostPlan;
+use crate::poll::Poll;
 use crate::reach::fleet::Member;
 
 const DOING: &str = "send a backup with the new settings";
@@ -69,10 +70,10 @@ fn sandbox_hint(run: &Run<'_>, member: &Member) -> String {
 }
 
 async fn await_end(run: &Run<'_>, member: &Member, test_id: &str) -> Result<Report> {
-    let (began, mut seen_running) = (Instant::now(), Instant::now());
-    while seen_running.elapsed() < STARTS_WITHIN && began.elapsed() < ENDS_WITHIN {
+    let poll = Poll::within(ENDS_WITHIN, ASK_EVERY);
+    let mut seen_running = Instant::now();
+    while seen_running.elapsed() < STARTS_WITHIN && poll.next_try().await {
         run.pause("the end of the backup, which the host continues")?;
-        tokio::time::sleep(ASK_EVERY).await;
         let node = cluster_state::read_one(member.clone()).await?;
         match node.status().and_then(|status| status.backup.as_ref()) {
             Some(report) if report.test_id.as_deref() == Some(test_id) => return Ok(report.clone()),

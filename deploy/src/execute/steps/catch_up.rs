@@ -21,6 +21,7 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     let (began, mut said_at) = (Instant::now(), Instant::now());
     let (mut goal, mut stopped_at) = (None, None);
     let mut unread_since = None;
+    let poll = cluster_state::poll(run.catch_up_within);
     loop {
         run.pause(&Step::CatchUp.words(run.plan.role).title)?;
         let now = cluster_state::read(run.fleet).await;
@@ -55,7 +56,12 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
             }
         };
         goal = Some(chosen);
-        let is_late = began.elapsed() > run.catch_up_within;
+        run.progress.tick(&plan.name, format!("catching up: {behind}"));
+        if said_at.elapsed() > SAY_EVERY {
+            said_at = Instant::now();
+            run.progress.step(&plan.name, format!("catching up: {behind}"));
+        }
+        let is_late = !poll.next_try().await;
         if let Some(error) = now.unasked.iter().find(|it| it.host.as_deref() == Some(&plan.name)) {
             if is_late || unread_since.get_or_insert_with(Instant::now).elapsed() > UNREAD_MAX {
                 return Err(error.clone());
@@ -73,11 +79,5 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
                     plan.name
                 )));
         }
-        run.progress.tick(&plan.name, format!("catching up: {behind}"));
-        if said_at.elapsed() > SAY_EVERY {
-            said_at = Instant::now();
-            run.progress.step(&plan.name, format!("catching up: {behind}"));
-        }
-        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
     }
 }

@@ -4,7 +4,6 @@
 //! Then there is no leader that could change the addresses in the log.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
 
 use config::MemberConfig;
 
@@ -61,19 +60,13 @@ fn is_lost(status: &NodeStatus, newest: u32) -> bool {
 /// Tells each running node the new peer addresses of the others, until there is a leader. `moved`
 /// contains these addresses by node id.
 pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, String>) -> Result<()> {
-    let deadline = Instant::now() + run.healthy_within;
+    let poll = cluster_state::poll(run.healthy_within);
     let mut told = BTreeSet::new();
     loop {
         run.pause("tell the nodes the new addresses")?;
         let now = cluster_state::read(run.fleet).await;
         if now.leader().is_some() {
             return Ok(());
-        }
-        if Instant::now() > deadline {
-            let doing = "the members do not find each other at their new addresses";
-            return Err(Error::new(Kind::Unavailable, doing)
-                .because("the nodes have not elected a leader")
-                .hint("`paxosctl logs` shows the reason"));
         }
         for (member, report) in &now.hosts {
             let Some(own) = report.status().map(|status| status.id) else { continue };
@@ -90,7 +83,12 @@ pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, Stri
                 run.progress.step(&member.host.name, text);
             }
         }
-        tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
+        if !poll.next_try().await {
+            let doing = "the members do not find each other at their new addresses";
+            return Err(Error::new(Kind::Unavailable, doing)
+                .because("the nodes have not elected a leader")
+                .hint("`paxosctl logs` shows the reason"));
+        }
     }
 }
 

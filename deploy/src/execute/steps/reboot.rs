@@ -15,6 +15,7 @@ use crate::execute::steps::exit::exited;
 use crate::execute::steps::wait_healthy;
 use crate::learn::{facts, machine};
 use crate::plan::{HostPlan, Step};
+use crate::poll::Poll;
 use crate::reach::fleet::Member;
 use crate::reach::lock;
 use crate::reach::ssh::Absence;
@@ -127,13 +128,13 @@ async fn log_in(host: &Rebooted<'_>, absence: &Absence<'_>) -> Result<Option<Mem
 
 /// sshd may start before the node does.
 async fn await_node(run: &Run<'_>, member: &Member, began: Instant) -> Result<()> {
+    let poll = Poll::until(began + run.boots_within, LOOK_EVERY);
     while member.ask("read the status of the node", ReadStatus).await? == Page::Stopped {
         run.pause("wait until the host has started its node")?;
-        if began.elapsed() > run.boots_within {
+        if !poll.next_try().await {
             let doing = "the host has booted, but has not started its node".to_owned();
             return Err(Error { doing, ..exited(member).await });
         }
-        tokio::time::sleep(LOOK_EVERY).await;
     }
     Ok(())
 }

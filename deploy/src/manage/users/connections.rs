@@ -4,7 +4,7 @@
 //! but cannot hide the connections of other nodes.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api::format::counted;
 use api::users::User;
@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use super::{BETWEEN_ATTEMPTS, Change, Edit, Node, Nodes, Users, users_at};
 use crate::error::{Error, Kind, Result};
 use crate::plan::{Risk, RiskKind};
+use crate::poll::Poll;
 
 /// The longest wait for a dead host.
 const COUNT_WITHIN: Duration = Duration::from_secs(10);
@@ -64,14 +65,13 @@ async fn count_at(
     users: &Users,
     patience: Duration,
 ) -> Result<BTreeMap<String, u32>> {
-    let began = Instant::now();
+    let poll = Poll::within(patience, BETWEEN_ATTEMPTS);
     loop {
         match count_once(node, users).await {
             Err(_) if node.is_stopped().await => return Ok(BTreeMap::new()),
-            Err(error) if error.kind == Kind::Unavailable && began.elapsed() < patience => {}
+            Err(error) if error.kind == Kind::Unavailable && poll.next_try().await => {}
             answer => return answer,
         }
-        tokio::time::sleep(BETWEEN_ATTEMPTS).await;
     }
 }
 
