@@ -8,14 +8,16 @@
 
 pub mod grafana;
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 use std::time::Duration;
 use std::{fs, io};
 
 use api::alertmanager::{self, Alertmanager};
 use api::service::{MonitorSettings, ProgramSettings, ScrapeTarget};
 use serde_json::{Value, json};
+use tokio::process::{Child, Command};
 
 /// A file to write. The path is relative to the common folder of Prometheus and Grafana.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,16 +43,39 @@ pub struct CommandLine {
     pub get_it: &'static str,
 }
 
+/// The state of a program that was started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    NotReady,
+    Ready,
+    Ended(ExitStatus),
+}
+
 impl CommandLine {
     /// Returns the first of `programs` that exists.
     pub fn find_program(&self) -> Option<PathBuf> {
         find_program(self.programs)
     }
 
-    pub async fn is_ready(&self) -> bool {
+    /// Returns the command that starts the program in `dir`. The caller decides where the output
+    /// goes, and whether the program outlives the caller.
+    pub fn prepare(&self, dir: &Path) -> io::Result<Command> {
+        // Another program at this port would make ours look ready.
+        TcpListener::bind(self.listen)?;
+        let mut command = Command::new(self.find_program().ok_or(io::ErrorKind::NotFound)?);
+        command.args(&self.args).envs(self.environment.clone()).current_dir(dir);
+        Ok(command)
+    }
+
+    pub async fn state_of(&self, child: &mut Child) -> State {
+        if let Ok(Some(status)) = child.try_wait() {
+            return State::Ended(status);
+        }
         let address = local(self.listen).to_string();
-        let page = crate::http::get(&address, self.ready_path, Duration::from_secs(2)).await;
-        page.is_ok_and(|page| page.code == 200)
+        match crate::http::get(&address, self.ready_path, Duration::from_secs(2)).await {
+            Ok(page) if page.code == 200 => State::Ready,
+            _ => State::NotReady,
+        }
     }
 }
 

@@ -16,7 +16,7 @@ use deploy::reach::route::{Port, Routes};
 use deploy::role::settings::scrape_target;
 use hosts::Inventory;
 use monitoring::http;
-use monitoring::monitor::{self, CommandLine, grafana};
+use monitoring::monitor::{self, CommandLine, State, grafana};
 use monitoring::sample::Failure;
 
 use crate::commands::status::StatusReader;
@@ -119,14 +119,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             let _lock = lock_folder(&dir).await?;
             let (settings, inventory) = render(inventory, &args, &dir, context).await?;
             let prometheus = monitor::prometheus_command(&dir, &settings);
-            let Some(program) = prometheus.find_program() else {
+            if prometheus.find_program().is_none() {
                 return Err(Error::usage("Prometheus is not installed").hint(prometheus.get_it));
-            };
-            bring_up(&dir, &program, &prometheus, context).await?;
+            }
+            bring_up(&dir, &prometheus, context).await?;
             let grafana = grafana::command(&dir, &settings);
             match grafana.find_program() {
-                Some(program) => {
-                    bring_up(&dir, &program, &grafana, context).await?;
+                Some(_) => {
+                    bring_up(&dir, &grafana, context).await?;
                     warn_of_broken_dashboards(&dir, &grafana, context).await;
                 }
                 None => context.ui.warn(format!(
@@ -363,12 +363,7 @@ async fn warn_of_unreadable(inventory: &Inventory, context: &Context) {
     }
 }
 
-async fn bring_up(
-    dir: &Path,
-    program: &Path,
-    command: &CommandLine,
-    context: &Context,
-) -> Result<()> {
+async fn bring_up(dir: &Path, command: &CommandLine, context: &Context) -> Result<()> {
     let name = command.name;
     let doing = format!("cannot start {name}");
     if Detached::find(dir, name).is_some() {
@@ -384,21 +379,25 @@ async fn bring_up(
             name.to_uppercase()
         )));
     }
-    let mut child = Detached::start(dir, name, program, &command.args, &command.environment)
+    let mut child = command
+        .prepare(dir)
+        .and_then(|prepared| Detached::start(dir, name, prepared))
         .map_err(|error| Error::new(Kind::Internal, doing.as_str()).because(error))?;
     context.ui.step(name, "starting");
-    let deadline = tokio::time::Instant::now() + READY_WITHIN;
-    while matches!(child.try_wait(), Ok(None)) && tokio::time::Instant::now() < deadline {
-        if command.is_ready().await {
-            context.ui.step(name, &format!("ready: {}", command.url));
-            context.ui.finish_progress();
-            return Ok(());
+    let poll = Poll::within(READY_WITHIN, Duration::from_millis(100));
+    let why = loop {
+        match command.state_of(&mut child).await {
+            State::Ready => {
+                context.ui.step(name, &format!("ready: {}", command.url));
+                context.ui.finish_progress();
+                return Ok(());
+            }
+            State::NotReady if poll.next_try().await => {}
+            State::NotReady => {
+                break format!("{} has not answered within {READY_WITHIN:?}", command.url);
+            }
+            State::Ended(_) => break "the program has ended".to_owned(),
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    let why = match child.try_wait() {
-        Ok(None) => format!("{} has not answered within {READY_WITHIN:?}", command.url),
-        _ => "the program has ended".to_owned(),
     };
     let log = process::log_file(dir, name);
     Err(Error::new(Kind::Internal, doing)

@@ -3,14 +3,13 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
 use std::time::Duration;
 
 use deploy::poll::Poll;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::process::{Child, Command};
 
 use crate::marks;
 
@@ -33,27 +32,18 @@ impl Detached {
     }
 
     /// Starts the program in its own process group, so that Ctrl-C does not end it.
-    pub(super) fn start(
-        dir: &Path,
-        name: &str,
-        program: &Path,
-        args: &[String],
-        environment: &[(&str, String)],
-    ) -> io::Result<Child> {
+    pub(super) fn start(dir: &Path, name: &str, mut command: Command) -> io::Result<Child> {
         // The old log may belong to another account.
         let _ = std::fs::remove_file(log_file(dir, name));
         let output = File::create(log_file(dir, name))?;
         let mut mark = marks::hold(&dir.join(mark_name(name)))?;
-        let child = Command::new(program)
-            .args(args)
-            .envs(environment.iter().cloned())
-            .current_dir(dir)
+        let child = command
             .stdin(mark.try_clone()?)
             .stdout(output.try_clone()?)
             .stderr(output)
             .process_group(0)
             .spawn()?;
-        write!(mark, "{}", child.id())?;
+        write!(mark, "{}", child.id().expect("nobody has waited for the child"))?;
         Ok(child)
     }
 
@@ -97,13 +87,13 @@ mod tests {
     async fn process_is_found_and_stopped_by_its_mark() {
         let dir = tempfile::tempdir().unwrap();
         assert!(Detached::find(dir.path(), "watcher").is_none());
-        let program = PathBuf::from("sleep");
-        let mut child =
-            Detached::start(dir.path(), "watcher", &program, &["600".into()], &[]).unwrap();
+        let mut command = Command::new("sleep");
+        command.arg("600");
+        let mut child = Detached::start(dir.path(), "watcher", command).unwrap();
         let found = Detached::find(dir.path(), "watcher").unwrap();
         assert!(Detached::find(dir.path(), "other").is_none());
         assert!(found.stop(Duration::from_secs(10)).await.unwrap());
-        assert!(child.wait().unwrap().code().is_none(), "a signal must end the program");
+        assert!(child.wait().await.unwrap().code().is_none(), "a signal must end the program");
         assert!(Detached::find(dir.path(), "watcher").is_none());
     }
 }

@@ -1,23 +1,22 @@
 //! One child of the monitor. It starts again alone, so that a broken Grafana stops no alerts.
 
 use std::io::{self, BufRead, BufReader};
-use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use api::receivers::hide_secrets_of_urls;
-use monitoring::monitor::CommandLine;
+use monitoring::monitor::{CommandLine, State};
 use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::sync::watch;
 
 const START_EVERY: Duration = Duration::from_secs(5);
 
 pub(super) struct Program {
     command: CommandLine,
-    /// `None` if the host lacked the program when the monitor started.
-    path: Option<PathBuf>,
+    /// False if the host lacked the program when the monitor started.
+    is_installed: bool,
     /// A file that is removed before each start.
     stale_file: Option<&'static str>,
     child: Option<Child>,
@@ -31,10 +30,9 @@ pub(super) struct Program {
 
 impl Program {
     pub(super) fn new(command: CommandLine) -> Program {
-        let path = command.find_program();
         Program {
+            is_installed: command.find_program().is_some(),
             command,
-            path,
             stale_file: None,
             child: None,
             starts_at: Instant::now(),
@@ -54,7 +52,7 @@ impl Program {
     }
 
     pub(super) fn is_installed(&self) -> bool {
-        self.path.is_some()
+        self.is_installed
     }
 
     /// Returns true if the last [`Program::keep_running`] has succeeded.
@@ -68,7 +66,11 @@ impl Program {
 
     /// Starts the program in `dir` unless it runs. The error says why it is not ready.
     pub(super) async fn keep_running(&mut self, dir: &Path) -> Result<(), &str> {
-        if let Some(Ok(Some(status))) = self.child.as_mut().map(Child::try_wait) {
+        let state = match &mut self.child {
+            Some(child) => self.command.state_of(child).await,
+            None => State::NotReady,
+        };
+        if let State::Ended(status) = state {
             self.child = None;
             self.note_failure(format!("has ended with {status}"));
         }
@@ -81,7 +83,7 @@ impl Program {
                 }
             }
         }
-        self.is_ready = self.child.is_some() && self.command.is_ready().await;
+        self.is_ready = state == State::Ready;
         if self.is_ready {
             self.failure = None;
             return Ok(());
@@ -95,14 +97,11 @@ impl Program {
     }
 
     fn spawn(&self, dir: &Path) -> io::Result<Child> {
-        // Another program at this port would make ours look ready.
-        TcpListener::bind(self.command.listen)?;
+        let mut command = self.command.prepare(dir)?;
         if let Some(path) = self.stale_file {
             let _ = std::fs::remove_file(dir.join(path));
         }
         let (output, writer) = io::pipe()?;
-        let mut command = Command::new(self.path.as_ref().ok_or(io::ErrorKind::NotFound)?);
-        command.args(&self.command.args).envs(self.command.environment.clone()).current_dir(dir);
         command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
         // SAFETY: the closure makes one system call, and allocates no memory.
         unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
