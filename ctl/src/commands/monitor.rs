@@ -97,9 +97,10 @@ enum Action {
     },
     /// Send a critical test alert from the `[monitoring.host]`, and say whether it was delivered.
     ///
-    /// Exit code 0: each receiver has accepted it. 4: a delivery has failed, or alerts go to nobody.
+    /// Exit code 0: it was delivered or handed over to each receiver. Mail servers and other
+    /// Alertmanagers confirm no delivery. 4: a delivery has failed, or alerts go to nobody.
     TestAlert {
-        /// Maximum time until a receiver accepts the alert.
+        /// Maximum time until the alert is delivered or handed over.
         #[arg(long, value_name = "TIME", default_value = "60s", value_parser = crate::cli::duration)]
         within: Duration,
     },
@@ -112,12 +113,14 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         Action::Render { .. } => {
             let inventory = common::load_inventory(context)?;
             let _lock = lock_folder(&dir).await?;
-            render(inventory, &args, &dir, context).await?;
+            write_files(&inventory, &read_nodes(&inventory).await, &args, &dir, context).await?;
         }
         Action::Up => {
-            let inventory = common::load_inventory(context)?;
+            let mut inventory = common::load_inventory(context)?;
             let _lock = lock_folder(&dir).await?;
-            let (settings, inventory) = render(inventory, &args, &dir, context).await?;
+            let statuses = read_nodes(&inventory).await;
+            write_files(&inventory, &statuses, &args, &dir, context).await?;
+            let settings = program_settings(&inventory, &args);
             let prometheus = monitor::prometheus_command(&dir, &settings);
             if prometheus.find_program().is_none() {
                 return Err(Error::usage("Prometheus is not installed").hint(prometheus.get_it));
@@ -134,6 +137,9 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
                     grafana.get_it,
                     dir.join("grafana/dashboards").display()
                 )),
+            }
+            if let Some(members) = status::newest_configuration(statuses.iter()) {
+                inventory.hosts.retain(|host| members.member(host.id).is_some());
             }
             warn_of_unreadable(&inventory, context).await;
             say_where_alerts_go(&dir, context).await;
@@ -187,31 +193,40 @@ async fn alerts_page(prometheus: &CommandLine) -> &'static str {
     if page.is_ok_and(|page| page.code == 200) { CLASSIC } else { "/alerts" }
 }
 
-/// Writes the files of Prometheus and Grafana. Returns the settings, and the inventory with only
-/// the hosts that are members. If no node could be read, the inventory keeps all hosts.
-async fn render(
-    mut inventory: Inventory,
-    args: &Args,
-    dir: &Path,
-    context: &Context,
-) -> Result<(ProgramSettings, Inventory)> {
-    let settings = ProgramSettings {
+fn program_settings(inventory: &Inventory, args: &Args) -> ProgramSettings {
+    ProgramSettings {
         prometheus: ([127, 0, 0, 1], args.prometheus_port).into(),
         grafana: ([127, 0, 0, 1], args.grafana_port).into(),
         scrape_interval: inventory.monitoring.scrape_interval,
-    };
-    let samples = StatusReader::new(&inventory, true).await.samples().await;
-    let statuses = samples.iter().filter_map(|sample| sample.outcome.as_ref().ok());
-    let statuses = statuses.map(|reading| &reading.status);
-    let owner = owner(&inventory, statuses.clone());
+    }
+}
+
+/// Returns the status of each node that answers.
+async fn read_nodes(inventory: &Inventory) -> Vec<NodeStatus> {
+    let samples = StatusReader::new(inventory, true).await.samples().await;
+    samples.into_iter().flat_map(|sample| sample.outcome).map(|reading| reading.status).collect()
+}
+
+/// Writes the files of Prometheus and Grafana, unless `dir` belongs to another cluster of this name.
+async fn write_files(
+    inventory: &Inventory,
+    statuses: &[NodeStatus],
+    args: &Args,
+    dir: &Path,
+    context: &Context,
+) -> Result<()> {
+    let owner = owner(inventory, statuses.iter());
     owner.refuse_foreign_list(dir)?;
-    let mut files = Vec::from_iter(owner.uuid_file());
-    let members = status::newest_configuration(statuses);
+
+    // The mark comes first, because it decides which addresses the files get.
     mark_private(dir, matches!(args.action, Action::Render { private: true }))?;
-    let targets = targets(&inventory, members, &routes_for(dir, &inventory).await);
-    inventory.hosts.retain(|host| members.is_none_or(|members| members.member(host.id).is_some()));
-    files.extend(monitor::render(dir, &settings, &inventory.cluster.name, &targets));
-    files.push(gateways_file(dir, &inventory));
+    let members = status::newest_configuration(statuses.iter());
+    let nodes = targets(inventory, members, &routes_for(dir, inventory).await);
+
+    let settings = program_settings(inventory, args);
+    let mut files = Vec::from_iter(owner.uuid_file());
+    files.extend(monitor::render(dir, &settings, &inventory.cluster.name, &nodes));
+    files.push(gateways_file(dir, inventory));
     files.extend(args.alertmanager.as_ref().map(|named| monitor::alertmanagers_file(&named.0)));
     monitor::write(dir, &files).map_err(common::folder_error(dir))?;
     // Prometheus notices a changed list of nodes by itself. It reads changed rules and intervals
@@ -220,7 +235,7 @@ async fn render(
         prometheus.reload();
     }
     context.ui.say(format!("wrote {} files to {}", files.len(), dir.display()));
-    Ok((settings, inventory))
+    Ok(())
 }
 
 fn owner<'a>(inventory: &Inventory, statuses: impl Iterator<Item = &'a NodeStatus>) -> Owner<'_> {
