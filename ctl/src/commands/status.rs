@@ -44,11 +44,13 @@ use crate::ui::{Cell, Style, View};
 /// contains. `-o wide-json` prints the same as JSON. In a narrow terminal, only `-o wide` shows all
 /// columns.
 ///
-/// Without -i and PAXOS_INVENTORY, the command first looks for a cluster of `paxosctl run` on this
-/// machine. So do `logs`, `call`, `user` and `start`. To select one of several, name its folder with -i.
+/// Without -i and PAXOS_INVENTORY, the command first looks for a running cluster of `make ssh_up`, and
+/// then for one of `paxosctl run` on this machine. So do `logs`, `call`, `user` and `start`. To select
+/// one of several, name its folder with -i.
 ///
 /// Gateways and the monitor are listed below the nodes. A gateway that does not serve degrades the
-/// cluster, unless its machine is off and it is not the last of several. So does a critical alert.
+/// cluster, unless its machine is off and it is not the last of several. So does a gateway that is
+/// not read within the time limit, and a critical alert.
 ///
 /// Exit code 0: healthy. 12: degraded, so the cluster serves requests, but lacks redundancy, refuses
 /// writes, is slow, or is out of reach for some programs. 5: unavailable.
@@ -128,17 +130,20 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
             never = refresh => never,
         };
     }
-    let within = context.global.timeout.unwrap_or(READ_WITHIN);
-    let (mut status, mut others) = match args.wait {
+    let (mut status, others) = match args.wait {
         Some(wanted) => wait(&args, wanted, context, &reader).await,
-        None => tokio::join!(reader.once(within), read_others(within)),
+        None => {
+            let within = context.global.timeout.unwrap_or(READ_WITHIN);
+            let (mut status, mut others) = tokio::join!(reader.once(within), read_others(within));
+            // The user cannot type the password within the time limit of a reading, so read again.
+            if sudo::was_typed().await {
+                reader = StatusReader::new(&inventory, true).await;
+                (status, others) = tokio::join!(reader.once(READ_WITHIN), read_others(READ_WITHIN));
+            }
+            others.judge(&inventory, &mut status);
+            (status, others)
+        }
     };
-    // The user cannot type the password within the time limit of a reading, so read again.
-    if args.wait.is_none() && sudo::was_typed().await {
-        reader = StatusReader::new(&inventory, true).await;
-        (status, others) = tokio::join!(reader.once(READ_WITHIN), read_others(READ_WITHIN));
-    }
-    others.judge(&inventory, &mut status);
     let mut details = Details::default();
     if is_wide {
         details = read_details(&args, context, &inventory, &reader).await?;
@@ -232,25 +237,24 @@ async fn wait(
     loop {
         let began = Instant::now();
         let left = deadline.saturating_duration_since(began);
-        let status = reader.once(left.min(READ_WITHIN)).await;
+        let mut status = reader.once(left.min(READ_WITHIN)).await;
         let mut others = Services::default();
-        let mut whole = status.clone();
         // The other hosts can only turn a healthy cluster into a degraded one.
         if wanted == Wanted::Healthy && wanted.is_met_by(&status) {
             let within = deadline.saturating_duration_since(Instant::now()).min(READ_WITHIN);
             others = Services::read(&reader.logins.inventory, !args.no_ssh, within).await;
-            others.judge(&reader.logins.inventory, &mut whole);
+            others.judge(&reader.logins.inventory, &mut status);
         }
-        let is_there = wanted.is_met_by(&whole);
+        let is_there = wanted.is_met_by(&status);
         // Also stop if the nodes have different data, because waiting does not repair this.
         let is_over =
             is_there || context.interrupt.is_requested() || status.verdict == Health::Divergent;
         let took = began.elapsed();
         let pause = pause(args.every, left.saturating_sub(took), took);
         let Some(pause) = pause.filter(|_| !is_over) else { return (status, others) };
-        let now = whole.hints.first().map(Hint::to_string).unwrap_or_default();
+        let now = status.hints.first().map(Hint::to_string).unwrap_or_default();
         if now != said {
-            context.ui.say(format!("{}: {}", whole.verdict, context.ui.complete(&now)));
+            context.ui.say(format!("{}: {}", status.verdict, context.ui.complete(&now)));
             said = now;
         }
         tokio::select! {

@@ -27,6 +27,8 @@ pub(super) struct Services(Vec<Reading>);
 struct Reading {
     host: Host,
     report: Result<Report, Failure>,
+    /// True if the time limit has ended the reading.
+    is_late: bool,
     /// The node of a gateway's new clients.
     node: Option<String>,
 }
@@ -47,9 +49,10 @@ impl Services {
         };
         let read = async |host: &Host| {
             let report = tokio::time::timeout(within.saturating_sub(SHOW_WITHIN), ask(host)).await;
+            let is_late = report.is_err();
             let report =
                 report.unwrap_or_else(|_| Err(Failure::Silent("no answer in time".to_owned())));
-            let mut reading = Reading { host: host.clone(), report, node: None };
+            let mut reading = Reading { host: host.clone(), report, is_late, node: None };
             let name = |address: &String| {
                 let node = inventory.hosts.iter().find(|node| node.client_endpoint() == *address);
                 node.map_or_else(|| harmless(address), |node| node.name.clone())
@@ -61,13 +64,16 @@ impl Services {
         Services(in_parallel(hosts.iter().collect(), hosts.len(), read).await)
     }
 
-    /// Says why programs fail even if all nodes are healthy.
+    /// Says why programs may fail even if all nodes are healthy.
     pub(super) fn harm(&self) -> Option<String> {
         let gateways = Vec::from_iter(self.0.iter().filter(|it| it.host.monitor().is_none()));
         let broken_count = gateways.iter().filter(|it| it.report.is_ok() && !it.is_ready()).count();
         if broken_count > 0 {
             let all = counted(gateways.len(), "gateway");
             return Some(format!("{broken_count} of {all} cannot serve"));
+        }
+        if let Some(late) = gateways.iter().find(|it| it.is_late) {
+            return Some(format!("{} was not read in time", late.host.name));
         }
         // One machine that is off runs no programs. All machines are hardly off on purpose.
         let is_off = |it: &&Reading| matches!(it.report, Err(Failure::Unreachable(_)));
@@ -241,5 +247,24 @@ impl Reading {
             ));
         }
         hints
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn gateway_that_is_not_read_in_time_degrades_the_cluster() {
+        let text = "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"app\"\nid = 1\n\
+                    address = \"10.0.0.1\"\n";
+        let mut inventory = hosts::parse(text, "demo.toml", std::path::Path::new("/")).unwrap();
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut host = inventory.hosts[0].clone();
+        host.address = "127.0.0.1".to_owned();
+        host.http_port = silent.local_addr().unwrap().port();
+        inventory.services.push(host);
+        let services = Services::read(&inventory, false, Duration::ZERO).await;
+        assert_eq!(services.harm().unwrap(), "app was not read in time");
     }
 }
