@@ -229,7 +229,7 @@ mod long_runs {
         let distant = Vec::from_iter(distant.map(|it| (number(&it["x"]), number(&it["p50_ms"]))));
         assert!(distant.len() == 4 && distant.iter().all(|(x, p50_ms)| p50_ms >= x), "{distant:?}");
         let page = std::fs::read_to_string(report["report"].as_str().unwrap()).unwrap();
-        assert_eq!(page.matches("<svg").count(), 4 + 2 + 3);
+        assert_eq!(page.matches(r#"class="plot""#).count(), 4 + 2 + 3);
         assert!(!page.contains("NaN") && !page.contains("inf,"), "{page}");
         assert!(dir.path().join("curve-latency-2.svg").exists());
     }

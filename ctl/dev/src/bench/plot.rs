@@ -1,14 +1,14 @@
 //! A line plot as SVG. It has its own style, so it also works as a file.
 
-use maud::{Markup, PreEscaped, html};
+use std::error::Error;
+use std::ops::Range;
 
-const WIDTH: f64 = 440.0;
-const HEIGHT: f64 = 300.0;
-/// The borders of the area with the lines.
-const LEFT: f64 = 44.0;
-const RIGHT: f64 = WIDTH - 18.0;
-const TOP: f64 = 58.0;
-const BOTTOM: f64 = HEIGHT - 42.0;
+use maud::{Markup, PreEscaped, html};
+use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
+use plotters::prelude::*;
+
+const WIDTH: u32 = 440;
+const HEIGHT: u32 = 300;
 /// A line with more points has no dots.
 const DOTS_MAX: usize = 20;
 
@@ -27,7 +27,7 @@ pub(super) struct Plot {
 }
 
 pub(super) struct Line {
-    /// The name of a server. It is also the CSS class, which sets the colour.
+    /// The name of a server. It decides the colour.
     pub(super) name: &'static str,
     pub(super) points: Vec<Point>,
 }
@@ -39,61 +39,40 @@ pub(super) struct Point {
     pub(super) is_hollow: bool,
 }
 
-#[derive(Debug)]
-struct Axis {
-    scale: Scale,
-    low: f64,
-    high: f64,
-    ticks: Vec<f64>,
-}
-
-impl Axis {
-    fn new(scale: Scale, values: impl Iterator<Item = f64> + Clone) -> Axis {
+impl Scale {
+    /// Returns the range of an axis that shows these values.
+    fn range(self, values: impl Iterator<Item = f64> + Clone) -> Range<f64> {
         let positive = values.filter(|value| *value > 0.0);
         let min = positive.clone().reduce(f64::min).unwrap_or(1.0);
         let max = positive.reduce(f64::max).unwrap_or(1.0);
-        match scale {
-            Scale::Linear => {
-                let step = round_numbers(max / 6.0).find(|step| *step * 6.0 >= max);
-                let step = step.expect("the numbers grow without an end");
-                let ticks =
-                    Vec::from_iter((0..=(max / step).ceil() as u32).map(|it| f64::from(it) * step));
-                Axis { scale, low: 0.0, high: ticks[ticks.len() - 1], ticks }
-            }
+        match self {
+            Scale::Linear => 0.0..max * 1.05,
+            // Only powers of ten get a label, so the range includes at least two of them.
             Scale::Log => {
-                let (low, high) = (min / 1.25, max * 1.25);
-                let within =
-                    round_numbers(low).skip_while(|it| *it < low).take_while(|it| *it <= high);
-                let mut ticks = Vec::from_iter(within);
-                if ticks.len() > 8 {
-                    ticks.retain(|tick| (tick.log10() - tick.log10().round()).abs() < 0.01);
-                }
-                Axis { scale, low, high, ticks }
+                let power = 10_f64.powf(min.log10().floor());
+                power / 1.1..max.max(10.0 * power) * 1.25
             }
         }
     }
-
-    /// Returns the coordinate of a value, between `from` for the lowest and `to` for the highest one.
-    fn place(&self, value: f64, from: f64, to: f64) -> f64 {
-        let share = match self.scale {
-            Scale::Linear => value / self.high,
-            Scale::Log => (value.max(self.low) / self.low).log(self.high / self.low),
-        };
-        ((from + share * (to - from)) * 10.0).round() / 10.0
-    }
 }
 
-/// Returns 1, 2, 5, 10, 20, 50 and so on, from the power of ten below `first`.
-fn round_numbers(first: f64) -> impl Iterator<Item = f64> {
-    let powers = (first.log10().floor() as i32..).map(|exponent| 10_f64.powi(exponent));
-    powers.flat_map(|power| [power, 2.0 * power, 5.0 * power])
+impl Line {
+    fn colour(&self) -> RGBColor {
+        match self.name {
+            "paxos" => RGBColor(28, 127, 196),
+            "baseline" => RGBColor(138, 85, 196),
+            "etcd" => RGBColor(201, 130, 8),
+            "redis-replicated" => RGBColor(208, 54, 74),
+            _ => RGBColor(141, 150, 166),
+        }
+    }
 }
 
 /// Formats a number with three digits at most, such as `0.25`, `12.3k` or `1M`.
 pub(super) fn short(number: f64) -> String {
     let (number, unit) = match number {
-        1e6.. => (number / 1e6, "M"),
-        1e3.. => (number / 1e3, "k"),
+        999_500.0.. => (number / 1e6, "M"),
+        999.5.. => (number / 1e3, "k"),
         _ => (number, ""),
     };
     let decimals = match number {
@@ -108,18 +87,17 @@ pub(super) fn short(number: f64) -> String {
 impl Plot {
     pub(super) fn svg(&self) -> Markup {
         let points = || self.lines.iter().flat_map(|line| &line.points);
-        let mut x_axis = Axis::new(self.x.1, points().map(|point| point.x));
-        // A few places, such as the numbers of nodes, are better ticks than round numbers.
-        let longest = self.lines.iter().map(|line| &line.points).max_by_key(|points| points.len());
-        if let Some(points) = longest.filter(|it| self.x.1 == Scale::Linear && it.len() <= 6) {
-            x_axis.ticks = points.iter().map(|point| point.x).collect();
-        }
-        let y_axis = Axis::new(self.y, points().map(|point| point.y));
-        let x = |value| x_axis.place(value, LEFT, RIGHT);
-        let y = |value| y_axis.place(value, BOTTOM, TOP);
-        let path = |line: &Line| {
-            line.points.iter().map(|it| format!("{},{} ", x(it.x), y(it.y))).collect::<String>()
+        let x = self.x.1.range(points().map(|point| point.x));
+        let y = self.y.range(points().map(|point| point.y));
+        let mut chart = String::new();
+        let drawn = match (self.x.1, self.y) {
+            (Scale::Linear, Scale::Linear) => self.draw(&mut chart, x, y),
+            (Scale::Linear, Scale::Log) => self.draw(&mut chart, x, y.log_scale()),
+            (Scale::Log, Scale::Linear) => self.draw(&mut chart, x.log_scale(), y),
+            (Scale::Log, Scale::Log) => self.draw(&mut chart, x.log_scale(), y.log_scale()),
         };
+        drawn.expect("drawing into a string cannot fail");
+        // The legend of `plotters` would cover some lines, so ours is above the chart.
         html! {
             svg.plot xmlns="http://www.w3.org/2000/svg" viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } role="img" {
                 title { (self.title) " against " (self.x.0) }
@@ -128,32 +106,49 @@ impl Plot {
                 text.title x="0" y="16" { (self.title) }
                 text x="0" y="36" {
                     @for line in &self.lines {
-                        tspan class=(line.name) { tspan.swatch { "●" } "\u{a0}" (line.name) "\u{a0}\u{a0}\u{a0}" }
+                        @let RGBColor(red, green, blue) = line.colour();
+                        tspan fill=(format!("rgb({red},{green},{blue})")) { "●" }
+                        "\u{a0}" (line.name) "\u{a0}\u{a0}\u{a0}"
                     }
                 }
-                @for tick in &y_axis.ticks {
-                    line x1=(LEFT) x2=(RIGHT) y1=(y(*tick)) y2=(y(*tick)) {}
-                    text text-anchor="end" x=(LEFT - 6.0) y=(y(*tick) + 4.0) { (short(*tick)) }
-                }
-                line.axis x1=(LEFT) x2=(RIGHT) y1=(BOTTOM) y2=(BOTTOM) {}
-                @for tick in &x_axis.ticks {
-                    line.axis x1=(x(*tick)) x2=(x(*tick)) y1=(BOTTOM) y2=(BOTTOM + 4.0) {}
-                    text text-anchor="middle" x=(x(*tick)) y=(BOTTOM + 17.0) { (short(*tick)) }
-                }
-                text text-anchor="middle" x=(f64::midpoint(LEFT, RIGHT)) y=(HEIGHT - 6.0) { (self.x.0) }
-                // The first line is drawn last, so that it is on top.
-                @for line in self.lines.iter().rev() {
-                    g class=(line.name) {
-                        polyline points=(path(line)) {}
-                        @for point in line.points.iter().filter(|_| line.points.len() <= DOTS_MAX) {
-                            circle.hollow[point.is_hollow] cx=(x(point.x)) cy=(y(point.y)) r="3" {
-                                title { (line.name) " at " (short(point.x)) ": " (short(point.y)) }
-                            }
-                        }
-                    }
-                }
+                (PreEscaped(chart))
             }
         }
+    }
+
+    fn draw<X, Y>(&self, svg: &mut String, x: X, y: Y) -> Result<(), Box<dyn Error>>
+    where
+        X: AsRangedCoord<Value = f64, CoordDescType: ValueFormatter<f64>>,
+        Y: AsRangedCoord<Value = f64, CoordDescType: ValueFormatter<f64>>,
+    {
+        let area = SVGBackend::with_string(svg, (WIDTH, HEIGHT)).into_drawing_area();
+        let mut chart = ChartBuilder::on(&area)
+            .margin_top(52)
+            .margin_right(18)
+            .x_label_area_size(42)
+            .y_label_area_size(44)
+            .build_cartesian_2d(x, y)?;
+        chart
+            .configure_mesh()
+            .disable_x_mesh()
+            .x_desc(self.x.0)
+            .x_labels(if self.x.1 == Scale::Log { 8 } else { 10 })
+            .y_labels(8)
+            .y_max_light_lines(if self.y == Scale::Log { 10 } else { 1 })
+            .x_label_formatter(&|x| short(*x))
+            .y_label_formatter(&|y| short(*y))
+            .draw()?;
+        // The first line is drawn last, so that it is on top.
+        for line in self.lines.iter().rev() {
+            let colour = line.colour();
+            let places = line.points.iter().map(|point| (point.x, point.y));
+            chart.draw_series(LineSeries::new(places, colour.stroke_width(2)))?;
+            for point in line.points.iter().filter(|_| line.points.len() <= DOTS_MAX) {
+                let style = if point.is_hollow { colour.stroke_width(1) } else { colour.filled() };
+                chart.draw_series([Circle::new((point.x, point.y), 3, style)])?;
+            }
+        }
+        Ok(area.present()?)
     }
 }
 
@@ -162,18 +157,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn axis_covers_its_values_with_round_ticks() {
-        let ticks = |scale, values: &[f64]| {
-            let axis = Axis::new(scale, values.iter().copied());
-            assert!(
-                values.iter().all(|it| (0.0..=100.0).contains(&axis.place(*it, 0.0, 100.0))),
-                "{axis:?}"
-            );
-            axis.ticks.into_iter().map(short).collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(ticks(Scale::Linear, &[3.0, 230_000.0]), "0 50k 100k 150k 200k 250k");
-        assert_eq!(ticks(Scale::Log, &[0.0, 0.3, 7.0]), "0.5 1 2 5");
-        assert_eq!(ticks(Scale::Log, &[16.0, 1_048_576.0]), "100 1k 10k 100k 1M");
-        assert_eq!(ticks(Scale::Linear, &[0.0]), "0 0.2 0.4 0.6 0.8 1");
+    fn narrow_logarithmic_axis_has_two_labels() {
+        let points = vec![Point { x: 3.0, y: 2_500.0, is_hollow: false }];
+        let lines = vec![Line { name: "paxos", points }];
+        let plot = Plot { title: "Writes", x: ("nodes", Scale::Linear), y: Scale::Log, lines };
+        let svg = plot.svg().into_string();
+        assert!(svg.contains("\n1k\n") && svg.contains("\n10k\n"), "{svg}");
     }
 }
