@@ -115,7 +115,9 @@ impl Run<'_> {
             Step::SkipRequest { position } => Box::pin(
                 self.on_each(hosts, async |_, member, _| skip::leave_out(member, *position).await),
             ),
-            Step::SetUpService { .. } => Box::pin(self.on_each(hosts, install::set_up_service)),
+            Step::SetUpSupervisor { .. } => {
+                Box::pin(self.on_each(hosts, install::set_up_supervisor))
+            }
             Step::Deploy { activation: Activation::AtOnce, .. } => {
                 Box::pin(self.on_each(hosts, install::select))
             }

@@ -232,9 +232,9 @@ pub fn stop(
 
 /// A node needs a stop even if it has no process. Its host starts it again after a crash, and also at
 /// boot, unless the node is marked as stopped.
-fn needs_stop(Facts { process, service, .. }: &Facts) -> bool {
-    let starts_at_boot = service.boot != Boot::None && !service.is_stopped;
-    process.is_some() || service.is_watched || starts_at_boot
+fn needs_stop(Facts { process, supervisor, .. }: &Facts) -> bool {
+    let starts_at_boot = supervisor.boot != Boot::None && !supervisor.is_stopped;
+    process.is_some() || supervisor.is_watched || starts_at_boot
 }
 
 pub fn outdated() -> Error {
@@ -328,7 +328,7 @@ impl Plan {
         let is_selected = |plan: &HostPlan| selected.iter().any(|host| host.id == plan.id);
         for plan in self.hosts.iter_mut().filter(|plan| !is_selected(plan)) {
             let found = facts.get(&plan.id).filter(|facts| facts.process.is_some());
-            if found.is_none_or(|facts| facts.service.trial.is_none()) {
+            if found.is_none_or(|facts| facts.supervisor.trial.is_none()) {
                 continue;
             }
             plan.steps.push(Step::Confirm);
@@ -414,8 +414,8 @@ impl HostPlan {
             votes: host.votes(),
             is_leader: facts.status.as_ref().is_some_and(|status| status.leader == Some(host.id)),
             stays_out,
-            starts_itself: facts.process.is_none() && facts.service.is_watched,
-            trial: facts.service.trial.clone(),
+            starts_itself: facts.process.is_none() && facts.supervisor.is_watched,
+            trial: facts.supervisor.trial.clone(),
             ..HostPlan::default()
         }
     }

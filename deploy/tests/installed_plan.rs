@@ -25,7 +25,7 @@ fn changed(releases: [&str; 3]) -> World {
         let deployment =
             Deployment { release: former.repeat(12), ..facts.current.clone().unwrap() };
         facts.former = Some(Former { deployment, text });
-        facts.service.boot = Boot::System;
+        facts.supervisor.boot = Boot::System;
     }
     world
 }

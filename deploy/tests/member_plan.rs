@@ -82,7 +82,7 @@ fn start_n4_as(world: &mut World, name: &str) {
     let host = world.inventory.host(name).unwrap();
     let node_toml = deploy::artifacts::render::node_toml(&world.inventory, host, UUID).unwrap();
     configure(&mut facts, &node_toml);
-    facts.service.setup = Some(deploy::artifacts::render::setup(&world.inventory, host));
+    facts.supervisor.setup = Some(deploy::artifacts::render::setup(&world.inventory, host));
     facts.status = None;
     world.facts.insert(4, facts);
 }

@@ -44,8 +44,8 @@ impl Case {
         }
         for (id, facts) in case.world.facts.iter_mut().filter(|(_, it)| it.process.is_some()) {
             facts.machine.boot_id = id.to_string();
-            facts.service.boot = Boot::Cron;
-            facts.service.offered = Boot::Cron;
+            facts.supervisor.boot = Boot::Cron;
+            facts.supervisor.offered = Boot::Cron;
             facts.releases.push("0".repeat(12));
             let deployment = deployment("0", &facts.settings);
             facts.former = Some(Former { deployment, text: facts.settings.clone() });
@@ -68,7 +68,7 @@ impl Case {
             service_status: Some(Status::default()),
             ..world.facts[&1].clone()
         };
-        facts.service.setup = Some(setup);
+        facts.supervisor.setup = Some(setup);
         world.facts = AllFacts::from([(host.id, facts)]);
         self.install_settings(|_, _| ());
     }
@@ -146,7 +146,7 @@ impl Case {
             }
             RiskKind::UndoStop => {
                 stop(self.facts());
-                self.facts().service.is_held = true;
+                self.facts().supervisor.is_held = true;
             }
         }
     }

@@ -57,7 +57,7 @@ pub(crate) fn up(world: &mut World, who: &str) {
             world.inventory.host_by_id(host.id).unwrap(),
         );
         let found = world.of(host.id);
-        found.service.setup = Some(setup);
+        found.supervisor.setup = Some(setup);
         let deployment = found.current.clone().unwrap();
         found.former = Some(Former { deployment, text: found.settings.clone() });
         found.current.clone_from(&host.deployment);

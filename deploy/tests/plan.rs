@@ -8,7 +8,7 @@ use crate::world::{
 use deploy::digest;
 use deploy::learn::facts::{Data, Facts, Identity};
 use deploy::plan::{self, Activation, Quorum, Step};
-use deploy::protocol::{Boot, Cause, Service};
+use deploy::protocol::{Boot, Cause, SupervisorState};
 
 #[test]
 fn a_first_up_formats_each_node_once() {
@@ -97,7 +97,7 @@ fn pitfall_90_a_config_written_but_never_started_is_seen() {
 #[test]
 fn a_running_node_that_is_marked_as_stopped_is_set_up_again() {
     let mut world = World::running();
-    world.of(1).service.is_stopped = true;
+    world.of(1).supervisor.is_stopped = true;
     let lines = world.plan().unwrap().lines().join("\n");
     assert!(lines.contains("start the node again after a crash"), "{lines}");
 }
@@ -109,8 +109,8 @@ fn a_running_node_that_is_marked_as_stopped_is_set_up_again() {
 fn plan_with_an_unconfirmed_step_exceeds_the_confirmed_plan() {
     let mut world = World::running();
     world.of(2).process = None;
-    world.of(2).service.is_watched = false;
-    world.of(2).service.is_stopped = true;
+    world.of(2).supervisor.is_watched = false;
+    world.of(2).supervisor.is_stopped = true;
     let hosts: Vec<&hosts::Host> = world.inventory.hosts.iter().collect();
     let down = |facts: &BTreeMap<u32, Facts>| {
         plan::stop(&world.inventory, &hosts, facts, Quorum::Keep, false).unwrap()
@@ -132,15 +132,15 @@ fn plan_with_an_unconfirmed_step_exceeds_the_confirmed_plan() {
 fn stop_marks_a_node_that_does_not_run_as_stopped() {
     let mut world = World::running();
     world.of(3).process = None;
-    world.of(3).service.is_watched = false;
-    world.of(3).service.boot = Boot::System;
+    world.of(3).supervisor.is_watched = false;
+    world.of(3).supervisor.boot = Boot::System;
     let steps = |world: &World| {
         let hosts = [world.inventory.host_by_id(3).unwrap()];
         let plan = plan::stop(&world.inventory, &hosts, &world.facts, Quorum::Keep, false);
         plan.unwrap().hosts[0].steps.clone()
     };
     assert_eq!(steps(&world), [Step::Stop]);
-    world.of(3).service.is_stopped = true;
+    world.of(3).supervisor.is_stopped = true;
     assert_eq!(steps(&world), []);
 }
 
@@ -154,7 +154,7 @@ fn plan_is_still_valid_after_a_host_has_restarted_its_node() {
     assert!(after.hosts[1].steps == [Step::Start] && before.is_empty());
     assert!(!before.exceeds(&after) && !after.exceeds(&before));
     // An operator has stopped the node, so its host does not start it again.
-    crashed.of(2).service.is_watched = false;
+    crashed.of(2).supervisor.is_watched = false;
     assert!(crashed.plan().unwrap().exceeds(&before));
     // The host has restarted the node, so only its process id differs. The saved plan stays valid.
     let mut restarted = World::running();
@@ -245,7 +245,7 @@ fn a_host_that_lost_its_deploy_dir_is_installed_again() {
         let facts = world.of(id);
         facts.files.retain(|name, _| name == "members.toml");
         (facts.releases, facts.current, facts.process) = (Vec::new(), None, None);
-        facts.service = Service::default();
+        facts.supervisor = SupervisorState::default();
     };
     lose(&mut world, 2);
     insta::assert_snapshot!(text(&world.plan().unwrap()), @r"
@@ -474,7 +474,7 @@ fn same_facts_same_plan() {
 fn new_watcher_and_new_limits_are_on_trial() {
     let mut world = World::running();
     world.inventory.hosts[0].limits.memory_max = Some(300 << 20);
-    world.of(1).service.limits_memory = true;
+    world.of(1).supervisor.limits_memory = true;
     world.of(2).offered_watcher = "b".repeat(12);
     let plan = world.plan().unwrap();
     for (host, why) in plan.hosts.iter().zip(["its service changed", "a new paxos-host"]) {

@@ -22,8 +22,8 @@ fn world() -> World {
     let mut world = World::running();
     for (&id, facts) in &mut world.facts {
         facts.machine = machine(&format!("boot of n{id}"), OUTERMOST);
-        facts.service.boot = Boot::Cron;
-        facts.service.offered = Boot::Cron;
+        facts.supervisor.boot = Boot::Cron;
+        facts.supervisor.offered = Boot::Cron;
         let members = (1..=3).map(voter).collect();
         let configuration = Configuration { members, ..Configuration::default() };
         facts.status = Some(NodeStatus {
@@ -77,7 +77,7 @@ fn crashed_node_is_started_first_but_a_stopped_one_stays_stopped() {
     world.of(3).process = None;
     world.of(3).status = None;
     assert_eq!(steps_of(&reboot(&world, 3).unwrap(), 3)[0], Step::Start);
-    world.of(3).service.is_stopped = true;
+    world.of(3).supervisor.is_stopped = true;
     let plan = reboot(&world, 3).unwrap();
     assert_eq!(steps_of(&plan, 3), [Step::Reboot { machine: 3 }]);
     assert_eq!(order(&plan), [[3], [2], [1]]);
@@ -95,9 +95,9 @@ fn own_machine_and_node_that_would_not_come_back_are_refused() {
     refused(|it| it.machine = machine("own", "pid:[7]"), "paxosctl runs on this machine");
     refused(|it| it.machine = machine("own", OUTERMOST), "paxosctl runs on this machine");
     refused(|it| it.machine = machine("boot of n1", "pid:[8]"), "n3 runs in a container");
-    refused(|it| it.service.boot = Boot::None, "nothing would start");
-    refused(|it| it.service.offered = Boot::None, "nothing would start");
-    refused(|it| it.service.is_stopped = true, "nothing would start");
+    refused(|it| it.supervisor.boot = Boot::None, "nothing would start");
+    refused(|it| it.supervisor.offered = Boot::None, "nothing would start");
+    refused(|it| it.supervisor.is_stopped = true, "nothing would start");
     refused(|it| it.current = None, "cannot start the node");
     refused(|it| it.refuses_settings = true, "access.toml");
     refused(|it| it.data = Data::Blank, "is gone");

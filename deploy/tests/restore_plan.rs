@@ -7,7 +7,7 @@ use deploy::digest;
 use deploy::learn::facts::{Data, Facts, Identity, SETTINGS};
 use deploy::manage::lost_members;
 use deploy::plan::{self, DesiredState, HostPlan, Plan, Step};
-use deploy::protocol::Service;
+use deploy::protocol::SupervisorState;
 
 fn backup_file() -> BackupFile {
     BackupFile { path: "demo.paxos".into(), bytes: 1 << 20, digest: "b".repeat(64) }
@@ -143,14 +143,14 @@ fn carry_out(step: &Step, planned: &HostPlan, uuid: &str, world: &mut World) {
         }
         Step::CopyBackup(file) => (found.backup, found.missing_backup) = (Some(file.name()), None),
         Step::Upload { release, .. } => found.releases.push(release.clone()),
-        Step::SetUpService { .. } => found.service.setup = Some(setup),
+        Step::SetUpSupervisor { .. } => found.supervisor.setup = Some(setup),
         Step::Format => {
             let cluster_uuid = uuid.to_owned();
             found.data = Data::Identity(Identity { cluster_uuid, ..identity(planned.id) });
         }
         Step::Start => {
             found.backup = None;
-            found.service.is_watched = true;
+            found.supervisor.is_watched = true;
             found.process = Some(process(7, found.current.clone().unwrap()));
         }
         other => panic!("`restore` has no such step: {other:?}"),
@@ -241,7 +241,7 @@ fn recover_installs_the_program_that_reads_a_disk() {
     let facts = world.of(3);
     facts.files.remove("node.toml");
     (facts.releases, facts.current) = (Vec::new(), None);
-    facts.service = Service::default();
+    facts.supervisor = SupervisorState::default();
     refused(&world, &["holds no data"], "`paxosctl recover`");
     insta::assert_snapshot!(read_disks(&world).unwrap().lines().join("\n"), @r"
     + n3  copy release aaaaaaaaaaaa (1.0 MiB)

@@ -89,7 +89,7 @@ fn restored_cluster_is_compared_with_the_former_one() {
     let mut world = World::running();
     for found in world.facts.values_mut() {
         found.process = None;
-        found.service.is_held = true;
+        found.supervisor.is_held = true;
     }
     world.inventory.security.clients = ClientSecurity::Open;
     let World { inventory, releases, facts } = &world;
@@ -137,12 +137,12 @@ fn access_changes_without_the_release_and_settings_that_were_rolled_back() {
 fn held_node_starts_unasked_only_if_the_operator_names_it_or_runs_start() {
     let mut world = World::running();
     world.of(2).process = None;
-    world.of(2).service.is_stopped = true;
+    world.of(2).supervisor.is_stopped = true;
     allow(&mut world, "10.0.1.0/24");
     let shown = reviewed(&world, world.plan().unwrap());
     assert!(shown.risks.is_empty(), "`stop --all` or an interrupted `up` has stopped it");
 
-    world.of(2).service.is_held = true;
+    world.of(2).supervisor.is_held = true;
     let World { inventory, facts, .. } = &world;
     let mut plan = reviewed(&world, world.plan().unwrap());
     assert!(plan.risks.first().unwrap().remedy.contains("`-n n1,n3`"));
@@ -183,8 +183,8 @@ fn volatile_storage_is_a_risk_for_each_new_node_and_for_a_reboot() {
     assert_eq!(risks_of_up(&running), [], "an update");
     let n2 = running.of(2);
     n2.machine.boot_id = "n2".to_owned();
-    n2.service.offered = Boot::Cron;
-    n2.service.boot = Boot::Cron;
+    n2.supervisor.offered = Boot::Cron;
+    n2.supervisor.boot = Boot::Cron;
     let World { inventory, facts, .. } = &running;
     let n2 = [&inventory.hosts[1]];
     let stop = plan::stop(inventory, &n2, facts, plan::Quorum::Keep, false);

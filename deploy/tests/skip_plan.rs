@@ -83,7 +83,7 @@ fn node_that_may_have_applied_the_request_must_be_named() {
     unreadable.of(3).crashes = None;
     assert!(skip(&unreadable, &["n3"]).unwrap_err().to_string().contains("its node may run"));
     unreadable.of(3).process = None;
-    unreadable.of(3).service.is_watched = false;
+    unreadable.of(3).supervisor.is_watched = false;
     report(&mut rebooted, 2).uncertain_before_ms = TIME_MS - 1;
     report(&mut rebooted, 3).uncertain_before_ms = TIME_MS + 1;
     for (world, ids) in [(unreachable, &[1, 2][..]), (unreadable, &[1, 2]), (rebooted, &[1, 2, 3])]

@@ -85,7 +85,8 @@ pub(crate) fn select_release(facts: &mut Facts, letter: &str) {
 
 /// Simulates that an interrupted command has left the node on trial.
 pub(crate) fn leave_on_trial(facts: &mut Facts, is_rollback: bool) {
-    facts.service.trial = Some(Trial { deployment: facts.current.clone().unwrap(), is_rollback });
+    facts.supervisor.trial =
+        Some(Trial { deployment: facts.current.clone().unwrap(), is_rollback });
 }
 
 pub(crate) fn data_trouble(place: &str, cause: Cause) -> Vec<Trouble> {
@@ -132,8 +133,8 @@ impl World {
             facts.current = Some(current.clone());
             facts.process = Some(process(100 + host.id, current));
             facts.data = Data::Identity(identity(host.id));
-            facts.service.setup = Some(render::setup(&world.inventory, host));
-            facts.service.is_watched = true;
+            facts.supervisor.setup = Some(render::setup(&world.inventory, host));
+            facts.supervisor.is_watched = true;
             configure(facts, &node_toml);
             let copy = digest::of_bytes(world.inventory.text.as_bytes());
             facts.files.insert(layout::INVENTORY.to_owned(), copy);

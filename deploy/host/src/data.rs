@@ -12,7 +12,7 @@ use crate::layout::{self, IDENTITY, RECOVERY, SET_ASIDE_PREFIX, TOMBSTONE, UNFIN
 use crate::protocol::{Data, DataFolder, Failure, Identity, Output, Retire, Wipe};
 use crate::site::Site;
 use crate::state::data_dir_in;
-use crate::{diagnosis, install, node, process, service};
+use crate::{diagnosis, install, node, process, supervisor};
 
 const IDENTITY_WITHIN: Duration = Duration::from_secs(5);
 const CHANGE_WITHIN: Duration = Duration::from_secs(25);
@@ -142,7 +142,7 @@ fn read_identity(data: &Dir) -> Option<Identity> {
 
 pub(crate) fn format(site: &Site) -> Result<()> {
     // A watcher that waits for the disk of a former node would start the new node too early.
-    service::keep_stopped(site)?;
+    supervisor::keep_stopped(site)?;
     install::create_data_dir(site)?;
     node::demand(site, &["format"], CHANGE_WITHIN).map(drop)
 }
@@ -156,12 +156,12 @@ pub(crate) fn stored_versions(site: &Site) -> Option<config::StoreVersions> {
 }
 
 pub(crate) fn skip_request(site: &Site, position: &str) -> Result<()> {
-    service::keep_stopped(site)?;
+    supervisor::keep_stopped(site)?;
     node::demand(site, &["skip", position], CHANGE_WITHIN).map(drop)
 }
 
 pub(crate) fn retire(site: &Site, &Retire { id, configuration }: &Retire) -> Result<bool> {
-    service::keep_stopped(site)?;
+    supervisor::keep_stopped(site)?;
     let is_retired = site.as_node(|| {
         if !site.data.has(TOMBSTONE) {
             if read_identity(&site.data).is_none_or(|identity| identity.id != id) {
@@ -181,7 +181,7 @@ pub(crate) fn retire(site: &Site, &Retire { id, configuration }: &Retire) -> Res
 /// Until the backup is copied, a file in the data folder names it. While this file exists, `up`
 /// refuses to start the node, because the new cluster would be empty.
 pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
-    service::keep_stopped(site)?;
+    supervisor::keep_stopped(site)?;
     install::create_data_dir(site)?;
     let data = &site.data;
     let to = format!("{SET_ASIDE_PREFIX}{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
@@ -267,7 +267,7 @@ pub(crate) fn clear_recovery(site: &Site, keeps_folder: bool) -> Result<()> {
 }
 
 pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result<()> {
-    service::keep_stopped(site)?;
+    supervisor::keep_stopped(site)?;
     let data = &site.data;
     if site.node.is_some() && !diagnosis::is_new_disk(site) {
         site.as_node(|| remove_data(data, expected.as_deref()))?;

@@ -16,7 +16,7 @@ use crate::protocol::{BackupEnvironment, Secret, WriteBackupJob};
 use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Folder, Setup, TextFile};
 use crate::site::{Site, trouble};
 use crate::state::State;
-use crate::{boot, diagnosis, digest, installation, layout, node, process, service};
+use crate::{boot, diagnosis, digest, installation, layout, node, process, supervisor};
 
 /// Besides those in use, this many old releases, watchers and settings files stay on the host.
 const OLD_FILES_KEPT: usize = 2;
@@ -188,7 +188,7 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
 
 /// Removes the settings of a stopped node, and everything that would start it.
 pub(crate) fn uninstall(site: &Site) -> Result<()> {
-    service::keep_stopped(site)?;
+    supervisor::keep_stopped(site)?;
     boot::disable(site, None)?;
     site.deploy.remove(layout::BACKUP_JOB)?;
     site.deploy.remove(layout::BACKUP_ENVIRONMENT)?;

@@ -21,7 +21,7 @@ use crate::protocol::{
 };
 use crate::site::{Rights, Site};
 use crate::{bundle, data, diagnosis, install, layout, logs, network, node, probe, process};
-use crate::{reboot, service, survey};
+use crate::{reboot, supervisor, survey};
 
 /// The process outlives the time limit of a request by this time, so that `paxosctl` reports it first.
 const GRACE: Duration = Duration::from_secs(10);
@@ -178,13 +178,13 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
             done(it, |it| install::write_alert_secrets(site, it.0))
         }
         AnyRequest::SetUp(it) => done(it, |it| install::set_up(site, it.0)),
-        AnyRequest::Select(it) => done(it, |it| service::select(site, it.0)),
-        AnyRequest::Start(it) => done(it, |it| service::start(site, it)),
-        AnyRequest::Confirm(it) => done(it, |it| service::confirm(site, &it.0)),
-        AnyRequest::Undo(it) => done(it, |it| service::undo(site, &it.0)),
-        AnyRequest::Stop(it) => done(it, |_| service::stop(site)),
-        AnyRequest::Hold(it) => done(it, |_| service::hold(site)),
-        AnyRequest::KeepStopped(it) => done(it, |_| service::keep_stopped(site)),
+        AnyRequest::Select(it) => done(it, |it| supervisor::select(site, it.0)),
+        AnyRequest::Start(it) => done(it, |it| supervisor::start(site, it)),
+        AnyRequest::Confirm(it) => done(it, |it| supervisor::confirm(site, &it.0)),
+        AnyRequest::Undo(it) => done(it, |it| supervisor::undo(site, &it.0)),
+        AnyRequest::Stop(it) => done(it, |_| supervisor::stop(site)),
+        AnyRequest::Hold(it) => done(it, |_| supervisor::hold(site)),
+        AnyRequest::KeepStopped(it) => done(it, |_| supervisor::keep_stopped(site)),
         AnyRequest::Reboot(it) => done(it, |it| reboot::run(site, Duration::from_secs(it.seconds))),
         AnyRequest::Format(it) => done(it, |_| data::format(site)),
         AnyRequest::SkipRequest(it) => done(it, |it| data::skip_request(site, &it.position)),

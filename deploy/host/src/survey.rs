@@ -10,8 +10,8 @@ use crate::data::{self, Readable};
 use crate::failure::Result;
 use crate::files::{is_missing, is_same_file, system_text};
 use crate::protocol::{
-    BackupDigests, Boot, Data, Deployment, Machine, Output, Page, Process, ReadSurvey, Service,
-    Survey,
+    BackupDigests, Boot, Data, Deployment, Machine, Output, Page, Process, ReadSurvey,
+    SupervisorState, Survey,
 };
 use crate::site::Site;
 use crate::state::State;
@@ -53,7 +53,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
             environment: deploy.digest(layout::BACKUP_ENVIRONMENT),
         },
         alert_secrets_digest: deploy.digest(layout::ALERT_SECRETS),
-        service: service(site, &state, report.as_ref(), request),
+        supervisor: supervisor(site, &state, report.as_ref(), request),
         data_disk: diagnosis::disk(&site.data.path),
         troubles: diagnosis::troubles(site),
         volatile_deploy_dir: storage::volatile(&deploy.path),
@@ -61,7 +61,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         has_orphaned_boot_entry: !deploy.has(layout::PROGRAM) && boot::has_entry(site),
         ..Survey::default()
     };
-    describe_watcher(site, &state, current, &own_digest, &mut survey.service);
+    describe_watcher(site, &state, current, &own_digest, &mut survey.supervisor);
     if let Some(current) = current {
         survey.settings = read_settings(&current.settings)?;
     }
@@ -159,17 +159,22 @@ fn process(site: &Site, node: &Running, intact: &[String]) -> Option<Process> {
     Some(Process { pid, uptime_seconds, release, deployment })
 }
 
-fn service(site: &Site, state: &State, report: Option<&Report>, request: &ReadSurvey) -> Service {
+fn supervisor(
+    site: &Site,
+    state: &State,
+    report: Option<&Report>,
+    request: &ReadSurvey,
+) -> SupervisorState {
     let offered = boot::offered(site, request.allows_systemd, request.forbids_cron);
     let running = report.and_then(|report| report.node.as_ref());
-    Service {
+    SupervisorState {
         offered,
         limits_memory: boot::limits_memory(site, offered),
         is_watched: report.is_some(),
         is_stopped: state.is_stopped,
         is_held: state.is_held,
         trial: running.and_then(|node| node.trial.clone()),
-        ..Service::default()
+        ..SupervisorState::default()
     }
 }
 
@@ -179,17 +184,17 @@ fn describe_watcher(
     state: &State,
     current: Option<&Deployment>,
     own_digest: &str,
-    service: &mut Service,
+    supervisor: &mut SupervisorState,
 ) {
     let Some(installed) = &state.installation else { return };
     let stored = current.and_then(|current| installation::stored(site, current).ok());
-    service.setup = Some(stored.as_ref().unwrap_or(installed).setup.clone());
+    supervisor.setup = Some(stored.as_ref().unwrap_or(installed).setup.clone());
     // A power cut may have come between a confirmation and the installation of its watcher.
-    let is_installed = service.trial.is_some() || stored.as_ref() == Some(installed);
-    service.is_outdated = !is_installed || stored.is_none_or(|it| it.program != own_digest);
-    service.is_changed = !installation::can_run(site, installed);
-    service.has_lost_boot_entry = !boot::is_intact(site, installed, state.boot);
-    service.boot = if service.has_lost_boot_entry { Boot::None } else { state.boot };
+    let is_installed = supervisor.trial.is_some() || stored.as_ref() == Some(installed);
+    supervisor.is_outdated = !is_installed || stored.is_none_or(|it| it.program != own_digest);
+    supervisor.is_changed = !installation::can_run(site, installed);
+    supervisor.has_lost_boot_entry = !boot::is_intact(site, installed, state.boot);
+    supervisor.boot = if supervisor.has_lost_boot_entry { Boot::None } else { state.boot };
 }
 
 /// Puts the running release first, because it can certainly read its own data.

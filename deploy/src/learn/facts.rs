@@ -9,7 +9,8 @@ use api::status::{self, NodeStatus};
 use config::StoreVersions;
 use monitoring::health::Finding;
 use paxos_host::protocol::{
-    BackupDigests, Deployment, Disk, Machine, ReadSurvey, Service, Survey, Trouble, Volatile,
+    BackupDigests, Deployment, Disk, Machine, ReadSurvey, SupervisorState, Survey, Trouble,
+    Volatile,
 };
 pub use paxos_host::protocol::{Data, Identity, Process};
 use serde::Serialize;
@@ -74,7 +75,8 @@ pub struct Facts {
     pub process: Option<Process>,
     /// True if the node's program cannot load its settings, so a start would fail.
     pub refuses_settings: bool,
-    pub service: Service,
+    #[serde(rename = "service")]
+    pub supervisor: SupervisorState,
     pub data: Data,
     /// Name of the backup in the data folder. The node loads and removes it at its first start.
     pub backup: Option<String>,
@@ -183,7 +185,7 @@ impl Facts {
             self.process.as_ref().is_some_and(|it| it.release != it.deployment.release);
         if self.has_changed_program() || runs_another {
             Some("program")
-        } else if self.service.is_changed {
+        } else if self.supervisor.is_changed {
             Some("watcher")
         } else if self.has_changed_settings() {
             Some("settings file")
@@ -203,7 +205,8 @@ impl Facts {
 
     /// Returns the warning about a part that the next start or the next boot needs.
     pub fn damage(&self, host_name: &str) -> Option<Finding> {
-        let boot_entry = self.service.has_lost_boot_entry.then_some("boot entry (unit or crontab)");
+        let boot_entry =
+            self.supervisor.has_lost_boot_entry.then_some("boot entry (unit or crontab)");
         Some(Finding::changed(host_name, self.changed_part().or(boot_entry)?))
     }
 
@@ -238,9 +241,10 @@ impl Facts {
     /// themselves, such as the free disk space, or the pid after the host has restarted its node.
     pub fn pin(&self) -> String {
         let process = self.process.as_ref().map(|process| (&process.release, &process.deployment));
-        let Facts { arch, releases, current, files, service, data, backup, is_removed, .. } = self;
+        let Facts { arch, releases, current, files, supervisor, data, backup, is_removed, .. } =
+            self;
         let text = format!(
-            "{arch} {releases:?} {current:?} {files:?} {process:?} {service:?} {data:?} {backup:?} \
+            "{arch} {releases:?} {current:?} {files:?} {process:?} {supervisor:?} {data:?} {backup:?} \
              {is_removed} {}",
             self.offered_watcher
         );
@@ -311,7 +315,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         stored_versions: survey.stored_versions,
         data_left_in: survey.data.left_in.map(word),
         process: survey.process,
-        service: survey.service,
+        supervisor: survey.supervisor,
         data: match survey.data.content {
             Data::NotNow { why } => Data::NotNow { why: harmless_text(&why) },
             Data::Broken { said } => Data::Broken { said: harmless_text(&said) },

@@ -48,7 +48,7 @@ pub async fn up(member: &Member) -> Result<Option<String>> {
         return Ok(None);
     }
     let found = facts::read(member).await?;
-    let waits = found.service.is_stopped || !found.files.contains_key(layout::MEMBERS);
+    let waits = found.supervisor.is_stopped || !found.files.contains_key(layout::MEMBERS);
     Ok(waits.then(|| hint.to_owned()))
 }
 

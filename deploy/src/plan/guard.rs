@@ -62,7 +62,7 @@ pub fn voters_in_facts(inventory: &hosts::Inventory, facts: &AllFacts) -> Vec<Vo
     let mut voters = voters(&inventory.hosts, &facts::by_node(facts), max_lag_slots, None);
     let is_on_trial = |voter: &&mut Voter| {
         let found = facts.get(&voter.id).filter(|found| found.process.is_some());
-        voter.state == NodeState::CaughtUp && found.is_some_and(|f| f.service.trial.is_some())
+        voter.state == NodeState::CaughtUp && found.is_some_and(|f| f.supervisor.trial.is_some())
     };
     voters.iter_mut().filter(is_on_trial).for_each(|voter| voter.state = NodeState::OnTrial);
     voters

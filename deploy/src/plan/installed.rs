@@ -40,7 +40,7 @@ pub(super) fn restart_steps(host: &Host, facts: &Facts) -> Result<Vec<Step>> {
     }
     // An interrupted run may have restarted the node on trial. Confirm the trial first, because
     // otherwise the host returns to the former release and settings.
-    let trial = facts.service.trial.as_ref().map(|_| Step::Confirm);
+    let trial = facts.supervisor.trial.as_ref().map(|_| Step::Confirm);
     let restart = Step::Restart { because: Vec::new() };
     Ok(trial.into_iter().chain([restart]).collect())
 }
@@ -148,7 +148,7 @@ fn same_version<'a>(
 
 /// Returns whether an interrupted rollback has left the node on trial.
 pub(super) fn is_under_way(facts: &Facts) -> bool {
-    facts.service.trial.as_ref().is_some_and(|trial| trial.is_rollback)
+    facts.supervisor.trial.as_ref().is_some_and(|trial| trial.is_rollback)
 }
 
 /// Returns the present [`Version`] of a node.
@@ -214,7 +214,7 @@ pub(super) fn is_installed(host: &Host, facts: &Facts) -> Result<()> {
             "the {role} {part} was changed or deleted after its installation"
         )));
     }
-    if facts.service.setup.is_none() {
+    if facts.supervisor.setup.is_none() {
         return Err(error(&format!("the watcher that runs the {role} is missing on this host")));
     }
     if !preconditions::has_data_dir_of(host, facts) {

@@ -376,17 +376,17 @@ pub(super) fn free_id(inventory: &Inventory, facts: &AllFacts) -> u32 {
     used.max().unwrap_or(0).saturating_add(1)
 }
 
-/// Returns whether the service that starts the node must be installed. Returns an error if the host
+/// Returns whether the supervisor that starts the node must be installed. Returns an error if the host
 /// does not support the settings of the inventory.
 pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<bool> {
-    let service = &facts.service;
+    let supervisor = &facts.supervisor;
     let refused = |cause: &str, hint: String| {
         Err(Error::usage("this host does not support a setting of the inventory")
             .on(&*host.name)
             .because(cause)
             .hint(hint))
     };
-    let has_systemd = matches!(service.offered, Boot::System | Boot::User);
+    let has_systemd = matches!(supervisor.offered, Boot::System | Boot::User);
     if host.supervisor == hosts::Supervisor::Systemd && !has_systemd {
         let (account, name) = (&facts.user, &host.name);
         return match facts.init.as_str() {
@@ -406,7 +406,7 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
             ),
         };
     }
-    if host.limits.memory_max.is_some() && !service.limits_memory {
+    if host.limits.memory_max.is_some() && !supervisor.limits_memory {
         return refused(
             "memory_max needs a systemd that can limit the memory of the node; this host has none",
             "remove memory_max from the inventory. To limit the data instead, set store_bytes_max in \
@@ -414,12 +414,12 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
                 .to_owned(),
         );
     }
-    let is_current = service.setup == Some(render::setup(inventory, host))
-        && !service.is_outdated
-        && !service.is_changed
-        && !service.has_lost_boot_entry;
+    let is_current = supervisor.setup == Some(render::setup(inventory, host))
+        && !supervisor.is_outdated
+        && !supervisor.is_changed
+        && !supervisor.has_lost_boot_entry;
     // After an interrupted `stop`, a running node can be marked as stopped. Its host would not
-    // start this node again after a crash, so the service must be installed again.
-    let is_watched = !service.is_stopped || facts.process.is_none();
-    Ok(!is_current || !is_watched || service.boot != service.offered)
+    // start this node again after a crash, so the supervisor must be installed again.
+    let is_watched = !supervisor.is_stopped || facts.process.is_none();
+    Ok(!is_current || !is_watched || supervisor.boot != supervisor.offered)
 }

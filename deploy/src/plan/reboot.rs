@@ -28,7 +28,7 @@ pub fn reboot(
         }
         preconditions::can_start_again(host, facts)?;
         starts_at_boot(host, found)?;
-        Ok(match (&found.process, &found.service.trial) {
+        Ok(match (&found.process, &found.supervisor.trial) {
             (None, _) => vec![Step::Start, reboot],
             (_, Some(_)) => vec![Step::Confirm, reboot],
             (_, None) => vec![reboot],
@@ -43,7 +43,7 @@ pub fn reboot(
 }
 
 fn stays_stopped(found: &Facts) -> bool {
-    found.process.is_none() && found.service.is_stopped
+    found.process.is_none() && found.supervisor.is_stopped
 }
 
 /// Returns the lowest id of the hosts on the machine of `host`. All of them must be selected.
@@ -75,13 +75,13 @@ fn starts_at_boot(host: &Host, found: &Facts) -> Result<()> {
         return Err(diagnosis::of(host, trouble).refusal());
     }
     is_installed(host, found)?;
-    let (name, service) = (&host.name, &found.service);
+    let (name, supervisor) = (&host.name, &found.supervisor);
     let error = refusal(host, "nothing would start the node after the boot");
-    if service.offered == Boot::None {
+    if supervisor.offered == Boot::None {
         return Err(error.hint(format!("`paxosctl check -n {name}` says what the host needs")));
     }
     // An interrupted `stop` can leave a running node marked as stopped.
-    if service.boot != service.offered || service.is_stopped {
+    if supervisor.boot != supervisor.offered || supervisor.is_stopped {
         return Err(error.hint(format!("`paxosctl up -n {name}` repairs this")));
     }
     Ok(())

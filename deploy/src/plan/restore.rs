@@ -121,7 +121,7 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
             Step::Upload { .. } => deploys || found.has_changed_program(),
             Step::Deploy { .. } => deploys,
             Step::WriteAccess { .. } => !found.has_settings(),
-            Step::SetUpService { .. } => true,
+            Step::SetUpSupervisor { .. } => true,
             _ => false,
         };
         planned.steps.extend(all.steps.into_iter().filter(is_missing));

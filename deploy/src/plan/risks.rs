@@ -101,7 +101,7 @@ impl Plan {
         let (mut held, mut others) = (Vec::new(), Vec::new());
         for host in &self.hosts {
             let starts = host.steps.contains(&Step::Start) && !host.steps.contains(&Step::Format);
-            if starts && facts[&host.id].service.is_held && !named.contains(&host.name) {
+            if starts && facts[&host.id].supervisor.is_held && !named.contains(&host.name) {
                 held.push(host.name.as_str());
             } else if !host.steps.is_empty() {
                 others.push(host.name.as_str());

@@ -37,7 +37,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
         Operation::Restore { .. } => {
             send_access(&mut own, inventory, host, all)?;
             // A restore also undoes the `stop --all` before it.
-            if facts.has_settings() && !facts.service.is_held {
+            if facts.has_settings() && !facts.supervisor.is_held {
                 own.steps.extend(start_step(host, facts)?);
             }
             Goal::Reloaded

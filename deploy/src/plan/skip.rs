@@ -36,7 +36,8 @@ pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Re
     let crash = crashes::latest(facts).filter(|crash| crash.position == position);
     plan.notes.extend(crash.map(|crash| format!("nodes are {crash}")));
     for Host { id, name, .. } in absent {
-        if facts.get(id).is_some_and(|found| found.process.is_some() || found.service.is_watched) {
+        if facts.get(id).is_some_and(|found| found.process.is_some() || found.supervisor.is_watched)
+        {
             return Err(Error::new(Kind::Guard, DOING)
                 .because(format!("the data of {name} cannot be read, but its node may run"))
                 .hint("run `paxosctl stop --all` first"));

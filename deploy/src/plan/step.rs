@@ -36,7 +36,8 @@ pub enum Step {
     /// Let the stopped node leave out a request of its log.
     SkipRequest { position: Position },
     /// Store the watcher and its unit for [`Step::Deploy`]. `boot` starts the confirmed one at boot.
-    SetUpService { boot: Boot },
+    #[serde(rename = "set_up_service")]
+    SetUpSupervisor { boot: Boot },
     /// Give the node the release `to` with the settings of the plan.
     Deploy { from: Option<String>, to: String, activation: Activation },
     /// Write the secrets of a monitor's receivers, before the settings that name them.
@@ -163,7 +164,7 @@ impl Step {
                 "leave out the request",
                 &format!("leave out the request at position {position}"),
             ),
-            Step::SetUpService { boot } => {
+            Step::SetUpSupervisor { boot } => {
                 let text = match boot {
                     Boot::None => &format!(
                         "start the {role} again after a crash (nothing can start it at boot: see `paxosctl check`)"
@@ -319,7 +320,7 @@ impl Step {
         match self {
             Step::Deploy { activation, .. } => *activation != Activation::Rollback,
             Step::Upload { .. }
-            | Step::SetUpService { .. }
+            | Step::SetUpSupervisor { .. }
             | Step::WriteAlertSecrets
             | Step::WriteAccess { .. }
             | Step::SetUpBackups { .. }

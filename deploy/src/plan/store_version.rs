@@ -49,7 +49,7 @@ pub fn finish(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
 /// Returns the status of a member whose host will not return to another release by itself.
 fn settled_status<'a>(member: &Member, facts: &'a AllFacts) -> Result<&'a NodeStatus> {
     let found = facts.get(&member.id);
-    if found.is_some_and(|found| found.service.trial.is_some()) {
+    if found.is_some_and(|found| found.supervisor.trial.is_some()) {
         return Err(cannot_finish(member, "it runs its release only on trial")
             .hint("first run the interrupted `paxosctl up` or `paxosctl rollback` again"));
     }

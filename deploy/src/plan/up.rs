@@ -125,7 +125,7 @@ pub(super) fn host_plan(
         steps.push(Step::Stop);
     }
     if preconditions::needs_setup(desired.inventory, host, facts)? {
-        steps.push(Step::SetUpService { boot: facts.service.offered });
+        steps.push(Step::SetUpSupervisor { boot: facts.supervisor.offered });
     }
     if facts.data == Data::Blank {
         steps.push(Step::Format);
@@ -172,7 +172,7 @@ pub(super) fn host_plan(
         steps.push(Step::WriteAccess { reloads });
     }
     // An interrupted run may have restarted the node on trial.
-    let is_on_trial = running.is_some() && is_deployed && facts.service.trial.is_some();
+    let is_on_trial = running.is_some() && is_deployed && facts.supervisor.trial.is_some();
     if is_on_trial || running.is_none() && is_tried {
         steps.push(Step::Confirm);
     }

@@ -130,7 +130,7 @@ async fn trial_depends_only_on_the_restarted_node() {
         let error = cluster.execute(&plan, Duration::from_secs(seconds)).await.unwrap_err();
         assert!(error.to_string().contains(says), "{error:?}");
         let n1 = cluster.facts().await;
-        assert_eq!((&n1.process.unwrap().deployment, n1.service.trial), (kept, None));
+        assert_eq!((&n1.process.unwrap().deployment, n1.supervisor.trial), (kept, None));
     }
 }
 

@@ -83,14 +83,14 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
             release(Some(&process.release)),
         ),
         None => {
-            let state = match facts.service.is_watched {
+            let state = match facts.supervisor.is_watched {
                 true => Cell::new("crashed, starts again", Style::Bad),
                 false => Cell::new("stopped", Style::Warn),
             };
             (state, "-".to_owned(), release(facts.current.as_ref().map(|current| &current.release)))
         }
     };
-    let boot = facts.service.boot;
+    let boot = facts.supervisor.boot;
     vec![
         (&host.name).into(),
         process,

@@ -118,7 +118,8 @@ pub struct Survey {
     pub crashes: Option<String>,
     /// True if the node's program cannot load its settings.
     pub refuses_settings: bool,
-    pub service: Service,
+    #[serde(rename = "service")]
+    pub supervisor: SupervisorState,
     pub data: DataFolder,
     pub data_disk: Option<Disk>,
     pub troubles: Vec<Trouble>,
@@ -163,7 +164,7 @@ pub struct Process {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Service {
+pub struct SupervisorState {
     /// The setup of the deployment on trial, or else of the confirmed one. `None` on a new host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub setup: Option<Setup>,

@@ -24,7 +24,7 @@ fn data_of_a_running_node_is_never_touched() {
     serve.refuses(Format, "still runs");
     serve.refuses(Retire { id: 1, configuration: 7 }, "still runs");
     assert_eq!(host.sh("ls disk/data"), "identity\nstarts\ntrace\n");
-    assert!(!serve.ask(SURVEY).service.is_stopped);
+    assert!(!serve.ask(SURVEY).supervisor.is_stopped);
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn only_the_removed_node_is_retired_and_it_never_starts_again() {
     serve.ask(Stop);
     assert!(!serve.ask(Retire { id: 2, configuration: 7 }));
     let survey = serve.ask(SURVEY);
-    assert!(!survey.data.has_tombstone && survey.service.setup.is_some());
+    assert!(!survey.data.has_tombstone && survey.supervisor.setup.is_some());
     for _ in 0..2 {
         assert!(serve.ask(Retire { id: 1, configuration: 7 }));
     }

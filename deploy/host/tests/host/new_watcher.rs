@@ -17,7 +17,7 @@ fn prepared() -> (Host, Serve, Deployment, Trial) {
     serve.await_end();
     host.sh("cp bin/paxos-host new && echo >> new && mv new bin/paxos-host");
     let mut serve = host.locked();
-    assert!(serve.ask(SURVEY).service.is_outdated);
+    assert!(serve.ask(SURVEY).supervisor.is_outdated);
     serve.ask(SetUp(host.setup()));
     let trial = Trial { deployment: host.deployment(&mut serve, "first"), is_rollback: false };
     (host, serve, first, trial)
@@ -47,7 +47,7 @@ fn new_watcher_is_installed_by_its_confirmation_and_taken_back_by_a_rollback() {
     assert_eq!(serve.ask(Confirm(trial.clone())), None);
     await_confirmed(&host, &trial.deployment);
     let survey = serve.ask(SURVEY);
-    assert!(!survey.service.is_outdated && !survey.service.is_changed);
+    assert!(!survey.supervisor.is_outdated && !survey.supervisor.is_changed);
     assert_eq!(survey.process.as_ref().unwrap().pid, pid);
 
     host.kill_watcher();
@@ -104,7 +104,7 @@ fn undo_stop_and_power_cut_end_the_trial_of_a_watcher() {
     serve.ask(on_trial(&trial, 600));
     assert!(serve.ask(Stop).was_running);
     eventually("the end of the guard", || host.processes("guard").is_empty().then_some(()));
-    assert!(!serve.ask(SURVEY).service.is_watched);
+    assert!(!serve.ask(SURVEY).supervisor.is_watched);
 
     serve.ask(on_trial(&trial, 600));
     host.cut_power();

@@ -160,7 +160,7 @@ fn trial_that_the_node_has_ordered_is_never_confirmed() {
     };
     as_account(PAXOS, send).join().unwrap();
     host.await_node(&mut serve, &first);
-    assert_eq!(serve.ask(SURVEY).service.trial, None);
+    assert_eq!(serve.ask(SURVEY).supervisor.trial, None);
     assert!(serve.ask(Confirm(trial)).is_some());
     assert_eq!(serve.ask(SURVEY).current, Some(second));
 }

@@ -12,7 +12,7 @@ fn confirmed_trial_survives_a_crash_and_a_reboot() {
     let (mut serve, first) = host.up();
     let trial = host.begin_trial(&mut serve, "second");
     let survey = serve.ask(SURVEY);
-    assert_eq!(survey.service.trial.as_ref(), Some(&trial));
+    assert_eq!(survey.supervisor.trial.as_ref(), Some(&trial));
     assert_eq!(survey.current.as_ref(), Some(&trial.deployment));
     // A repeated confirmation changes nothing.
     for _ in 0..2 {
@@ -24,7 +24,7 @@ fn confirmed_trial_survives_a_crash_and_a_reboot() {
     serve.ask(START);
     host.await_node(&mut serve, &trial.deployment);
     let survey = serve.ask(SURVEY);
-    assert_eq!((survey.service.trial.clone(), former(survey)), (None, Some(first)));
+    assert_eq!((survey.supervisor.trial.clone(), former(survey)), (None, Some(first)));
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn stop_and_plain_restart_end_a_trial() {
     let trial = host.begin_trial(&mut serve, "second");
     assert!(serve.ask(Stop).was_running);
     let survey = serve.ask(SURVEY);
-    assert_eq!((survey.current, survey.service.trial), (Some(first.clone()), None));
+    assert_eq!((survey.current, survey.supervisor.trial), (Some(first.clone()), None));
     serve.ask(on_trial(&trial, 600));
     serve.ask(RESTART);
     assert_eq!(serve.ask(Confirm(trial)).unwrap().returned_to, first);
@@ -153,7 +153,7 @@ fn trial_of_a_stopped_node_never_runs_the_old_release_first_and_can_be_rolled_ba
     host.await_node(&mut serve, &second);
     assert_eq!(host.read("disk/data/starts").lines().count(), 2);
     let survey = serve.ask(SURVEY);
-    assert_eq!((survey.service.is_stopped, former(survey)), (false, Some(first)));
+    assert_eq!((survey.supervisor.is_stopped, former(survey)), (false, Some(first)));
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn trial_begins_even_if_the_node_has_just_crashed() {
     let trial = Trial { deployment: host.deployment(&mut serve, "second"), is_rollback: false };
     kill(host.await_node(&mut serve, &first).pid);
     serve.ask(on_trial(&trial, 600));
-    assert_eq!(serve.ask(SURVEY).service.trial, Some(trial));
+    assert_eq!(serve.ask(SURVEY).supervisor.trial, Some(trial));
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn trial_is_undone_and_the_node_is_stopped_on_a_full_disk() {
     let node = host.await_node(&mut serve, &trial.deployment);
     host.sh("cat /dev/zero > disk/filler || true");
     assert!(matches!(serve.try_ask(Confirm(trial.clone())), Err(Failure::Disk(_))));
-    assert_eq!(serve.ask(SURVEY).service.trial, Some(trial));
+    assert_eq!(serve.ask(SURVEY).supervisor.trial, Some(trial));
     kill(node.pid);
     eventually("the former node", || serve.ask(SURVEY).process.filter(|it| it.deployment == first));
     host.sh("cat /dev/zero >> disk/filler || true");

@@ -67,8 +67,11 @@ fn host_is_set_up_without_cron_if_the_inventory_or_cron_forbids_it() {
     let mut cron = cron.stdin(Stdio::piped()).spawn().unwrap();
     host.add_tool("crontab", "echo 'no crontab for ops' >&2; exit 1");
     let mut serve = host.locked();
-    eventually("cron", || (serve.ask(SURVEY).service.offered == Boot::Cron).then_some(()));
-    assert_eq!(serve.ask(ReadSurvey { forbids_cron: true, ..SURVEY }).service.offered, Boot::None);
+    eventually("cron", || (serve.ask(SURVEY).supervisor.offered == Boot::Cron).then_some(()));
+    assert_eq!(
+        serve.ask(ReadSurvey { forbids_cron: true, ..SURVEY }).supervisor.offered,
+        Boot::None
+    );
     assert_eq!(serve.ask(SetUp(Setup { forbids_cron: true, ..host.setup() })), Boot::None);
     let refusal = "You (ops) are not allowed to use this program (crontab)";
     host.add_tool("crontab", &format!("echo '{refusal}' >&2; exit 1"));
@@ -113,8 +116,8 @@ fn watcher_that_waits_for_a_lost_disk_does_not_start_a_new_node() {
     serve.as_node("rm -r ../data");
     serve.refuses(START, "waits for the disk");
     serve.ask(Format);
-    let service = serve.ask(SURVEY).service;
-    assert!(service.is_stopped && !service.is_watched, "{service:?}");
+    let supervisor = serve.ask(SURVEY).supervisor;
+    assert!(supervisor.is_stopped && !supervisor.is_watched, "{supervisor:?}");
 }
 
 #[test]
@@ -159,7 +162,7 @@ fn changed_program_and_changed_watcher_are_noticed() {
     kill(node.pid);
     assert_eq!(host.await_node(&mut serve, &first).release, name(&program("firstx")));
     let survey = serve.ask(SURVEY);
-    assert!(survey.releases.is_empty() && survey.service.is_changed, "{survey:?}");
+    assert!(survey.releases.is_empty() && survey.supervisor.is_changed, "{survey:?}");
 }
 
 #[test]
@@ -172,16 +175,16 @@ fn two_clusters_of_one_account_change_the_crontab_at_once() {
     let mut one = host.locked();
     host.deploy = host.path("disk/deploy-2");
     let mut two = host.locked();
-    eventually("cron", || (one.ask(SURVEY).service.offered == Boot::Cron).then_some(()));
+    eventually("cron", || (one.ask(SURVEY).supervisor.offered == Boot::Cron).then_some(()));
     for _ in 0..2 {
         one.send(SetUp(host.setup()), &[]);
         two.send(SetUp(host.setup()), &[]);
         assert_eq!([one.answer(), two.answer()], [Ok(Boot::Cron), Ok(Boot::Cron)]);
         assert_eq!(host.read("crontab").lines().count(), 3, "{}", host.read("crontab"));
     }
-    assert_eq!(one.ask(SURVEY).service.boot, Boot::Cron);
+    assert_eq!(one.ask(SURVEY).supervisor.boot, Boot::Cron);
     host.sh("sed 's/^@reboot/#&/' crontab > off; cp crontab on; cat off > crontab");
-    assert!(one.ask(SURVEY).service.has_lost_boot_entry);
+    assert!(one.ask(SURVEY).supervisor.has_lost_boot_entry);
     host.sh("cat on > crontab");
     one.ask(Wipe { incarnation: None });
     let deploy = host.deploy.display();

@@ -46,7 +46,8 @@ pub(crate) async fn try_once(run: &Run<'_>, member: &Member, plan: &HostPlan) ->
             "correct [backup], its variables or the storage. Only {} has got the new settings",
             plan.name
         ));
-        let has_sandbox = facts::read(member).await.is_ok_and(|it| it.service.boot == Boot::System);
+        let has_sandbox =
+            facts::read(member).await.is_ok_and(|it| it.supervisor.boot == Boot::System);
         if failure.kind == FailureKind::CommandFailed && has_sandbox {
             return Err(error.and_hint(&sandbox_hint(run, member)));
         }

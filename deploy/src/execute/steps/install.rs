@@ -65,7 +65,11 @@ pub(crate) async fn write_access(member: &Member, plan: &HostPlan, reloads: bool
     member.ask(doing, WriteAccess { text: text.to_owned(), reloads }).await
 }
 
-pub(crate) async fn set_up_service(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
+pub(crate) async fn set_up_supervisor(
+    run: &Run<'_>,
+    member: &Member,
+    plan: &HostPlan,
+) -> Result<()> {
     let setup = render::setup(run.inventory, &member.host);
     let role = run.plan.role;
     let text = match member.ask(&format!("set up the service of the {role}"), SetUp(setup)).await? {

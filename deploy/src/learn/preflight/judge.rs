@@ -92,7 +92,7 @@ fn login(host: &Host, facts: &Facts) -> Judgement {
 fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     let role = host.role();
     let wanted = host.limits.nofile.unwrap_or(NOFILE_WARN);
-    if facts.service.offered == Boot::System {
+    if facts.supervisor.offered == Boot::System {
         return pass(format!("systemd sets the limit of open files for the {role}"));
     }
     let (limit, running) = (probe.nofile, probe.nofile_of_node.unwrap_or(u64::MAX));
@@ -129,7 +129,8 @@ fn clock(probe: &Examined) -> Judgement {
 fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     let role = host.role();
     let user = &facts.user;
-    if !probe.kills_user_processes || matches!(facts.service.offered, Boot::System | Boot::User) {
+    if !probe.kills_user_processes || matches!(facts.supervisor.offered, Boot::System | Boot::User)
+    {
         return Vec::new();
     }
     vec![warn(format!(
@@ -190,7 +191,7 @@ fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judge
 fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     let role = host.role();
     let is_wanted = host.supervisor != hosts::Supervisor::None;
-    if is_wanted && facts.service.offered == Boot::None && probe.is_refused_by_cron {
+    if is_wanted && facts.supervisor.offered == Boot::None && probe.is_refused_by_cron {
         let account = if facts.user == "root" { NODE_ACCOUNT } else { &facts.user };
         return fail(format!(
             "nothing can start the {role} when this host starts, because cron refuses the account \
@@ -206,9 +207,9 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
             "nothing starts the {role} at boot, because of supervisor = \"none\""
         ));
     }
-    let Facts { service, init, .. } = facts;
-    if service.offered != Boot::None {
-        return pass(format!("{} starts the {role} at boot and after a crash", service.offered));
+    let Facts { supervisor, init, .. } = facts;
+    if supervisor.offered != Boot::None {
+        return pass(format!("{} starts the {role} at boot and after a crash", supervisor.offered));
     }
     let remedy = match init.as_str() {
         "systemd" if host.supervisor.allows_systemd() => format!(
@@ -383,7 +384,7 @@ mod tests {
         let mut facts =
             Facts { arch: "x86_64".to_owned(), user: "ops".to_owned(), ..Facts::default() };
         facts.data_disk = Some(Disk { free_bytes: 100 << 30, free_inodes: 1_000_000 });
-        facts.service.offered = Boot::Cron;
+        facts.supervisor.offered = Boot::Cron;
         let ports = vec![(6379, PortUse::Free), (7380, PortUse::Own)];
         let probe =
             Probe { ports, nofile: 1 << 20, syncs_us: vec![100; SYNCS], ..Probe::default() };
@@ -423,8 +424,8 @@ mod tests {
         check(|it| it.probe.nofile = 256, &[("nofile", Fail, "256")]);
         check(|it| it.probe.nofile_of_node = Some(1 << 20), &[]);
         check(|it| it.probe.nofile_of_node = Some(4096), &[("nofile", Warn, "open only 4096")]);
-        check(|it| it.facts.service.offered = Boot::None, &[("boot", Warn, "install cron")]);
-        check(|it| it.facts.service.has_lost_boot_entry = true, &[("boot", Warn, "up -n n1")]);
+        check(|it| it.facts.supervisor.offered = Boot::None, &[("boot", Warn, "install cron")]);
+        check(|it| it.facts.supervisor.has_lost_boot_entry = true, &[("boot", Warn, "up -n n1")]);
         check(|it| it.probe.syncs_us.fill(20_000), &[("fsync", Warn, "p99 20.00 ms")]);
         check(|it| it.probe.syncs_us.fill(500_000), &[("fsync", Fail, "faster disk")]);
         // Half of the syncs are slow, as on a busy machine. The other half is fast, so the check
@@ -461,7 +462,7 @@ mod tests {
         ] {
             let refused = |it: &mut Examined| {
                 it.probe.is_refused_by_cron = true;
-                it.facts.service.offered = offered;
+                it.facts.supervisor.offered = offered;
             };
             check(refused, expect);
         }
