@@ -13,7 +13,9 @@ use crate::site::Site;
 use crate::state::Installation;
 use crate::watcher::FINAL_EXITS;
 
-const UNIT: &str = include_str!("paxos-node.service");
+const SYSTEM_UNIT: &str = include_str!("paxos-node.service");
+/// Has only those settings of [`SYSTEM_UNIT`] that `systemd --user` supports.
+const USER_UNIT: &str = include_str!("paxos-node.user.service");
 const NOFILE_DEFAULT: u64 = 1_000_000;
 /// What the `crontab` of Debian, cronie, fcron and BusyBox says to an account that may not use it.
 const CRONTAB_REFUSALS: [&str; 3] = ["not allowed", "must be suid", "Permission denied"];
@@ -254,7 +256,8 @@ pub(crate) fn unit(deploy_dir: &Path, account: &str, setup: &Setup, boot: Boot) 
     };
     let memory = setup.memory_max.map(|bytes| format!("MemoryMax={bytes}\n")).unwrap_or_default();
     let nofile = setup.nofile.unwrap_or(NOFILE_DEFAULT);
-    let text = UNIT
+    let template = if boot == Boot::User { USER_UNIT } else { SYSTEM_UNIT };
+    template
         .replace("{{description}}", &setup.description)
         .replace("{{user}}", account)
         .replace("{{deploy_dir}}", &deploy_dir.display().to_string())
@@ -264,19 +267,7 @@ pub(crate) fn unit(deploy_dir: &Path, account: &str, setup: &Setup, boot: Boot) 
         .replace("{{stop_seconds}}", &(STOP_BOUND.as_secs() + 5).to_string())
         .replace("{{limits}}", &format!("{memory}LimitNOFILE={nofile}"))
         .replace("{{protect_home}}", unless_below(&["/home", "/root", "/run/user"]))
-        .replace("{{private_tmp}}", unless_below(&["/tmp", "/var/tmp"]));
-    if boot == Boot::User { for_user(&text) } else { text }
-}
-
-/// Leaves out the settings that only the systemd of the machine supports.
-fn for_user(unit: &str) -> String {
-    let (before, _) = unit.split_once("\n# When memory is short").expect("the unit has this line");
-    let left_out = ["User=", "Wants=", "After=", "RequiresMountsFor=", "# "];
-    let is_allowed = |line: &&str| {
-        line.starts_with("# Generated") || !left_out.iter().any(|key| line.starts_with(key))
-    };
-    let lines: Vec<&str> = before.lines().filter(is_allowed).collect();
-    lines.join("\n") + "\n\n[Install]\nWantedBy=default.target\n"
+        .replace("{{private_tmp}}", unless_below(&["/tmp", "/var/tmp"]))
 }
 
 #[cfg(test)]
@@ -308,7 +299,9 @@ mod tests {
                 .contains("ProtectHome=no")
         );
         let user = unit(Path::new("/opt/paxos"), NODE_ACCOUNT, &setup, Boot::User);
-        assert!(!user.contains("User=") && user.ends_with("WantedBy=default.target\n"), "{user}");
+        assert!(!user.contains("User="), "{user}");
+        let only_for_user = user.lines().filter(|line| !system.lines().any(|it| it == *line));
+        assert_eq!(Vec::from_iter(only_for_user), ["WantedBy=default.target"]);
     }
 
     #[test]
