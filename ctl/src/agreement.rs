@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::node_texts;
 use api::status::NodeStatus;
 
 /// Checks that each ballot had at most one leader, and that the ballot contains the id of this
@@ -11,13 +12,10 @@ use api::status::NodeStatus;
 pub fn ballots_led(said: &BTreeMap<u32, String>) -> Result<usize, String> {
     let mut led = BTreeSet::new();
     for (id, text) in said {
-        for line in text.lines().filter(|line| line.contains("this node leads")) {
-            let Some(ballot) = line.split("ballot=").nth(1).and_then(|rest| rest.split(' ').next())
-            else {
-                return Err(format!("n{id} leads in no ballot: {line}"));
-            };
+        for ballot in node_texts::won_ballots(text) {
+            let ballot = ballot.ok_or_else(|| format!("n{id} leads in no ballot"))?;
             if !ballot.ends_with(&format!(".{id}")) {
-                return Err(format!("n{id} leads in another node's ballot: {line}"));
+                return Err(format!("n{id} leads in another node's ballot: {ballot}"));
             }
             if !led.insert(ballot.to_owned()) {
                 return Err(format!("n{id} leads a second time in {ballot}"));

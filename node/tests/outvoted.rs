@@ -62,7 +62,10 @@ fn blame_another_release(config: &NodeConfig) {
 fn expect_refused_replay(site: &Site, id: u32) {
     let (code, said) = site.start(id, &[]).ended();
     assert_eq!(code, Some(EXIT_DATA), "{said}");
-    assert!(said.contains("computes other data") && !said.contains("node started"), "{said}");
+    assert!(
+        api::node_texts::is_different_replay(&said) && !said.contains("node started"),
+        "{said}"
+    );
 }
 
 /// Lets a node leave out the first write of `node` in any of the first slots, like a bad release.

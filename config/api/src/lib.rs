@@ -4,6 +4,7 @@
 //! - [`status`]: the page `/status` of a node. [`users`]: the list of users.
 //! - [`backup`]: the reports about backups and disks. [`backup_job`]: the job that sends backups.
 //! - [`crash`]: the report about a request that crashes a node.
+//! - [`node_texts`]: the messages of a node on which the toolkit acts.
 //! - [`service`]: the settings and the status of a gateway or monitor.
 //! - [`alertmanager`]: where Prometheus sends alerts. [`receivers`]: where Alertmanager sends them.
 //! - [`format`](mod@format): formats values for people, and makes the texts of a host safe to show.
@@ -13,6 +14,7 @@ pub mod backup;
 pub mod backup_job;
 pub mod crash;
 pub mod format;
+pub mod node_texts;
 pub mod receivers;
 pub mod service;
 pub mod status;

@@ -5,6 +5,7 @@ mod local;
 
 use std::time::Duration;
 
+use api::node_texts::is_different_replay;
 use deploy::execute::run::Run;
 use deploy::learn::differences::Key;
 use deploy::learn::facts::AllFacts;
@@ -19,9 +20,6 @@ use crate::cli;
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
 use crate::run_cluster;
-
-/// A node ends with these words if its release does not compute the confirmed state hashes.
-const REPLAY_DIFFERS: &str = "computes other data from the log";
 
 #[derive(Debug, clap::Args)]
 pub struct Options {
@@ -140,7 +138,7 @@ impl Change for Installed<'_> {
 
 /// Adds what helps after a rollback has failed.
 fn with_another_way_back(error: Error) -> Error {
-    let differs = |it: &Error| it.causes.iter().any(|cause| cause.contains(REPLAY_DIFFERS));
+    let differs = |it: &Error| it.causes.iter().any(|cause| is_different_replay(cause));
     if differs(&error) || error.others.iter().any(differs) {
         return error.hint(
             "the former release would change acknowledged writes. To go back with the present data, \

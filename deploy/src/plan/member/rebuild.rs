@@ -1,6 +1,7 @@
 //! Plans `member rebuild`: a voter is replaced by a new node on its own host. The old node may have forgotten
 //! votes, so only its name and its addresses stay.
 
+use api::node_texts::is_data_of_other_node;
 use api::status::{NodeStatus, older_copies};
 use hosts::Host;
 
@@ -12,8 +13,6 @@ use crate::learn::facts::{AllFacts, Data, Facts, SETTINGS, statuses};
 use crate::plan::preconditions::{OTHER_FOLDER, TRY_LATER, free_id, has_data_dir_of};
 use crate::plan::{DesiredState, Plan, Step, guard};
 
-/// The node program says this about a whole identity that its settings do not name.
-const OF_OTHER_NODE: &str = "belongs to node";
 const WITHOUT_QUORUM: &str = "start the other nodes first. If a majority of the disks is lost, run `paxosctl recover`, \
                               which may need the old data of this node";
 
@@ -97,7 +96,7 @@ fn refuse_other_data(
     let differs = |key, own: &str| found.values.setting(key).is_some_and(|value| value != own);
     let is_foreign = differs("cluster_uuid", uuid)
         || differs("name", &host.name)
-        || matches!(&found.data, Data::Broken { said } if said.contains(OF_OTHER_NODE))
+        || matches!(&found.data, Data::Broken { said } if is_data_of_other_node(said))
         || found.identity().is_some_and(|it| it.id != former || it.cluster_uuid != *uuid);
     let (cause, hint) = match &found.data {
         _ if is_foreign => ("the folders on this host belong to another node", OTHER_FOLDER),

@@ -156,6 +156,7 @@ fn another_nodes_data_is_refused() {
     assert!(error.contains("00112233445566778899aabbccddeeff") && error.contains("ffff"));
     let other = NodeConfig { id: 4, ..config.clone() };
     let error = load(&other).expect_err("another id").to_string();
+    assert!(api::node_texts::is_data_of_other_node(&error), "{error}");
     assert!(error.contains("belongs to node n3 of") && error.contains("for node n4 of"), "{error}");
     let invalid = NodeConfig { cluster_uuid: "demo".to_owned(), ..config };
     assert!(load(&invalid).is_err_and(|error| error.to_string().contains("write 32 hex digits")));
