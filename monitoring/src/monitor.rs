@@ -14,7 +14,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use api::alertmanager::{self, Alertmanager};
-use api::service::{MonitorSettings, ProgramSettings, ScrapeTarget};
+use api::service::{MonitorSettings, PROMETHEUS, ProgramSettings, ScrapeTarget};
 use serde_json::{Value, json};
 
 /// A file to write. The path is relative to the common folder of Prometheus and Grafana.
@@ -227,7 +227,7 @@ pub fn prometheus_command(dir: &Path, settings: &ProgramSettings) -> CommandLine
     // while Prometheus was down would still seem to lead.
     let lookback = 2 * settings.scrape_interval + Duration::from_secs(10);
     CommandLine {
-        name: "prometheus",
+        name: PROMETHEUS,
         programs: &["prometheus"],
         args: vec![
             format!("--config.file={}", dir.join("prometheus.yml").display()),

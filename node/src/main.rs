@@ -81,6 +81,14 @@ enum Verb {
     },
 }
 
+/// The requests of [`Verb::Admin`] that a gateway or a monitor answers.
+#[derive(Parser)]
+#[command(no_binary_name = true)]
+enum ServiceRequest {
+    Reload,
+    TestAlert { seconds: u64 },
+}
+
 #[derive(Subcommand)]
 enum BackupVerb {
     /// Check a backup file and print its contents as JSON. This needs no settings file.
@@ -165,6 +173,8 @@ fn exit_code(error: &anyhow::Error) -> u8 {
 }
 
 fn run_service(runner: &Runner, verb: Option<Verb>, only_checks: bool) -> Result<()> {
+    const NEEDS_NODE: &str =
+        "this command needs a node, but the settings are those of a gateway or a monitor";
     match verb {
         None if only_checks => say("the settings are valid"),
         None => {
@@ -174,14 +184,16 @@ fn run_service(runner: &Runner, verb: Option<Verb>, only_checks: bool) -> Result
         Some(Verb::Format) => runner.format()?,
         Some(Verb::Identity) => say(runner.identity()?),
         Some(Verb::Get { page }) if page == "/status" => say(&runner.status()?),
-        Some(Verb::Admin { verb, .. }) if verb == "reload" => runner.await_reload()?,
-        Some(Verb::Admin { verb, args }) if verb == "test-alert" => {
-            let seconds = args.first().context("name the time limit in seconds")?.parse()?;
-            say(&runner.send_test_alert(std::time::Duration::from_secs(seconds))?);
+        Some(Verb::Admin { verb, args }) => {
+            match ServiceRequest::try_parse_from([vec![verb], args].concat()) {
+                Ok(ServiceRequest::Reload) => runner.await_reload()?,
+                Ok(ServiceRequest::TestAlert { seconds }) => {
+                    say(&runner.send_test_alert(Duration::from_secs(seconds))?);
+                }
+                Err(_) => bail!(NEEDS_NODE),
+            }
         }
-        Some(_) => anyhow::bail!(
-            "this command needs a node, but the settings are those of a gateway or a monitor"
-        ),
+        Some(_) => bail!(NEEDS_NODE),
     }
     Ok(())
 }

@@ -12,6 +12,9 @@ use crate::alertmanager::Alertmanager;
 use crate::format::parse_harmless;
 use crate::receivers::Receivers;
 
+/// The name of the only program without which a monitor cannot work.
+pub const PROMETHEUS: &str = "prometheus";
+
 /// The settings file. A gateway or monitor reads it only at its start, so a change needs a trial.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Settings {
@@ -149,6 +152,10 @@ pub enum DeliveryOutcome {
 }
 
 impl Status {
+    pub fn lacks_prometheus(&self) -> bool {
+        self.missing_programs.iter().any(|name| name == PROMETHEUS)
+    }
+
     /// Reads the page of a host, which may be hostile.
     pub fn parse(page: &str) -> Option<Status> {
         parse_harmless(page).ok()

@@ -420,9 +420,14 @@ impl Serialize for NodeStatus {
 }
 
 impl NodeStatus {
+    /// A word of [`NodeStatus::insecure`]: clients need no password.
+    pub const OPEN_CLIENTS: &str = "clients=open";
+    /// A word of [`NodeStatus::insecure`]: the nodes do not encrypt their traffic.
+    pub const PLAIN_PEERS: &str = "peers=plain";
+
     /// Whether a client without a login has all rights at this node.
     pub fn is_open(&self) -> bool {
-        self.insecure.iter().any(|word| word == "clients=open")
+        self.insecure.iter().any(|word| word == Self::OPEN_CLIENTS)
     }
 
     /// Whether clients must log in, although there is no user.

@@ -317,8 +317,8 @@ pub fn terms(ballot: Option<Ballot>) -> Vec<String> {
 /// Returns what a word of [`ClusterStatus::insecure`] means.
 fn risk(setting: &str) -> Option<&'static str> {
     match setting {
-        "clients=open" => Some("clients need no password"),
-        "peers=plain" => Some("traffic between nodes is not encrypted"),
+        api::status::NodeStatus::OPEN_CLIENTS => Some("clients need no password"),
+        api::status::NodeStatus::PLAIN_PEERS => Some("traffic between nodes is not encrypted"),
         _ => None,
     }
 }

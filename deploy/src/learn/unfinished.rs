@@ -20,22 +20,26 @@ pub async fn rollback(member: &Member) -> Result<Option<String>> {
     let hint = "a `rollback` has begun, but has not finished. If it no longer runs, `paxosctl \
                 rollback` finishes it. If you had selected nodes, select them again";
     let entries = audit::read(member, COMMANDS).await?;
-    Ok(last_unfinished(&entries, "rollback").map(|_| hint.to_owned()))
+    Ok(last_unfinished(&entries, Verb::Rollback).map(|_| hint.to_owned()))
 }
 
 /// Returns the hint for an interrupted `member replace`. Call this function only if the role of this
 /// node differs from the inventory.
 pub async fn replacement(member: &Member) -> Result<Option<String>> {
     let entries = audit::read(member, COMMANDS).await?;
-    let last = entries.iter().rfind(|entry| is(entry, "member") && !is(entry, "member lead"));
+    let last = entries.iter().rfind(|entry| {
+        matches!(Verb::of(entry), Verb::Replace | Verb::Rebuild | Verb::OtherMemberChange)
+    });
     let Some(last) = last.filter(|last| last.result != audit::OK) else { return Ok(None) };
-    let commands = [("member replace", "OLD NEW"), ("member rebuild", "NODE")];
-    Ok(commands.iter().find(|(command, _)| is(last, command)).map(|(command, arguments)| {
-        format!(
-            "a `{command}` has begun, but has not finished. If it no longer runs, the same \
-             `paxosctl {command} {arguments}` finishes it. Do this before any other step"
-        )
-    }))
+    let (command, arguments) = match Verb::of(last) {
+        Verb::Replace => ("member replace", "OLD NEW"),
+        Verb::Rebuild => ("member rebuild", "NODE"),
+        _ => return Ok(None),
+    };
+    Ok(Some(format!(
+        "a `{command}` has begun, but has not finished. If it no longer runs, the same \
+         `paxosctl {command} {arguments}` finishes it. Do this before any other step"
+    )))
 }
 
 /// Returns the hint for an interrupted `up`, if it has not started the node of this host yet.
@@ -43,8 +47,8 @@ pub async fn up(member: &Member) -> Result<Option<String>> {
     let hint = "an `up` has begun, but has not finished. If it no longer runs, `paxosctl up` \
                 finishes it";
     let entries = audit::read(member, COMMANDS).await?;
-    let last = entries.iter().rfind(|entry| !is(entry, "user"));
-    if !last.is_some_and(|last| is(last, "up") && last.result != audit::OK) {
+    let last = entries.iter().rfind(|entry| Verb::of(entry) != Verb::User);
+    if !last.is_some_and(|last| Verb::of(last) == Verb::Up && last.result != audit::OK) {
         return Ok(None);
     }
     let found = facts::read(member).await?;
@@ -55,12 +59,12 @@ pub async fn up(member: &Member) -> Result<Option<String>> {
 /// Returns the hint for an interrupted `restore` or `recover`, if the node of this host waits for it.
 pub async fn restore(member: &Member) -> Result<Option<String>> {
     let entries = audit::read(member, COMMANDS).await?;
-    let Some(entry) = last_unfinished(&entries, "restore") else { return Ok(None) };
+    let Some(entry) = last_unfinished(&entries, Verb::Restore) else { return Ok(None) };
     // The node may have started although the command has failed. Then it has newer data than the
     // backup, and must not be restored again.
     let found = facts::read(member).await?;
     let has_backup = found.backup.as_deref().is_some_and(is_of_restore);
-    let option = if is(entry, "restore --set-aside") { " --set-aside" } else { "" };
+    let option = if sets_aside(entry) { " --set-aside" } else { "" };
     Ok((has_backup || !found.files.contains_key("members.toml")).then(|| {
         format!(
             "a `restore` or `recover` has begun, but has not finished. If it no longer runs, \
@@ -70,27 +74,58 @@ pub async fn restore(member: &Member) -> Result<Option<String>> {
     }))
 }
 
-/// Returns whether the command of the entry begins with these whole words.
-fn is(entry: &Entry, words: &str) -> bool {
-    entry.what.strip_prefix(words).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
+/// The command of an entry. The audit log stores it as the user types it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verb {
+    Up,
+    Rollback,
+    Restore,
+    Destroy,
+    User,
+    Replace,
+    Rebuild,
+    OtherMemberChange,
+    Other,
+}
+
+impl Verb {
+    fn of(entry: &Entry) -> Verb {
+        match Vec::from_iter(entry.what.split(' ').take(2))[..] {
+            ["up", ..] => Verb::Up,
+            ["rollback", ..] => Verb::Rollback,
+            ["restore", ..] => Verb::Restore,
+            ["destroy", ..] => Verb::Destroy,
+            ["user", ..] => Verb::User,
+            ["member", "replace"] => Verb::Replace,
+            ["member", "rebuild"] => Verb::Rebuild,
+            ["member", change] if change != "lead" => Verb::OtherMemberChange,
+            _ => Verb::Other,
+        }
+    }
+}
+
+fn sets_aside(restore: &Entry) -> bool {
+    restore.what.split(' ').nth(1) == Some("--set-aside")
 }
 
 /// Returns the last command that has chosen the release or the data of the nodes, if it is `verb`
 /// and has not succeeded.
-fn last_unfinished<'a>(entries: &'a [Entry], verb: &str) -> Option<&'a Entry> {
+fn last_unfinished(entries: &[Entry], verb: Verb) -> Option<&Entry> {
     let chooses = |entry: &&Entry| match entry.result.as_str() {
-        audit::OK => ["up", "rollback", "restore", "destroy"].iter().any(|verb| is(entry, verb)),
+        audit::OK => {
+            matches!(Verb::of(entry), Verb::Up | Verb::Rollback | Verb::Restore | Verb::Destroy)
+        }
         // A failed `up` counts after a rollback, because it may have installed a release.
-        _ => is(entry, verb) || verb == "rollback" && is(entry, "up"),
+        _ => Verb::of(entry) == verb || verb == Verb::Rollback && Verb::of(entry) == Verb::Up,
     };
-    entries.iter().rfind(chooses).filter(|last| is(last, verb) && last.result != audit::OK)
+    entries.iter().rfind(chooses).filter(|last| Verb::of(last) == verb && last.result != audit::OK)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn unfinished(verb: &str, log: &[(&str, &str)]) -> Option<String> {
+    fn unfinished(verb: Verb, log: &[(&str, &str)]) -> Option<String> {
         let entry = |(what, result): &(&str, &str)| Entry {
             id: String::new(),
             time: String::new(),
@@ -107,7 +142,7 @@ mod tests {
     #[test]
     fn rollback_is_unfinished_until_a_later_command_chooses_the_release() {
         let killed = ("rollback -l zone=a", audit::RUNNING);
-        let after = |later| unfinished("rollback", &[("up", "ok"), killed, later]);
+        let after = |later| unfinished(Verb::Rollback, &[("up", "ok"), killed, later]);
         assert_eq!(after(("restart -n n1", "ok")).as_deref(), Some(killed.0));
         for later in [("rollback", "ok"), ("up -n n1", "ok"), ("up", "Partly -: stopped")] {
             assert_eq!(after(later), None, "{later:?}");

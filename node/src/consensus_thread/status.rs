@@ -248,8 +248,8 @@ impl ConsensusThread {
     fn insecure(&self) -> Vec<String> {
         let security = &self.setup.config.security;
         let words = [
-            (security.peers == config::PeerSecurity::Plain, "peers=plain"),
-            (security.clients == config::ClientSecurity::Open, "clients=open"),
+            (security.peers == config::PeerSecurity::Plain, NodeStatus::PLAIN_PEERS),
+            (security.clients == config::ClientSecurity::Open, NodeStatus::OPEN_CLIENTS),
         ];
         words.into_iter().filter(|(is_off, _)| *is_off).map(|(_, word)| word.to_owned()).collect()
     }

@@ -80,7 +80,7 @@ fn was_killed(entry: &Entry, started: &[String], holders: &[String]) -> bool {
 fn row(entry: &Entry, hosts: &[String]) -> Vec<Cell> {
     let took = format!("{:.1}s", entry.duration_ms as f64 / 1000.0);
     let (style, took) = match entry.result.as_str() {
-        "ok" => (Style::Good, took),
+        audit::OK => (Style::Good, took),
         audit::RUNNING => (Style::Plain, "-".to_owned()),
         BROKEN_OFF => (Style::Bad, "-".to_owned()),
         _ => (Style::Bad, took),

@@ -48,9 +48,7 @@ pub(super) async fn wait(
         let problem = match report::read_through_ssh(member).await? {
             Report::Stopped => return Err(exited(member).await),
             Report::Silent => Some("it does not answer".to_owned()),
-            Report::Running(status)
-                if status.missing_programs.iter().any(|it| it == "prometheus") =>
-            {
+            Report::Running(status) if status.lacks_prometheus() => {
                 return Err(failed().because("its host lacks Prometheus").hint(format!(
                     "`paxosctl check -n {name}` names the package. Install it, and run `paxosctl restart -n {name}`"
                 )));

@@ -65,17 +65,17 @@ async fn packages(
     let mut say = |check, result, message| {
         findings.push(Finding { node: host.name.clone(), check, result, message })
     };
-    for command in monitoring::monitor::commands(
-        &host.data_dir,
-        &role::settings::monitor_settings(inventory, host, monitor),
-    ) {
+    let settings = role::settings::monitor_settings(inventory, host, monitor);
+    let [prometheus, grafana, alertmanager] =
+        monitoring::monitor::commands(&host.data_dir, &settings);
+    let sends_alerts = has_receivers(inventory, monitor);
+    for (command, is_needed) in [(prometheus, true), (grafana, false), (alertmanager, sends_alerts)]
+    {
         let mut is_found = false;
         for program in command.programs {
             is_found |= member.ask("search a program", FindProgram((*program).to_owned())).await?;
         }
         let (name, get_it) = (command.name, command.get_it);
-        let is_needed =
-            name == "prometheus" || name == "alertmanager" && has_receivers(inventory, monitor);
         let missing = if is_needed { Outcome::Fail } else { Outcome::Warn };
         if is_found {
             say("packages", Outcome::Pass, format!("{name} is installed"));

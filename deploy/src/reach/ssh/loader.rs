@@ -80,11 +80,12 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
 
     /// Returns when `paxos-host` waits for its first request.
     pub(super) async fn load(mut self) -> Result<()> {
-        let sudo = match self.destination.ssh.sudo {
-            _ if self.destination.ssh.user.as_deref() == Some("root") => "never",
+        let ssh = &self.destination.ssh;
+        let may_use_sudo = ssh.sudo != Some(false) && ssh.user.as_deref() != Some("root");
+        let sudo = match ssh.sudo {
+            _ if !may_use_sudo => "never",
             None => "auto",
-            Some(true) => "always",
-            Some(false) => "never",
+            Some(_) => "always",
         };
         let lines = "\n".repeat(LINES_FOR_PROFILE) + &self.command(sudo);
         self.send(lines.as_bytes()).await?;
@@ -92,7 +93,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         for _ in 0..ANSWERS_MAX {
             let answer = self.next_answer().await?;
             match Vec::from_iter(answer.split_whitespace())[..] {
-                ["needs-root"] if sudo != "never" => self.uses_sudo = true,
+                ["needs-root"] if may_use_sudo => self.uses_sudo = true,
                 ["sudo-refuses"] if self.uses_sudo && self.turn.is_none() => {
                     self.take_turn().await?
                 }
