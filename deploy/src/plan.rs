@@ -55,8 +55,9 @@ pub use reboot::reboot;
 pub use restore::{interrupted_restore, read_disks, restore};
 pub use risks::{Risk, RiskKind};
 pub use schedule::Scheduled;
+pub use show::Line;
 pub use skip::skip;
-pub use step::{Activation, Step};
+pub use step::{Activation, Sign, Step};
 pub use store_version::finish;
 pub use up::up;
 

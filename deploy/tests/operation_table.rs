@@ -288,7 +288,7 @@ fn older_inventory_shows_the_receiver_that_it_would_remove() {
     assert!(case.plan(UP).unwrap().unwrap().is_empty());
     case.provoke(RiskKind::UndoOthers);
     let lines = case.plan(UP).unwrap().unwrap().lines_without_name();
-    assert_eq!(lines[0], "~ alerts.slack: $URL -> not set");
+    assert_eq!(lines[0].text, "~ alerts.slack: $URL -> not set");
 }
 
 #[test]
@@ -297,7 +297,8 @@ fn postponed_gateway_only_gets_the_file_of_its_release() {
     case.provoke(RiskKind::Disconnect);
     let mut plan = case.plan(UP).unwrap().unwrap();
     plan.postpone_start(&case.world.facts);
-    assert_eq!(plan.lines_without_name(), ["+ copy release bbbbbbbbbbbb (1.0 MiB)"]);
+    let lines = Vec::from_iter(plan.lines_without_name().into_iter().map(|line| line.text));
+    assert_eq!(lines, ["+ copy release bbbbbbbbbbbb (1.0 MiB)"]);
 }
 
 #[test]

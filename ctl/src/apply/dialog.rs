@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::format::{counted, some_names};
-use deploy::plan::{Group, Operation, Plan, Risk};
+use deploy::plan::{Group, Line, Operation, Plan, Risk, Sign};
 use hosts::Role;
 
 use super::Planned;
@@ -18,7 +18,7 @@ pub(super) fn show(context: &Context, all: &[Planned<'_>], failed_count: usize) 
             context.ui.data_wrapped(text);
         }
     };
-    let mut names_of: BTreeMap<Vec<String>, Vec<&str>> = BTreeMap::new();
+    let mut names_of: BTreeMap<Vec<Line>, Vec<&str>> = BTreeMap::new();
     for Planned { group, plan, .. } in all {
         match group {
             Group::Nodes => return print(text(context, plan)),
@@ -47,22 +47,21 @@ fn names(all: &[Planned<'_>]) -> String {
 
 fn text(context: &Context, plan: &Plan) -> String {
     let plan = Plan { notes: context.ui.merged(&plan.notes), ..plan.clone() };
-    let text = styled(context, &plan.lines());
+    let text = styled(context, &plan.lines_with_names());
     let gap = if text.is_empty() { "" } else { "\n" };
     text + gap + &plan.summary()
 }
 
 /// Gives each line of a plan the colour of its sign.
-fn styled(context: &Context, lines: &[String]) -> String {
+fn styled(context: &Context, lines: &[Line]) -> String {
     let mut text = String::new();
     for line in lines {
-        let style = match line.trim_start().chars().next() {
-            Some('+') => Style::Good,
-            Some('-') => Style::Bad,
-            Some('~' | '!') => Style::Warn,
-            _ => Style::Plain,
+        let style = match line.sign {
+            Sign::Add => Style::Good,
+            Sign::Remove => Style::Bad,
+            Sign::Update | Sign::Warning => Style::Warn,
         };
-        text += &context.ui.on_stdout(line, style);
+        text += &context.ui.on_stdout(&line.text, style);
         text.push('\n');
     }
     text

@@ -3,18 +3,43 @@
 use hosts::Role;
 
 use super::member::Change;
-use super::{Goal, HostPlan, Plan, Risk, Scheduled, Step};
+use super::{Goal, HostPlan, Plan, Risk, Scheduled, Sign, Step};
+
+/// A line of a plan. Its text includes the symbol of its sign.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Line {
+    pub sign: Sign,
+    pub text: String,
+}
+
+impl Sign {
+    fn line(self, text: &str) -> Line {
+        let symbol = match self {
+            Sign::Add => '+',
+            Sign::Remove => '-',
+            Sign::Update => '~',
+            Sign::Warning => '!',
+        };
+        Line { sign: self, text: format!("{symbol} {text}") }
+    }
+}
 
 impl Plan {
     pub fn lines(&self) -> Vec<String> {
+        self.lines_with_names().into_iter().map(|line| line.text).collect()
+    }
+
+    pub fn lines_with_names(&self) -> Vec<Line> {
         let mut lines = Vec::new();
         for group in self.named_changes() {
-            lines.push(format!("~ settings of {}", group.hosts.join(", ")));
-            lines.extend(group.changes.iter().map(|change| format!("    {change}")));
+            lines.push(Sign::Update.line(&format!("settings of {}", group.hosts.join(", "))));
+            for change in group.changes {
+                lines.push(Line { sign: Sign::Update, text: format!("    {change}") });
+            }
         }
-        for host in self.hosts.iter().filter(|host| host.sign() == '+') {
+        for host in self.hosts.iter().filter(|host| host.sign() == Sign::Add) {
             let role = if host.votes { "voter" } else { "learner" };
-            lines.push(format!("+ {}  ({role}, id {})", host.name, host.id));
+            lines.push(Sign::Add.line(&format!("{}  ({role}, id {})", host.name, host.id)));
         }
         let schedule = self.schedule();
         let names =
@@ -22,27 +47,28 @@ impl Plan {
         let width = schedule.iter().map(|it| names(it).len()).max().unwrap_or(0);
         for scheduled in &schedule {
             let words = scheduled.step.words(self.role);
-            lines.push(format!("{} {:width$}  {}", words.sign, names(scheduled), words.text));
+            lines.push(words.sign.line(&format!("{:width$}  {}", names(scheduled), words.text)));
         }
         for note in &self.notes {
-            lines.push(format!("! {note}"));
+            lines.push(Sign::Warning.line(note));
         }
         if let Some(version) = self.unfinished_store_version {
-            lines.push(format!(
-                "! the update is not finished until `paxosctl up --finish` switches store version \
+            lines.push(Sign::Warning.line(&format!(
+                "the update is not finished until `paxosctl up --finish` switches store version \
                  {version} on"
-            ));
+            )));
         }
         lines.extend(self.risks.iter().map(Risk::line));
         lines
     }
 
-    /// Like [`Plan::lines`] for one host, but without its name. So equal plans can be shown once.
-    pub fn lines_without_name(&self) -> Vec<String> {
-        let mut lines = Vec::from_iter(self.named_changes().into_iter().flat_map(|it| it.changes));
+    /// The lines of a plan for one host. Without its name, equal plans can be shown once.
+    pub fn lines_without_name(&self) -> Vec<Line> {
+        let changes = self.named_changes().into_iter().flat_map(|it| it.changes);
+        let mut lines = Vec::from_iter(changes.map(|text| Line { sign: Sign::Update, text }));
         for scheduled in self.schedule() {
             let words = scheduled.step.words(self.role);
-            lines.push(format!("{} {}", words.sign, words.text));
+            lines.push(words.sign.line(&words.text));
         }
         lines.extend(self.risks.iter().map(Risk::line));
         lines
@@ -116,8 +142,8 @@ impl Plan {
             |host: &HostPlan| host.is_leader && host.restarts() && self.hosts.len() > 1;
         format!(
             "Plan: {} to update, {} to add, {} to restart, {}.{quorum}",
-            count("host", &has_sign('~')),
-            count("host", &has_sign('+')),
+            count("host", &has_sign(Sign::Update)),
+            count("host", &has_sign(Sign::Add)),
             count("node", &HostPlan::restarts),
             count("leader transfer", &moves_leader),
         )
@@ -125,8 +151,8 @@ impl Plan {
 }
 
 impl Risk {
-    pub(super) fn line(&self) -> String {
-        format!("! this plan {} (--allow {})", self.effect, self.kind)
+    fn line(&self) -> Line {
+        Sign::Warning.line(&format!("this plan {} (--allow {})", self.effect, self.kind))
     }
 }
 
@@ -151,13 +177,13 @@ impl Change {
 }
 
 impl HostPlan {
-    fn sign(&self) -> char {
+    fn sign(&self) -> Sign {
         if self.steps.iter().any(|step| matches!(step, Step::Format | Step::AddLearner)) {
-            '+'
-        } else if self.steps.iter().all(|step| step.words(Role::Node).sign == '-') {
-            '-'
+            Sign::Add
+        } else if self.steps.iter().all(|step| step.words(Role::Node).sign == Sign::Remove) {
+            Sign::Remove
         } else {
-            '~'
+            Sign::Update
         }
     }
 }

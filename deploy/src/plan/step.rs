@@ -113,11 +113,20 @@ pub enum Activation {
     Rollback,
 }
 
+/// The kind of a line in a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Sign {
+    Add,
+    /// Removes or stops something.
+    Remove,
+    Update,
+    Warning,
+}
+
 /// How a step is shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Words {
-    /// `+` adds something to the host, `-` removes or stops something, and `~` changes something.
-    pub sign: char,
+    pub sign: Sign,
     /// The line in the plan.
     pub text: String,
     /// The heading while steps of this kind are executed.
@@ -126,6 +135,7 @@ pub struct Words {
 
 impl Step {
     pub fn words(&self, role: Role) -> Words {
+        use Sign::{Add, Remove, Update};
         let words = |sign, title: &str, text: &str| Words {
             sign,
             text: text.to_owned(),
@@ -133,34 +143,34 @@ impl Step {
         };
         let is_node = role == Role::Node;
         match self {
-            Step::Claim => words('+', "prepare the hosts", "prepare the folders"),
+            Step::Claim => words(Add, "prepare the hosts", "prepare the folders"),
             Step::Upload { release, bytes } => words(
-                '+',
+                Add,
                 "copy releases",
                 &format!("copy release {release} ({})", mebibytes(*bytes)),
             ),
             Step::SetAside | Step::SetAsideFormer => words(
-                '-',
+                Remove,
                 "set the former data aside",
                 "move the former data into data_dir/replaced-TIME",
             ),
             Step::Record => words(
-                '~',
+                Update,
                 "record the change on the hosts",
                 "record the change in the history of the host",
             ),
-            Step::Stop => words('-', &format!("stop {role}s"), &format!("stop the {role}")),
+            Step::Stop => words(Remove, &format!("stop {role}s"), &format!("stop the {role}")),
             Step::StopFormer { pid } => words(
-                '-',
+                Remove,
                 "stop the former node of the host",
                 &format!("stop process {pid}, the former node of this host"),
             ),
             Step::CheckNotApplied { .. } => {
                 let text = "check that no member has executed the request";
-                words('~', text, text)
+                words(Update, text, text)
             }
             Step::SkipRequest { position } => words(
-                '-',
+                Remove,
                 "leave out the request",
                 &format!("leave out the request at position {position}"),
             ),
@@ -171,10 +181,10 @@ impl Step {
                     ),
                     _ => &format!("start the {role} at boot and after a crash, with {boot}"),
                 };
-                words('~', &format!("install the service that starts each {role}"), text)
+                words(Update, &format!("install the service that starts each {role}"), text)
             }
             Step::Deploy { from, to, activation } => {
-                let sign = if from.is_some() { '~' } else { '+' };
+                let sign = if from.is_some() { Update } else { Add };
                 words(
                     sign,
                     "select releases and settings",
@@ -183,7 +193,7 @@ impl Step {
             }
             Step::WriteAlertSecrets => {
                 let text = "update the secrets for alerts";
-                words('~', text, text)
+                words(Update, text, text)
             }
             Step::WriteAccess { reloads } => {
                 let text = match role {
@@ -194,35 +204,35 @@ impl Step {
                     Role::Node if *reloads => "reload the access settings, without a restart",
                     Role::Node => "write the access settings",
                 };
-                words('~', "write the access settings", text)
+                words(Update, "write the access settings", text)
             }
             Step::CopyBackup(file) => words(
-                '+',
+                Add,
                 "copy the backup to the hosts",
                 &format!("copy the backup ({})", mebibytes(file.bytes)),
             ),
             Step::Format if !is_node => {
-                words('+', "create the data folder", "create the data folder")
+                words(Add, "create the data folder", "create the data folder")
             }
             Step::Format => words(
-                '+',
+                Add,
                 "format new nodes",
                 "create the node's identity and key (first time only)",
             ),
             Step::AddLearner => {
-                words('+', "add the node as a learner", "add the node to the cluster as a learner")
+                words(Add, "add the node as a learner", "add the node to the cluster as a learner")
             }
             Step::WriteInitialMembers => {
-                words('+', "write the list of members", "write members.toml")
+                words(Add, "write the list of members", "write members.toml")
             }
             Step::WriteCurrentMembers => words(
-                '+',
+                Add,
                 "write the list of current members",
                 "write members.toml with the current members",
             ),
-            Step::Start => words('+', &format!("start {role}s"), &format!("start the {role}")),
+            Step::Start => words(Add, &format!("start {role}s"), &format!("start the {role}")),
             Step::ChangeAddresses { from, now, to } => words(
-                '~',
+                Update,
                 "change addresses of members in the log",
                 &addresses::show(from, now, to),
             ),
@@ -232,83 +242,83 @@ impl Step {
                 } else {
                     &format!("wait until the {role} works")
                 };
-                words('~', text, text)
+                words(Update, text, text)
             }
             Step::Confirm => words(
-                '~',
+                Update,
                 "keep the changes that are on trial",
                 &format!("keep the release and settings that the {role} runs on trial"),
             ),
             Step::Restart { because } => {
                 let colon = if because.is_empty() { "" } else { ": " };
                 words(
-                    '~',
+                    Update,
                     &format!("restart {role}s one by one"),
                     &format!("restart the {role}{colon}{}", because.join(", ")),
                 )
             }
-            Step::Reboot { .. } => words('~', "reboot hosts one by one", "reboot the host"),
+            Step::Reboot { .. } => words(Update, "reboot hosts one by one", "reboot the host"),
             Step::CatchUp => words(
-                '~',
+                Update,
                 "wait until the new node has caught up",
                 "wait until the node has caught up",
             ),
-            Step::Promote => words('+', "make the node a voter", "make the node a voter"),
+            Step::Promote => words(Add, "make the node a voter", "make the node a voter"),
             Step::ReplaceVoter { old, old_name } => words(
-                '+',
+                Add,
                 "replace the old voter with the new node",
                 &format!("replace {old_name} (id {old}) as voter, in one step"),
             ),
             Step::RemoveMember => words(
-                '-',
+                Remove,
                 "remove the node from the cluster",
                 "remove the node from the cluster permanently",
             ),
             Step::AwaitRemoval => words(
-                '-',
+                Remove,
                 "make sure that the removed node has stopped",
                 "make sure that the node has stopped permanently",
             ),
             Step::ChangeSettings(settings) => words(
-                '~',
+                Update,
                 "change cluster settings",
                 &format!("change cluster settings: {settings}"),
             ),
             Step::RaiseStoreVersion { from, to } => words(
-                '~',
+                Update,
                 "raise the store version",
                 &format!("raise the store version from {from} to {to}, with no way back"),
             ),
             Step::AwaitSnapshots { store_version } => words(
-                '~',
+                Update,
                 "wait for new snapshots",
                 &format!("wait until both snapshots have store version {store_version}"),
             ),
             Step::CopyInventory => {
-                words('~', "copy the inventory to the hosts", "save the inventory on the host")
+                words(Update, "copy the inventory to the hosts", "save the inventory on the host")
             }
             Step::TryBackup => words(
-                '~',
+                Update,
                 "try the settings for backups",
                 "send a backup now from the first of these hosts, as a test",
             ),
             Step::SetUpBackups { every, send, changes_environment } => {
                 let variables = if *changes_environment { ", with new variables" } else { "" };
                 let text = format!("send a backup every {every}{variables}: {}", send.join(" "));
-                words('~', "set up backups", &text)
+                words(Update, "set up backups", &text)
             }
-            Step::StopBackups => words('-', "switch backups off", "send no more backups"),
+            Step::StopBackups => words(Remove, "switch backups off", "send no more backups"),
             Step::BeginWipe => {
-                words('-', "mark the hosts", "record that the removal of the data has begun")
+                words(Remove, "mark the hosts", "record that the removal of the data has begun")
             }
             Step::Wipe { .. } if !is_node => {
-                words('-', "remove data", &format!("remove the {role} with all its data"))
+                words(Remove, "remove data", &format!("remove the {role} with all its data"))
             }
             Step::Wipe { old_data, .. } if old_data.is_empty() => {
-                words('-', "remove data", "remove the node's data")
+                words(Remove, "remove data", "remove the node's data")
             }
             Step::Wipe { old_data, .. } => words(
-                '-',
+                Remove,
                 "remove data",
                 &format!("remove the node's data, and the old data in {}", old_data.join(", ")),
             ),
