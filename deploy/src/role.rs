@@ -21,16 +21,19 @@ use crate::error::Result;
 /// A gateway loads no data, and its programs wait while it is on trial.
 const GATEWAY_HEALTHY_WITHIN: Duration = Duration::from_secs(20);
 
-/// Returns the settings file and `access.toml` of a host, in one text.
+/// Returns the settings file and `access.toml` of a host, in one text. Only a node has a `cluster_uuid`.
 pub fn settings_toml(
     inventory: &Inventory,
     host: &Host,
     installed_tls: Option<&config::ClientTls>,
-    uuid: &str,
+    cluster_uuid: Option<&str>,
 ) -> Result<String> {
     match host.role() {
-        Role::Node => Ok(render::node_toml(inventory, host, uuid)?
-            + &certificates::table(inventory, host, installed_tls)?),
+        Role::Node => {
+            let uuid = cluster_uuid.expect("each node belongs to a cluster");
+            Ok(render::node_toml(inventory, host, uuid)?
+                + &certificates::table(inventory, host, installed_tls)?)
+        }
         Role::Gateway | Role::Monitor => settings::settings_toml(inventory, host),
     }
 }

@@ -71,7 +71,7 @@ impl Binary {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Host {
     pub name: String,
-    /// The id in the Paxos protocol. The id of a removed node is never used again.
+    /// The id in the Paxos protocol. The id of a removed node is never used again. See also [`Host::NO_ID`].
     pub id: u32,
     /// The address that ssh connects to.
     pub address: String,
@@ -88,7 +88,7 @@ pub struct Host {
     pub supervisor: Supervisor,
     pub ssh: Ssh,
     pub limits: Limits,
-    /// A gateway or a monitor has the id 0, and uses only the ports that [`Host::ports`] names.
+    /// A gateway or a monitor uses only the ports that [`Host::ports`] names.
     pub role_settings: RoleSettings,
 }
 
@@ -299,6 +299,10 @@ impl Inventory {
 }
 
 impl Host {
+    /// The `id` of each gateway and monitor. No node has it, and `paxos-node identity` prints it on their hosts.
+    /// It is unique as the key of facts and plans, because each service is read and planned alone.
+    pub const NO_ID: u32 = 0;
+
     pub fn role(&self) -> Role {
         match self.role_settings {
             RoleSettings::Node => Role::Node,

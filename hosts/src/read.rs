@@ -150,7 +150,7 @@ fn config_choice(text: &str, folder: &Path) -> Result<ConfigChoice, String> {
 fn default_host(folder: &Path) -> Host {
     Host {
         name: String::new(),
-        id: 0,
+        id: Host::NO_ID,
         address: String::new(),
         advertise: String::new(),
         listen: Ipv4Addr::UNSPECIFIED.into(),

@@ -21,7 +21,7 @@ use super::preconditions::{
     OTHER_FOLDER, TRY_LATER, free_id, move_data_away, replace_lost_disk, separate_machines,
     unknown_files, usable_folders,
 };
-use super::up::{host_plan, lacks_copy};
+use super::up::{Cluster, host_plan, lacks_copy};
 use super::{
     DesiredState, Goal, HostPlan, Membership, Plan, Quorum, Step, membership_of, operators,
 };
@@ -286,7 +286,8 @@ impl<'a> MembershipPlanner<'a> {
         if former.is_some() {
             found.process = None;
         }
-        let mut plan = host_plan(self.desired, host, &found, &self.leader.cluster_uuid, true)?;
+        let cluster = Cluster { uuid: &self.leader.cluster_uuid, is_running: true };
+        let mut plan = host_plan(self.desired, host, &found, Some(cluster))?;
         if found.process.is_some() {
             // Only finish an interrupted run. The release and settings of a running node are changed
             // by `up`.

@@ -7,7 +7,7 @@ use hosts::{Host, Inventory};
 
 use super::installed::is_installed;
 use super::preconditions::{is_prepared, move_data_away, unknown_files};
-use super::up::{host_plan, up};
+use super::up::{Cluster, host_plan, up};
 use super::{Activation, DesiredState, Plan, Quorum, Step, lost_cluster, stop};
 use crate::artifacts::backup_file::BackupFile;
 use crate::error::{Error, Kind, Result};
@@ -115,7 +115,8 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
         let Some(identity) = found.identity().filter(|_| is_installed(host, found).is_err()) else {
             continue;
         };
-        let all = host_plan(desired, host, found, &identity.cluster_uuid, false)?;
+        let cluster = Cluster { uuid: &identity.cluster_uuid, is_running: false };
+        let all = host_plan(desired, host, found, Some(cluster))?;
         let deploys = all.activation() == Some(Activation::AtOnce);
         let is_missing = |step: &Step| match step {
             Step::Upload { .. } => deploys || found.has_changed_program(),

@@ -24,7 +24,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
                 return Err(diagnosis::of(host, trouble).refusal());
             }
             check_data_dir(host, facts)?;
-            own = up::host_plan(&request.desired, host, facts, "", false)?;
+            own = up::host_plan(&request.desired, host, facts, None)?;
             own.steps.extend((!is_claimed).then_some(Step::Claim));
             own.steps.extend(secrets_step(inventory, host, facts)?);
             operators::record_update(&mut own, all);
@@ -149,7 +149,7 @@ fn check_deploy_dir(inventory: &Inventory, host: &Host, facts: &Facts) -> Result
 fn check_data_dir(host: &Host, facts: &Facts) -> Result<()> {
     let cause = match &facts.data {
         Data::Blank => return Ok(()),
-        Data::Identity(identity) if identity.id == host.id => return Ok(()),
+        Data::Identity(identity) if identity.id == Host::NO_ID => return Ok(()),
         Data::NotNow { why } | Data::Broken { said: why } => why,
         Data::Identity(_) | Data::Unread { .. } => "this folder has the files of another program",
     };

@@ -51,7 +51,8 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
             plan.hosts.push(HostPlan::untouched(host, found, true));
             continue;
         }
-        let mut host_plan = host_plan(desired, host, found, &plan.cluster_uuid, live.is_some())?;
+        let cluster = Cluster { uuid: &plan.cluster_uuid, is_running: live.is_some() };
+        let mut host_plan = host_plan(desired, host, found, Some(cluster))?;
         if found.process.is_some() && !found.has_settings() {
             plan.notes.push(format!(
                 "{} has lost files, so it gets no trial: repair it with the release that it runs now",
@@ -77,14 +78,20 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     Ok(plan)
 }
 
-/// Returns the steps that one host needs. `lives` is true if the cluster already runs: a node
-/// reports the membership.
+/// The cluster of which a node is a member.
+#[derive(Clone, Copy)]
+pub(super) struct Cluster<'a> {
+    pub(super) uuid: &'a str,
+    /// True if a node reports the members.
+    pub(super) is_running: bool,
+}
+
+/// Returns the steps that one host needs. A gateway or a monitor is a member of no `cluster`.
 pub(super) fn host_plan(
     desired: &DesiredState<'_>,
     host: &Host,
     facts: &Facts,
-    uuid: &str,
-    lives: bool,
+    cluster: Option<Cluster<'_>>,
 ) -> Result<HostPlan> {
     let is_node = host.is_node();
     let release = desired.releases.get(&facts.arch).ok_or_else(|| {
@@ -98,6 +105,7 @@ pub(super) fn host_plan(
             ))
             .hint(crate::artifacts::release::FOR_BOTH_PROCESSORS)
     })?;
+    let uuid = cluster.map(|it| it.uuid);
     let node_toml = role::settings_toml(desired.inventory, host, facts.tls.as_ref(), uuid)?;
     let (settings, access) = config::split_node_toml(&node_toml);
     let name = release.name();
@@ -130,8 +138,10 @@ pub(super) fn host_plan(
     if facts.data == Data::Blank {
         steps.push(Step::Format);
     }
-    if is_node && !facts.files.contains_key("members.toml") {
-        steps.push(if lives { Step::WriteCurrentMembers } else { Step::WriteInitialMembers });
+    if let Some(Cluster { is_running, .. }) = cluster
+        && !facts.files.contains_key(layout::MEMBERS)
+    {
+        steps.push(if is_running { Step::WriteCurrentMembers } else { Step::WriteInitialMembers });
     }
     let running = facts.process.as_ref().filter(|_| !stops);
     let is_deployed = facts.current.as_ref() == Some(&deployment)
