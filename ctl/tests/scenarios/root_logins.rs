@@ -55,7 +55,7 @@ fn account_of_a_node_gets_no_root_rights_from_an_operator_who_logs_in_as_root() 
     let inventory = &site.open_inventory();
     let on = |script: &str| site.lab.output("n1", script).unwrap();
     on(VICTIM);
-    site.ctl(inventory, &["logs", "-f", "--timeout", "30s"]).expect(0).says("no node is installed");
+    site.ctl(inventory, &["logs", "-f", "--timeout", "30s"]).expect(0).says("nothing is installed");
     site.ctl(inventory, &["up"]).expect(0);
     site.ctl(inventory, &HEALTHY).expect(0);
     assert_eq!(on("stat -c %U /proc/$(pidof paxos-node)"), "paxos\n", "the node runs as root");

@@ -99,9 +99,9 @@ impl Account {
         }
         match Account::find(name) {
             Some(account) if account.uid != 0 => Ok(account),
-            Some(_) => {
-                fail(format!("the account {name} has the rights of root, so no node may use it"))
-            }
+            Some(_) => fail(format!(
+                "the account {name} has the rights of root, so paxos-node must not use it"
+            )),
             None => fail(format!("the account {name} does not exist after its creation")),
         }
     }

@@ -208,7 +208,7 @@ fn spawn(site: &Site, program: &str, trial_id: Option<&str>) -> Result<()> {
     command.arg("watch").arg(&site.deploy.path).args(trial_id);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     process::detach(&mut command);
-    site.as_node(|| command.spawn().map(drop).cannot("start the watcher of the node"))
+    site.as_node(|| command.spawn().map(drop).cannot("start the watcher"))
 }
 
 fn systemctl(site: &Site, boot: Boot, arguments: &[&str]) -> Result<String> {

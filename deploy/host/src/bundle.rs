@@ -120,7 +120,7 @@ fn read_part(site: &Site, source: Source) -> Result<Output> {
         Data(name) => site.as_node(|| in_data(name))?,
         Process(name) => match node::running(site)? {
             Some(node) => site.as_node(|| Ok(system_text(format!("/proc/{}/{name}", node.pid))))?,
-            None => return fail("no node runs on this host"),
+            None => return fail("paxos-node does not run on this host"),
         },
         System(path) => system_text(path),
         Settings => match node::running(site)? {

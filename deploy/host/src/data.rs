@@ -34,7 +34,7 @@ pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataFolder
     if site.node.is_none() {
         if !is_blank {
             folder.content =
-                Data::NotNow { why: "the account of the node does not exist".to_owned() };
+                Data::NotNow { why: "the account for paxos-node does not exist".to_owned() };
         }
         return Ok(folder);
     }

@@ -97,7 +97,7 @@ pub(crate) fn install(site: &Site, wanted: &Installation) -> Result<()> {
 /// Starts the installed watcher, and waits until it answers.
 pub(crate) fn launch(site: &Site) -> Result<()> {
     let State { installation: Some(installed), boot, .. } = State::read(&site.deploy)? else {
-        return fail("the watcher of the node is not installed: run `paxosctl up`");
+        return fail("the watcher is not installed: run `paxosctl up`");
     };
     let began = Instant::now();
     while began.elapsed() < STARTS_WITHIN {
@@ -120,7 +120,7 @@ pub(crate) fn end_watcher(site: &Site) -> Result<bool> {
     while let Some(report) = report(site, &Order::Stop)? {
         was_running |= report.node.is_some();
         if began.elapsed() > STOP_BOUND + STARTS_WITHIN {
-            return fail("the node does not end, even by SIGKILL: its disk may hang");
+            return fail("the process does not end, even by SIGKILL: its disk may hang");
         }
         sleep(ASK_EVERY);
     }
@@ -131,7 +131,7 @@ pub(crate) fn ends_at_once<T>(site: &Site) -> Result<T> {
     let output =
         site.as_node(|| Ok(site.data.read_end(layout::OUTPUT, 4096).unwrap_or_default()))?;
     fail(format!(
-        "the node ends right after its start; its last output:\n{}",
+        "the process ends right after its start; its last output:\n{}",
         last_lines(&output, 6)
     ))
 }

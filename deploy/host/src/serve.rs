@@ -126,7 +126,7 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
             Some(_) if site.data.path.exists() => site.as_node(|| {
                 logs::send(&site.data, &it, send, || HAS_ENDED.load(Ordering::Relaxed))
             }),
-            _ => send(b"no node is installed here\n", 0),
+            _ => send(b"nothing is installed here\n", 0),
         }),
         AnyRequest::ReadItem(it) => done(it, |it| bundle::read(site, &it.0)),
         AnyRequest::ReadClock(it) => done(it, |_| Ok(jiff::Timestamp::now().as_millisecond())),

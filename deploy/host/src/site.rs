@@ -112,7 +112,7 @@ impl Site {
         match &self.node {
             Some(account) => Ok(account),
             None => fail(format!(
-                "no node is installed here: there is no account {}",
+                "nothing is installed here: there is no account {}",
                 self.account_name
             )),
         }

@@ -94,7 +94,7 @@ impl State {
     pub(crate) fn deployment(&self) -> Result<&Deployment> {
         match &self.current {
             Some(deployment) => Ok(deployment),
-            None => fail("no node is installed on this host: run `paxosctl up`"),
+            None => fail("nothing is installed on this host: run `paxosctl up`"),
         }
     }
 }

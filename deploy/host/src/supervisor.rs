@@ -167,7 +167,7 @@ pub(crate) fn hold(site: &Site) -> Result<Stopped> {
 
 pub(crate) fn keep_stopped(site: &Site) -> Result<()> {
     match node::running(site)? {
-        Some(node) => fail(format!("the node still runs as process {}", node.pid)),
+        Some(node) => fail(format!("paxos-node still runs as process {}", node.pid)),
         None => stop(site).map(drop),
     }
 }

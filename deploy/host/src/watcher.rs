@@ -81,7 +81,9 @@ struct Node {
 /// Watches the node in `deploy_dir`, and returns the exit code of the watcher.
 pub fn run(deploy_dir: &Path, is_on_trial: bool) -> Result<u8, Failure> {
     if own_uid() == 0 {
-        return fail("a node must not run as root: `paxosctl start` starts it under its account");
+        return fail(
+            "paxos-node must not run as root: `paxosctl start` starts it under its account",
+        );
     }
     rustix::process::umask(0o077.into());
     rustix::thread::set_no_new_privs(true).cannot("give up new privileges")?;
@@ -108,7 +110,9 @@ pub fn run(deploy_dir: &Path, is_on_trial: bool) -> Result<u8, Failure> {
     };
     // With one thread, the parent of the node is the thread that lives as long as the process.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.and_then(|runtime| runtime.block_on(watcher.watch(listener))).cannot("watch the node")
+    runtime
+        .and_then(|runtime| runtime.block_on(watcher.watch(listener)))
+        .cannot("watch the process")
 }
 
 impl Watcher {
@@ -176,14 +180,14 @@ impl Watcher {
         let Some(confirmed) = self.state.current.clone() else {
             self.data = last_data_dir(&self.deploy).map(|path| Dir::at(Path::new(&path)));
             self.tell(&format!(
-                "cannot start the node: {} is missing or damaged; `paxosctl up` writes it again",
+                "cannot start the process: {} is missing or damaged; `paxosctl up` writes it again",
                 self.deploy.join(layout::STATE).display()
             ));
             self.exit = Some(0);
             return;
         };
         if self.state.is_stopped && self.next_trial.is_none() {
-            self.tell("an operator has stopped the node; `paxosctl start` starts it");
+            self.tell("an operator has stopped the process; `paxosctl start` starts it");
             self.exit = Some(0);
             return;
         }
@@ -232,7 +236,7 @@ impl Watcher {
         };
         if self.waits_for_disk_since.is_none() {
             let (path, seconds) = (data.path.display(), DISK_WITHIN.as_secs());
-            self.tell(&format!("{path} holds no data of a node; waiting {seconds} s for its disk"));
+            self.tell(&format!("{path} holds no data; waiting {seconds} s for its disk"));
         }
         self.waits_for_disk_since.get_or_insert_with(Instant::now).elapsed() < DISK_WITHIN
     }
@@ -286,8 +290,8 @@ impl Watcher {
     fn on_exit(&mut self, status: ExitStatus) {
         let node = self.node.take().expect("only a running node can end");
         let what = match (status.code(), status.signal()) {
-            (Some(code), _) => format!("the node ended with exit code {code}"),
-            (None, signal) => format!("the node was killed by signal {}", signal.unwrap_or(0)),
+            (Some(code), _) => format!("the process ended with exit code {code}"),
+            (None, signal) => format!("the process was killed by signal {}", signal.unwrap_or(0)),
         };
         self.start_at = Instant::now();
         if node.began.elapsed() > PAUSE_MAX {
@@ -300,7 +304,7 @@ impl Watcher {
                 self.tell("the node was removed from the cluster, so it stays down");
                 self.exit = Some(0);
             }
-            (None, Some(0)) => self.start_later("the node has stopped without `paxosctl stop`"),
+            (None, Some(0)) => self.start_later("the process has stopped without `paxosctl stop`"),
             (None, Some(code)) if FINAL_EXITS.contains(&code) => {
                 self.tell(&format!("{what}, so a restart does not help"));
                 self.exit = u8::try_from(code).ok();
@@ -341,7 +345,9 @@ impl Watcher {
         if !is_unit && is_shutting_down() {
             self.stop();
         } else if self.exit.is_none() {
-            self.tell(&format!("got {name}; restarting the node. `paxosctl stop` keeps it down"));
+            self.tell(&format!(
+                "got {name}; restarting the process. `paxosctl stop` keeps it down"
+            ));
         }
     }
 
@@ -399,7 +405,7 @@ impl Watcher {
             Order::Undo(trial) => {
                 let running = self.node.as_ref().and_then(|node| node.trial.as_ref());
                 if running.is_some_and(|timed| timed.trial == *trial) {
-                    self.undo("the node was not healthy after its restart");
+                    self.undo("the process was not healthy after its restart");
                 }
             }
             Order::Stop => self.stop(),

@@ -72,15 +72,13 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
             ),
         ),
         Cause::Closed => (
-            format!(
-                "the account {NODE_ACCOUNT} may not enter {place}, so the node cannot use {folder}"
-            ),
+            format!("the account {NODE_ACCOUNT} may not enter {place}, so it cannot use {folder}"),
             as_root(format!("chmod o+x {known}")) + or_move,
         ),
         Cause::DataOfOtherAccount => (
             format!("{folder} is in use, but does not belong to the account {NODE_ACCOUNT}"),
             format!(
-                "if it holds the data of this node, {}. Otherwise, choose another data_dir in the inventory",
+                "if it holds the data of {name}, {}. Otherwise, choose another data_dir in the inventory",
                 as_root(format!("chown -hR {NODE_ACCOUNT}: {folder}"))
             ),
         ),
@@ -91,7 +89,7 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
             ),
         ),
         Cause::Unwritable => (
-            format!("the account of the node may not write to {place}"),
+            format!("the account that runs {name} may not write to {place}"),
             format!(
                 "correct its permissions, or prepare the host with `paxosctl bootstrap -n {name} --as root`"
             ),
@@ -105,7 +103,7 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
         ),
         Cause::Quota => (
             format!("cannot write to {place} (Disk quota exceeded)"),
-            "raise the disk quota of the node's account, or delete files".to_owned(),
+            format!("raise the disk quota of the account that runs {name}, or delete files"),
         ),
         Cause::Immutable => (
             format!("cannot write to {place} (Operation not permitted)"),
@@ -133,7 +131,7 @@ pub(crate) fn login_in_hints(host: &Host) -> &str {
 
 impl Diagnosis {
     pub(crate) fn refusal(self) -> Error {
-        Error::new(Kind::Remote, format!("the node cannot use {}", self.folder))
+        Error::new(Kind::Remote, format!("cannot use {}", self.folder))
             .on(self.name)
             .because(self.cause)
             .hint(format!("{}; nothing was changed", self.remedy))

@@ -86,7 +86,7 @@ pub(super) fn address(deploy_dir: &Path) -> io::Result<SocketAddr> {
 /// Sends an order to the watcher, which must run under the account `uid`. Returns `None` if no
 /// watcher runs.
 pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<Answer>> {
-    let doing = "reach the watcher of the node";
+    let doing = "reach the watcher";
     let stream = match connect(deploy_dir) {
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => return Ok(None),
         stream => stream.cannot(doing)?,
@@ -108,7 +108,7 @@ pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<
     });
     match exchanged {
         Err(error) if error.kind() == ErrorKind::WouldBlock => fail(format!(
-            "the watcher of the node (process {watcher_pid}) does not answer: it may be frozen, or \
+            "the watcher (process {watcher_pid}) does not answer: it may be frozen, or \
              its disk may hang"
         )),
         // The watcher has ended just now.

@@ -65,7 +65,7 @@ fn set_aside_keeps_all_data_and_deletes_only_copies_of_backups() {
     assert_eq!(survey.data.missing_backup, set_aside().backup);
     assert_eq!(survey.data.replaced_by, set_aside().backup.as_slice());
     assert_eq!(survey.data.old_data, [folder]);
-    serve.refuses(START, "no node is installed");
+    serve.refuses(START, "nothing is installed");
 }
 
 #[test]
