@@ -5,13 +5,13 @@ mod applied;
 mod dialog;
 mod lock_wait;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use deploy::execute::run::Run;
+use deploy::execute::run::{HEALTHY_WITHIN, Run};
 use deploy::learn::cluster_state;
 use deploy::learn::facts::{self, AllFacts};
-use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request, Risk, Stage};
+use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request, Stage};
 use deploy::progress::{Event, Progress};
 use deploy::reach::audit;
 use deploy::reach::fleet::{Fleet, in_parallel};
@@ -21,6 +21,7 @@ use hosts::{Host, Inventory};
 use serde_json::json;
 
 pub use self::applied::Applied;
+use self::dialog::Consent;
 pub use self::dialog::{confirm_restarts, confirm_risks, restart_question};
 pub use self::lock_wait::LockWait;
 use crate::common::{self, Context};
@@ -44,7 +45,7 @@ pub trait Change {
 
     /// The time that a started process gets to become healthy.
     fn healthy_within(&self) -> Duration {
-        Duration::from_secs(60)
+        HEALTHY_WITHIN
     }
 
     /// Executes the plan for the nodes.
@@ -112,7 +113,7 @@ pub async fn apply<'a>(
 async fn inventory_for_services(request: &Request<'_>, nodes: &Fleet) -> Inventory {
     let mut inventory = request.desired.inventory.clone();
     if request.operation.sends_members()
-        && !inventory.services.is_empty()
+        && !request.groups(Stage::Services).is_empty()
         && let Some(members) = cluster_state::read(nodes).await.configuration()
         && inventory.hosts.iter().any(|host| members.member(host.id).is_some())
     {
@@ -167,7 +168,8 @@ impl<'a, C: Change> Driver<'a, C> {
                 break;
             }
             plans.retain(|it| !it.plan.is_empty());
-            let plans = self.ask_about_risks(plans, applied)?;
+            let answers = dialog::ask_about_risks(self.context, plans, self.request.has_selection);
+            let plans = self.keep_allowed(answers, applied)?;
             if let Err(error) = self.confirm(&plans) {
                 return plans.iter().try_for_each(|it| applied.fail(it.group, error.clone()));
             }
@@ -252,42 +254,29 @@ impl<'a, C: Change> Driver<'a, C> {
         Ok(Planned { group, plan, facts, unasked, is_postponed: false })
     }
 
-    /// Returns the plans that may run. Groups with equal risks share one question.
-    fn ask_about_risks(
+    /// Returns those parts of the plans that may run, and notes the other parts in `applied`.
+    fn keep_allowed(
         &self,
-        plans: Vec<Planned<'a>>,
+        answers: Vec<(Planned<'a>, Consent)>,
         applied: &mut Applied<'_>,
     ) -> Result<Vec<Planned<'a>>> {
-        let mut answers: BTreeMap<BTreeSet<Risk>, Result<()>> = BTreeMap::new();
-        let mut ask = |risks| {
-            answers.entry(risks).or_insert_with_key(|it| confirm_risks(self.context, it)).clone()
-        };
         let (mut allowed, mut warnings) = (Vec::new(), Vec::new());
-        for mut planned in plans {
-            let may_postpone =
-                matches!(planned.group, Group::Service(_)) && !self.request.has_selection;
-            let (postponable, others): (BTreeSet<_>, _) = planned
-                .plan
-                .risks
-                .iter()
-                .cloned()
-                .partition(|it| may_postpone && it.kind.postponement().is_some());
-            if let Err(refusal) = ask(others) {
-                // Scripts rely on the exit code of a guard for a service.
-                let kind =
-                    if let Group::Nodes = planned.group { refusal.kind } else { Kind::Guard };
-                applied.fail(planned.group, Error { kind, ..refusal })?;
-                if !planned.plan.may_reload_despite_risks() {
-                    continue;
+        for (mut planned, consent) in answers {
+            match consent {
+                Consent::Given => {}
+                Consent::Refused(refusal) => {
+                    applied.fail(planned.group, refusal)?;
+                    if !planned.plan.may_reload_despite_risks() {
+                        continue;
+                    }
+                    planned.postpone_start();
                 }
-                planned.postpone_start();
-            } else if let Some(&Risk { kind, .. }) = postponable.first()
-                && ask(postponable).is_err()
-            {
-                planned.postpone_start();
-                let name = &planned.plan.hosts[0].name;
-                warnings.extend(kind.postponement().map(|why| format!("{name}: {why}")));
-                applied.postponed.entry(kind).or_default().push(name.clone());
+                Consent::Postponed(kind) => {
+                    planned.postpone_start();
+                    let name = &planned.plan.hosts[0].name;
+                    warnings.extend(kind.postponement().map(|why| format!("{name}: {why}")));
+                    applied.postponed.entry(kind).or_default().push(name.clone());
+                }
             }
             if !planned.plan.is_empty() {
                 allowed.push(planned);

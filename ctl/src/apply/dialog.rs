@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::format::{counted, some_names};
-use deploy::plan::{Group, Line, Operation, Plan, Risk, Sign};
+use deploy::plan::{Group, Line, Operation, Plan, Risk, RiskKind, Sign};
 use hosts::Role;
 
 use super::Planned;
 use crate::common::Context;
-use crate::error::Result;
+use crate::error::{Error, Kind, Result};
 use crate::ui::{Style, Ui};
 
 /// Shows equal plans of services once. `failed_count` is the number of services without a plan.
@@ -65,6 +65,45 @@ fn styled(context: &Context, lines: &[Line]) -> String {
         text.push('\n');
     }
     text
+}
+
+/// The user's answer to the risks of a plan.
+pub(super) enum Consent {
+    Given,
+    /// The start of a service waits for a later command, because of this risk. That is no error.
+    Postponed(RiskKind),
+    Refused(Error),
+}
+
+/// Plans with equal risks share one question. A service that the user has selected is never postponed.
+pub(super) fn ask_about_risks<'a>(
+    context: &Context,
+    plans: Vec<Planned<'a>>,
+    has_selection: bool,
+) -> Vec<(Planned<'a>, Consent)> {
+    let mut known: BTreeMap<BTreeSet<Risk>, Result<()>> = BTreeMap::new();
+    let mut ask =
+        |risks| known.entry(risks).or_insert_with_key(|it| confirm_risks(context, it)).clone();
+    let mut answers = Vec::new();
+    for planned in plans {
+        let is_service = matches!(planned.group, Group::Service(_));
+        let may_wait = |it: &Risk| is_service && !has_selection && it.kind.postponement().is_some();
+        let (postponable, others): (BTreeSet<_>, _) =
+            planned.plan.risks.iter().cloned().partition(may_wait);
+        let consent = if let Err(refusal) = ask(others) {
+            // Scripts rely on the exit code of a guard for a service.
+            let kind = if is_service { Kind::Guard } else { refusal.kind };
+            Consent::Refused(Error { kind, ..refusal })
+        } else if let Some(&Risk { kind, .. }) = postponable.first()
+            && ask(postponable).is_err()
+        {
+            Consent::Postponed(kind)
+        } else {
+            Consent::Given
+        };
+        answers.push((planned, consent));
+    }
+    answers
 }
 
 /// Asks the user about the risks of a plan that `--allow` does not name. `--yes` is not sufficient.

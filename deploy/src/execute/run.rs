@@ -10,6 +10,8 @@ use crate::plan::{Goal, HostPlan, Plan, Quorum, guard};
 use crate::progress::Progress;
 use crate::reach::fleet::{Fleet, Member};
 
+/// The default of [`Run::healthy_within`].
+pub const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
 /// After the time limit of the health check, `paxosctl` has this much time to confirm a trial.
 const TO_CONFIRM: Duration = Duration::from_secs(15);
 
@@ -41,7 +43,7 @@ impl<'a> Run<'a> {
             plan,
             fleet,
             progress,
-            healthy_within: Duration::from_secs(60),
+            healthy_within: HEALTHY_WITHIN,
             catch_up_within: Duration::from_secs(600),
             boots_within: Duration::from_secs(600),
             resume: "the same command".to_owned(),

@@ -42,10 +42,15 @@ pub async fn was_typed() -> bool {
 }
 
 impl Passwords {
+    /// Asks the user for a password, unless an earlier question got no answer.
     async fn ask(&mut self, question: String) -> Option<String> {
-        let prompt = *PROMPT.get().filter(|_| !self.is_user_silent)?;
-        let typed = tokio::task::spawn_blocking(move || prompt(&question)).await.ok().flatten();
+        if self.is_user_silent {
+            return None;
+        }
+        let prompt = *PROMPT.get()?;
+        let typed = tokio::task::spawn_blocking(move || prompt(&question)).await.unwrap_or(None);
         self.is_user_silent = typed.is_none();
+        // Until a host accepts a password, the latest one is the best guess for the other hosts.
         if self.accepted.is_empty() {
             self.usual.clone_from(&typed);
         }
