@@ -89,16 +89,6 @@ impl Setting {
     }
 }
 
-/// Prints the setting as the inventory has it.
-impl std::fmt::Display for Setting {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Setting::Literal(text) => f.write_str(text),
-            Setting::Variable(name) => write!(f, "${name}"),
-        }
-    }
-}
-
 /// [`Receivers`] with the values of its secrets.
 pub struct Resolved {
     /// The settings file of Alertmanager. JSON is valid YAML.

@@ -5,7 +5,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use api::format::{duration, mebibytes};
-use api::receivers::{Mail, Receivers};
+use api::receivers::{Mail, Receivers, Setting, hide_secrets_of_urls};
 use api::service::{
     Access, GatewaySettings, Kind, MonitorSettings, ProgramSettings, ScrapeTarget, Settings,
 };
@@ -126,7 +126,7 @@ pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
     for (name, url) in
         [("alerts.webhook", webhook), ("alerts.slack", slack), ("alerts.heartbeat", heartbeat)]
     {
-        values.extend(url.map(|url| (name, url.to_string())));
+        values.extend(url.map(|url| (name, without_secret(&url))));
     }
     values.extend(
         mail.map(|Mail { to, server, .. }| ("alerts.mail", format!("{to} through {server}"))),
@@ -141,6 +141,18 @@ pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
     ));
     values.retain(|(_, value)| !value.is_empty());
     Some(values)
+}
+
+/// The path of a URL can be a password. A short digest stands for it, so that a plan still shows its change.
+fn without_secret(url: &Setting) -> String {
+    match url {
+        Setting::Literal(url) => format!(
+            "{} (digest {:.6})",
+            hide_secrets_of_urls(url),
+            digest::of_bytes(url.as_bytes())
+        ),
+        Setting::Variable(name) => format!("${name}"),
+    }
 }
 
 /// The file may have the key of the CA too.
@@ -159,4 +171,17 @@ fn read_ca(inventory: &Inventory) -> Result<Option<String>> {
 
 fn to_toml(value: &impl Serialize) -> Result<String> {
     toml::to_string(value).map_err(|cause| Error::usage("cannot write the settings").because(cause))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn path_of_a_webhook_is_hidden_but_its_change_is_visible() {
+        let shown = |url: &str| without_secret(&Setting::Literal(url.to_owned()));
+        let first = shown("https://ann:secret@hooks/secret1");
+        assert!(first.starts_with("https://hooks ") && !first.contains("secret"), "{first}");
+        assert_ne!(first, shown("https://ann:secret@hooks/secret2"));
+    }
 }
