@@ -56,8 +56,9 @@ pub use reboot::reboot;
 pub use restore::{interrupted_restore, read_disks, restore};
 pub use risks::{Risk, RiskKind};
 pub use schedule::Scheduled;
+pub use show::Line;
 pub use skip::skip;
-pub use step::{Activation, Step};
+pub use step::{Activation, Sign, Step};
 pub use store_version::finish;
 pub use up::up;
 
@@ -233,9 +234,9 @@ pub fn stop(
 
 /// A node needs a stop even if it has no process. Its host starts it again after a crash, and also at
 /// boot, unless the node is marked as stopped.
-fn needs_stop(Facts { process, service, .. }: &Facts) -> bool {
-    let starts_at_boot = service.boot != Boot::None && !service.is_stopped;
-    process.is_some() || service.is_watched || starts_at_boot
+fn needs_stop(Facts { process, supervisor, .. }: &Facts) -> bool {
+    let starts_at_boot = supervisor.boot != Boot::None && !supervisor.is_stopped;
+    process.is_some() || supervisor.is_watched || starts_at_boot
 }
 
 pub fn outdated() -> Error {
@@ -329,7 +330,7 @@ impl Plan {
         let is_selected = |plan: &HostPlan| selected.iter().any(|host| host.id == plan.id);
         for plan in self.hosts.iter_mut().filter(|plan| !is_selected(plan)) {
             let found = facts.get(&plan.id).filter(|facts| facts.process.is_some());
-            if found.is_none_or(|facts| facts.service.trial.is_none()) {
+            if found.is_none_or(|facts| facts.supervisor.trial.is_none()) {
                 continue;
             }
             plan.steps.push(Step::Confirm);
@@ -416,8 +417,8 @@ impl HostPlan {
             votes: host.votes(),
             is_leader: facts.status.as_ref().is_some_and(|status| status.leader == Some(host.id)),
             stays_out,
-            starts_itself: facts.process.is_none() && facts.service.is_watched,
-            trial: facts.service.trial.clone(),
+            starts_itself: facts.process.is_none() && facts.supervisor.is_watched,
+            trial: facts.supervisor.trial.clone(),
             ..HostPlan::default()
         }
     }

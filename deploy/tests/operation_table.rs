@@ -44,8 +44,8 @@ impl Case {
         }
         for (id, facts) in case.world.facts.iter_mut().filter(|(_, it)| it.process.is_some()) {
             facts.machine.boot_id = id.to_string();
-            facts.service.boot = Boot::Cron;
-            facts.service.offered = Boot::Cron;
+            facts.supervisor.boot = Boot::Cron;
+            facts.supervisor.offered = Boot::Cron;
             facts.releases.push("0".repeat(12));
             let deployment = deployment("0", &facts.settings);
             facts.former = Some(Former { deployment, text: facts.settings.clone() });
@@ -68,7 +68,7 @@ impl Case {
             service_status: Some(Status::default()),
             ..world.facts[&1].clone()
         };
-        facts.service.setup = Some(setup);
+        facts.supervisor.setup = Some(setup);
         world.facts = AllFacts::from([(host.id, facts)]);
         self.install_settings(|_, _| ());
     }
@@ -146,7 +146,7 @@ impl Case {
             }
             RiskKind::UndoStop => {
                 stop(self.facts());
-                self.facts().service.is_held = true;
+                self.facts().supervisor.is_held = true;
             }
         }
     }
@@ -288,7 +288,7 @@ fn older_inventory_shows_the_receiver_that_it_would_remove() {
     assert!(case.plan(UP).unwrap().unwrap().is_empty());
     case.provoke(RiskKind::UndoOthers);
     let lines = case.plan(UP).unwrap().unwrap().lines_without_name();
-    assert_eq!(lines[0], "~ alerts.slack: $URL -> not set");
+    assert_eq!(lines[0].text, "~ alerts.slack: $URL -> not set");
 }
 
 #[test]
@@ -297,7 +297,8 @@ fn postponed_gateway_only_gets_the_file_of_its_release() {
     case.provoke(RiskKind::Disconnect);
     let mut plan = case.plan(UP).unwrap().unwrap();
     plan.postpone_start(&case.world.facts);
-    assert_eq!(plan.lines_without_name(), ["+ copy release bbbbbbbbbbbb (1.0 MiB)"]);
+    let lines = Vec::from_iter(plan.lines_without_name().into_iter().map(|line| line.text));
+    assert_eq!(lines, ["+ copy release bbbbbbbbbbbb (1.0 MiB)"]);
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod local;
 use std::time::Duration;
 
 use api::messages::{Command, Verb};
+use api::node_texts::is_different_replay;
 use deploy::execute::run::Run;
 use deploy::learn::differences::Key;
 use deploy::learn::facts::AllFacts;
@@ -20,9 +21,6 @@ use crate::cli;
 use crate::common::{self, Context};
 use crate::error::{Error, Result};
 use crate::run_cluster;
-
-/// A node ends with these words if its release does not compute the confirmed state hashes.
-const REPLAY_DIFFERS: &str = "computes other data from the log";
 
 #[derive(Debug, clap::Args)]
 pub struct Options {
@@ -141,7 +139,7 @@ impl Change for Installed<'_> {
 /// Adds what helps after a rollback has failed.
 fn with_another_way_back(error: Error) -> Error {
     let differs =
-        |it: &Error| it.causes.iter().any(|cause| cause.to_string().contains(REPLAY_DIFFERS));
+        |it: &Error| it.causes.iter().any(|cause| is_different_replay(&cause.to_string()));
     if differs(&error) || error.others.iter().any(differs) {
         return error.hint(
             "the former release would change acknowledged writes. To go back with the present data, \

@@ -8,7 +8,7 @@ use hosts::{Host, Inventory};
 
 use super::installed::is_installed;
 use super::preconditions::{is_prepared, move_data_away, unknown_files};
-use super::up::{host_plan, up};
+use super::up::{Cluster, host_plan, up};
 use super::{Activation, DesiredState, Plan, Quorum, Step, lost_cluster, stop};
 use crate::artifacts::backup_file::BackupFile;
 use crate::error::{Error, Kind, Result};
@@ -119,13 +119,14 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
         let Some(identity) = found.identity().filter(|_| is_installed(host, found).is_err()) else {
             continue;
         };
-        let all = host_plan(desired, host, found, &identity.cluster_uuid, false)?;
+        let cluster = Cluster { uuid: &identity.cluster_uuid, is_running: false };
+        let all = host_plan(desired, host, found, Some(cluster))?;
         let deploys = all.activation() == Some(Activation::AtOnce);
         let is_missing = |step: &Step| match step {
             Step::Upload { .. } => deploys || found.has_changed_program(),
             Step::Deploy { .. } => deploys,
             Step::WriteAccess { .. } => !found.has_settings(),
-            Step::SetUpService { .. } => true,
+            Step::SetUpSupervisor { .. } => true,
             _ => false,
         };
         planned.steps.extend(all.steps.into_iter().filter(is_missing));

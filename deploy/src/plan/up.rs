@@ -52,7 +52,8 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
             plan.hosts.push(HostPlan::untouched(host, found, true));
             continue;
         }
-        let mut host_plan = host_plan(desired, host, found, &plan.cluster_uuid, live.is_some())?;
+        let cluster = Cluster { uuid: &plan.cluster_uuid, is_running: live.is_some() };
+        let mut host_plan = host_plan(desired, host, found, Some(cluster))?;
         if found.process.is_some() && !found.has_settings() {
             let name = &host.name;
             let note = message!(
@@ -80,14 +81,20 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     Ok(plan)
 }
 
-/// Returns the steps that one host needs. `lives` is true if the cluster already runs: a node
-/// reports the membership.
+/// The cluster of which a node is a member.
+#[derive(Clone, Copy)]
+pub(super) struct Cluster<'a> {
+    pub(super) uuid: &'a str,
+    /// True if a node reports the members.
+    pub(super) is_running: bool,
+}
+
+/// Returns the steps that one host needs. A gateway or a monitor is a member of no `cluster`.
 pub(super) fn host_plan(
     desired: &DesiredState<'_>,
     host: &Host,
     facts: &Facts,
-    uuid: &str,
-    lives: bool,
+    cluster: Option<Cluster<'_>>,
 ) -> Result<HostPlan> {
     let is_node = host.is_node();
     let release = desired.releases.get(&facts.arch).ok_or_else(|| {
@@ -101,6 +108,7 @@ pub(super) fn host_plan(
             ))
             .hint(crate::artifacts::release::FOR_BOTH_PROCESSORS)
     })?;
+    let uuid = cluster.map(|it| it.uuid);
     let node_toml = role::settings_toml(desired.inventory, host, facts.tls.as_ref(), uuid)?;
     let (settings, access) = config::split_node_toml(&node_toml);
     let name = release.name();
@@ -128,13 +136,15 @@ pub(super) fn host_plan(
         steps.push(Step::Stop);
     }
     if preconditions::needs_setup(desired.inventory, host, facts)? {
-        steps.push(Step::SetUpService { boot: facts.service.offered });
+        steps.push(Step::SetUpSupervisor { boot: facts.supervisor.offered });
     }
     if facts.data == Data::Blank {
         steps.push(Step::Format);
     }
-    if is_node && !facts.files.contains_key("members.toml") {
-        steps.push(if lives { Step::WriteCurrentMembers } else { Step::WriteInitialMembers });
+    if let Some(Cluster { is_running, .. }) = cluster
+        && !facts.files.contains_key(layout::MEMBERS)
+    {
+        steps.push(if is_running { Step::WriteCurrentMembers } else { Step::WriteInitialMembers });
     }
     let running = facts.process.as_ref().filter(|_| !stops);
     let is_deployed = facts.current.as_ref() == Some(&deployment)
@@ -175,7 +185,7 @@ pub(super) fn host_plan(
         steps.push(Step::WriteAccess { reloads });
     }
     // An interrupted run may have restarted the node on trial.
-    let is_on_trial = running.is_some() && is_deployed && facts.service.trial.is_some();
+    let is_on_trial = running.is_some() && is_deployed && facts.supervisor.trial.is_some();
     if is_on_trial || running.is_none() && is_tried {
         steps.push(Step::Confirm);
     }

@@ -69,15 +69,13 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
             message!("check its files, then ", as_root(format!("chown -h root: {known}")), or_move),
         ),
         Cause::Closed => (
-            format!(
-                "the account {NODE_ACCOUNT} may not enter {place}, so the node cannot use {folder}"
-            ),
+            format!("the account {NODE_ACCOUNT} may not enter {place}, so it cannot use {folder}"),
             as_root(format!("chmod o+x {known}")).and(or_move),
         ),
         Cause::DataOfOtherAccount => (
             format!("{folder} is in use, but does not belong to the account {NODE_ACCOUNT}"),
             message!(
-                "if it holds the data of this node, ",
+                "if it holds the data of {name}, ",
                 as_root(format!("chown -hR {NODE_ACCOUNT}: {folder}")),
                 ". Otherwise, choose another data_dir in the inventory"
             ),
@@ -89,7 +87,7 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
             ),
         ),
         Cause::Unwritable => (
-            format!("the account of the node may not write to {place}"),
+            format!("the account that runs {name} may not write to {place}"),
             message!(
                 "correct its permissions, or prepare the host with ",
                 Verb::Bootstrap.on(name)
@@ -104,7 +102,7 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
         ),
         Cause::Quota => (
             format!("cannot write to {place} (Disk quota exceeded)"),
-            "raise the disk quota of the node's account, or delete files".into(),
+            message!("raise the disk quota of the account that runs {name}, or delete files"),
         ),
         Cause::Immutable => (
             format!("cannot write to {place} (Operation not permitted)"),
@@ -141,7 +139,7 @@ pub(crate) fn allow_services(host: &Host) -> Message {
 
 impl Diagnosis {
     pub(crate) fn refusal(self) -> Error {
-        Error::new(Kind::Remote, format!("the node cannot use {}", self.folder))
+        Error::new(Kind::Remote, format!("cannot use {}", self.folder))
             .on(self.name)
             .because(self.cause)
             .hint(self.remedy.and("; nothing was changed"))
