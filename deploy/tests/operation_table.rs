@@ -82,7 +82,7 @@ impl Case {
         let (mut inventory, mut host) = (self.world.inventory.clone(), self.host.clone());
         edit(&mut inventory, &mut host);
         let before = self.facts().values.clone();
-        let text = role::settings_toml(&inventory, &host, None, UUID).unwrap();
+        let text = role::settings_toml(&inventory, &host, None, Some(UUID)).unwrap();
         configure(self.facts(), &text);
         [before, self.facts().values.clone()]
     }

@@ -50,7 +50,7 @@ impl Plan {
             lines.push(words.sign.line(&format!("{:width$}  {}", names(scheduled), words.text)));
         }
         for note in &self.notes {
-            lines.push(Sign::Warning.line(note));
+            lines.push(Sign::Warning.line(&note.to_string()));
         }
         if let Some(version) = self.unfinished_store_version {
             lines.push(Sign::Warning.line(&format!(
