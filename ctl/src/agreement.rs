@@ -30,18 +30,24 @@ pub fn ballots_led(said: &BTreeMap<u32, String>) -> Result<usize, String> {
 /// nodes, because then nothing is proved (PITFALLS 53). Returns an error with the first slot at
 /// which two nodes differ.
 pub fn compare_states(statuses: &[Option<NodeStatus>]) -> Result<usize, String> {
-    let mut hashes: BTreeMap<u64, (&str, &str, usize)> = BTreeMap::new();
+    struct Seen<'a> {
+        first_node: &'a str,
+        hash: &'a str,
+        node_count: usize,
+    }
+    let mut by_slot = BTreeMap::new();
     for status in statuses.iter().flatten() {
-        for at in &status.state_hashes {
-            let (name, hash, count) =
-                hashes.entry(at.slot).or_insert((status.name.as_str(), at.hash.as_str(), 0));
-            if *hash != at.hash {
-                return Err(format!("slot {}: {name} and {} differ", at.slot, status.name));
+        let name = status.name.as_str();
+        for state in &status.state_hashes {
+            let new = Seen { first_node: name, hash: state.hash.as_str(), node_count: 0 };
+            let seen = by_slot.entry(state.slot).or_insert(new);
+            if seen.hash != state.hash {
+                return Err(format!("slot {}: {} and {name} differ", state.slot, seen.first_node));
             }
-            *count += 1;
+            seen.node_count += 1;
         }
     }
-    Ok(hashes.values().filter(|(_, _, count)| *count == statuses.len()).count())
+    Ok(by_slot.values().filter(|seen| seen.node_count == statuses.len()).count())
 }
 
 #[cfg(test)]

@@ -177,7 +177,7 @@ impl<'a, C: Change> Driver<'a, C> {
             applied.has_changed_services |= stage == Stage::Services && !plans.is_empty();
             for (group, executed) in self.execute_all(&plans).await {
                 match executed {
-                    Ok((audit_id, planned)) => applied.note(&planned, Some(audit_id)),
+                    Ok((audit_id, planned)) => applied.note_executed(&planned, audit_id),
                     Err(error)
                         if error.kind == Kind::Outdated
                             && self.lock_wait.may_wait(self.context) =>
@@ -192,6 +192,7 @@ impl<'a, C: Change> Driver<'a, C> {
         Ok(())
     }
 
+    /// Returns the plans of `groups`. Notes each plan and each failure in `applied`.
     async fn plan_all(
         &self,
         groups: Vec<Group<'a>>,
@@ -202,7 +203,7 @@ impl<'a, C: Change> Driver<'a, C> {
         for (group, outcome) in in_parallel(groups, self.parallel(), plan).await {
             match outcome {
                 Ok(planned) => {
-                    applied.note(&planned, None);
+                    applied.note_planned(&planned);
                     plans.push(planned);
                 }
                 Err(error) => applied.fail(group, error)?,
@@ -215,7 +216,8 @@ impl<'a, C: Change> Driver<'a, C> {
     async fn plan_without_lock(&self, group: Group<'a>) -> Result<Planned<'a>> {
         let Driver { context, lock_wait, .. } = self;
         let fleet = self.connect(group).await?;
-        if lock_wait.until_free(context, &fleet).await && lock_wait.may_wait(context) {
+        let has_waited = lock_wait.until_free(context, &fleet).await;
+        if has_waited && lock_wait.may_wait(context) {
             context.ui.say("the operator lock is free; making the plan");
         }
         lock::await_last_requests(&fleet, &self.progress(group)).await;
@@ -233,11 +235,13 @@ impl<'a, C: Change> Driver<'a, C> {
         Ok(planned)
     }
 
+    /// Reads the facts of the hosts, drafts the plan of `group`, and checks that it may run.
     async fn plan(&self, group: Group<'a>, fleet: &Fleet) -> Result<Planned<'a>> {
         let (facts, unasked) = facts::survey(fleet).await;
         let draft = match group {
             Group::Nodes => self.change.draft(&self.request, &facts, &unasked),
             Group::Service(_) => {
+                // A service has only one host, so fail if this host has not answered.
                 Error::merge(unasked.clone())?;
                 self.request.draft(group, &facts)
             }
@@ -275,9 +279,9 @@ impl<'a, C: Change> Driver<'a, C> {
                 Consent::Postponed(kind) => {
                     planned.postpone_start();
                     let name = &planned.plan.hosts[0].name;
-                    warnings.extend(
-                        kind.postponement().map(|why| message!("{name}: {why}").about(name)),
-                    );
+                    if let Some(why) = kind.postponement() {
+                        warnings.push(message!("{name}: {why}").about(name));
+                    }
                     applied.postponed.entry(kind).or_default().push(name.clone());
                 }
             }
@@ -322,9 +326,10 @@ impl<'a, C: Change> Driver<'a, C> {
         results
     }
 
-    /// Ends at the first restart that fails.
+    /// Executes the plans one by one. After a failed restart, each further plan only gets an error.
     async fn execute_in_order(&self, plans: Vec<&Planned<'a>>) -> Vec<(Group<'a>, Executed<'a>)> {
-        let (mut results, mut failed_host) = (Vec::new(), None);
+        let mut results = Vec::new();
+        let mut failed_host = None;
         for planned in plans {
             let executed = match failed_host {
                 None => self.execute(planned).await,
@@ -372,7 +377,8 @@ impl<'a, C: Change> Driver<'a, C> {
         self.lock_wait.hold(self.context, inventory, &fleet, self.command, &progress, work).await
     }
 
-    /// No connection to a service stays open while the user answers, because there can be hundreds.
+    /// Returns the open connections to the nodes, or a new connection to a service. No connection to a
+    /// service stays open while the user answers, because there can be hundreds.
     async fn connect(&self, group: Group<'_>) -> Result<Fleet> {
         let Group::Service(host) = group else { return Ok(self.nodes.clone()) };
         if self.context.interrupt.is_requested() {

@@ -51,18 +51,22 @@ pub fn unfinished_mark(backup: &Path) -> PathBuf {
 /// Returns the backups of a [`series`] in a folder, oldest first. They have names like [`name`].
 pub fn list(folder: &Path, series: &str) -> Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(folder).map_err(common::file_error("list", folder))?;
-    let is_backup = |path: &PathBuf| {
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let stamp = name.strip_prefix(series).and_then(|rest| rest.strip_prefix('-'));
-        stamp.and_then(|rest| rest.strip_suffix(ENDING)).is_some_and(|stamp| {
-            stamp.len() == STAMP_LEN
-                && stamp.bytes().all(|b| b.is_ascii_digit() || b"T.Z".contains(&b))
-        })
-    };
-    let files = entries.flatten().filter(|entry| entry.file_type().is_ok_and(|it| it.is_file()));
-    let mut found: Vec<PathBuf> = files.map(|entry| entry.path()).filter(is_backup).collect();
+    let mut found = Vec::new();
+    for entry in entries.flatten() {
+        let is_file = entry.file_type().is_ok_and(|it| it.is_file());
+        if is_file && entry.file_name().to_str().is_some_and(|name| is_in_series(name, series)) {
+            found.push(entry.path());
+        }
+    }
     found.sort();
     Ok(found)
+}
+
+/// True if `file_name` has the form `SERIES-STAMP.paxos`.
+fn is_in_series(file_name: &str, series: &str) -> bool {
+    let Some(rest) = file_name.strip_prefix(&format!("{series}-")) else { return false };
+    let Some(stamp) = rest.strip_suffix(ENDING) else { return false };
+    stamp.len() == STAMP_LEN && stamp.bytes().all(|b| b.is_ascii_digit() || b"T.Z".contains(&b))
 }
 
 /// Deletes the [`surplus`] of a series, and returns the number of these files.
@@ -114,6 +118,7 @@ pub async fn finish(
 }
 
 /// Like [`check`], but also returns an error if the node program is too old for the backup.
+/// Returns `None` if this machine has no node program to read the backup.
 pub async fn check_for_restore(
     releases: &BTreeMap<String, Release>,
     path: &Path,
@@ -190,6 +195,7 @@ pub fn returning_users(facts: Option<&BackupFacts>) -> String {
            user since then, do this again in the new cluster."
 }
 
+/// Returns the time of the last write in the backup, or `None` if it has no data.
 pub fn last_write(facts: &BackupFacts) -> Option<String> {
     let time = UNIX_EPOCH + Duration::from_millis(facts.time_ms);
     (facts.time_ms > 0).then(|| rfc3339(time))

@@ -40,7 +40,7 @@ pub struct Global {
     #[arg(short, long, global = true)]
     pub yes: bool,
     /// Take these risks without a question. A plan names its risks, also with --dry-run.
-    #[arg(long, global = true, value_name = "RISK,…", value_delimiter = ',', value_parser = risk)]
+    #[arg(long, global = true, value_name = "RISK,…", value_delimiter = ',', value_parser = parse_risk)]
     pub allow: Vec<RiskKind>,
     /// Show what the command would do, but change nothing.
     #[arg(long, global = true)]
@@ -60,10 +60,12 @@ pub struct Global {
     pub color: ColorChoice,
 }
 
-fn risk(text: &str) -> Result<RiskKind, String> {
-    let found = RiskKind::WORDS.iter().find(|(word, _)| *word == text);
+fn parse_risk(text: &str) -> Result<RiskKind, String> {
+    if let Some((_, kind)) = RiskKind::WORDS.iter().find(|(word, _)| *word == text) {
+        return Ok(*kind);
+    }
     let words = Vec::from_iter(RiskKind::WORDS.iter().map(|(word, _)| *word));
-    found.map(|(_, kind)| *kind).ok_or_else(|| format!("the risks are {}", words.join(", ")))
+    Err(format!("the risks are {}", words.join(", ")))
 }
 
 /// The origin of [`Global::inventory`]. An earlier variant has priority over a later one.
@@ -94,10 +96,11 @@ impl Global {
     /// the inventory is the default one.
     pub fn paxosctl(&self) -> String {
         let default = std::env::var_os("PAXOS_INVENTORY");
-        match self.inventory == default.map_or_else(|| loopback::INVENTORY.into(), PathBuf::from) {
-            true => "paxosctl".to_owned(),
-            false => format!("paxosctl -i {}", quote_path(&self.inventory)),
+        let default = default.map_or_else(|| loopback::INVENTORY.into(), PathBuf::from);
+        if self.inventory == default {
+            return "paxosctl".to_owned();
         }
+        format!("paxosctl -i {}", quote_path(&self.inventory))
     }
 }
 

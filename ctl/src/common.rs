@@ -155,16 +155,7 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
             .hint("save it with `paxosctl init --from HOST HOST > mine.toml`, and read the file"));
     }
     if context.global.source == Source::Default {
-        let path = std::path::absolute(path).map_err(file_error("find", path))?;
-        check_owner(&path)?;
-        if loopback::sshd() == Some(Sshd::Stopped) {
-            return Err(Error::new(Kind::Unavailable, "cannot use the cluster of this folder")
-                .because("its private sshd is stopped")
-                .hint(
-                    "`make ssh_up` starts the sshd and the cluster; -i selects another cluster",
-                ));
-        }
-        context.ui.say(format!("inventory: {} ({})", quote_path(&path), Source::Default));
+        check_default_inventory(context, path)?;
     }
     let inventory = hosts::load(path).map_err(|problems| {
         context.ui.say_lines(problems.to_string());
@@ -176,19 +167,35 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
     Ok(inventory)
 }
 
+/// Checks that the cluster of `make ssh_up` can be used, and tells the user that it is selected.
+fn check_default_inventory(context: &Context, path: &Path) -> Result<()> {
+    let path = std::path::absolute(path).map_err(file_error("find", path))?;
+    check_owner(&path)?;
+    if loopback::sshd() == Some(Sshd::Stopped) {
+        return Err(Error::new(Kind::Unavailable, "cannot use the cluster of this folder")
+            .because("its private sshd is stopped")
+            .hint("`make ssh_up` starts the sshd and the cluster; -i selects another cluster"));
+    }
+    context.ui.say(format!("inventory: {} ({})", quote_path(&path), Source::Default));
+    Ok(())
+}
+
 /// Checks an inventory or a local cluster that `paxosctl` has found by itself. It must belong to the
 /// user or to root, in a folder that is not world-writable. Otherwise another account could choose
 /// the programs that `paxosctl` runs.
 pub fn check_owner(path: &Path) -> Result<()> {
+    const ROOT: u32 = 0;
+    const WORLD_WRITABLE: u32 = 0o002;
     let folder = local_file::folder_of(path);
     let owner = path.symlink_metadata().map_err(file_error("check", path))?.uid();
     let folder_mode = folder.metadata().map_err(file_error("check", folder))?.mode();
     let user = rustix::process::geteuid().as_raw();
     let user_before_sudo = std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok());
-    let is_own = owner == user || owner == 0 || (user == 0 && user_before_sudo == Some(owner));
+    let is_own =
+        owner == user || owner == ROOT || (user == ROOT && user_before_sudo == Some(owner));
     let why = if !is_own {
         format!("it belongs to another account (uid {owner})")
-    } else if folder_mode & 0o002 != 0 {
+    } else if folder_mode & WORLD_WRITABLE != 0 {
         format!("every account can write to {}", folder.display())
     } else {
         return Ok(());
@@ -213,8 +220,9 @@ fn check_utf8(path: &Path) -> Result<()> {
 /// Creates a folder for the files of a command, unless it exists. Checks that this account can write to it.
 pub fn create_folder(dir: &Path) -> Result<()> {
     check_utf8(dir)?;
-    let check = |()| Ok(rustix::fs::access(dir, rustix::fs::Access::WRITE_OK)?);
-    fs::create_dir_all(dir).and_then(check).map_err(folder_error(dir))
+    fs::create_dir_all(dir).map_err(folder_error(dir))?;
+    let access = rustix::fs::access(dir, rustix::fs::Access::WRITE_OK);
+    access.map_err(io::Error::from).map_err(folder_error(dir))
 }
 
 /// Converts the error of a write below the folder of a command. The usual cause is an earlier `sudo`.
@@ -226,10 +234,10 @@ pub fn folder_error(dir: &Path) -> impl Fn(io::Error) -> Error {
         // Suggest `chown` only for our own folders, and never for the files of a colleague.
         let is_ours =
             |folder: &&Path| [".run", ".monitor"].iter().any(|name| folder.ends_with(name));
-        let Some(top) = dir.ancestors().find(is_ours).filter(|top| is_denied && top.exists())
-        else {
+        let Some(top) = dir.ancestors().find(is_ours) else { return error };
+        if !is_denied || !top.exists() {
             return error;
-        };
+        }
         let (user, top) = (rustix::process::geteuid().as_raw(), quote_path(top));
         error.and_hint(format!(
             "if root has worked in this folder, `sudo chown -R --from=root {user} {top}` gives its \
@@ -327,6 +335,7 @@ pub async fn connect_to_change(context: &Context, inventory: &Inventory) -> Flee
     fleet
 }
 
+/// Keeps only the errors of the `selected` hosts.
 pub fn of_selected(selected: &[&Host], errors: impl IntoIterator<Item = Error>) -> Vec<Error> {
     let is_selected =
         |error: &Error| selected.iter().any(|host| error.host.as_deref() == Some(&host.name));
@@ -343,13 +352,13 @@ pub fn refuse_skipped(selected: &[&Host], unasked: &[Error], may_skip: bool) -> 
     })
 }
 
-fn names(errors: &[Error]) -> Vec<&str> {
+fn host_names(errors: &[Error]) -> Vec<&str> {
     errors.iter().filter_map(|error| error.host.as_deref()).collect()
 }
 
 /// Returns the JSON fields that name the skipped hosts, or null if there are none.
 pub fn skipped_json(skipped: &[Error]) -> Value {
-    match names(skipped).as_slice() {
+    match host_names(skipped).as_slice() {
         [] => Value::Null,
         names => json!({ "result": error::word(Kind::Partly), "skipped": names }),
     }
@@ -357,7 +366,7 @@ pub fn skipped_json(skipped: &[Error]) -> Value {
 
 /// Returns an error if hosts were skipped. `errors` holds the reason for each of them.
 pub fn except_on(errors: Vec<Error>) -> Result<()> {
-    let doing = format!("done, except on {}", names(&errors).join(", "));
+    let doing = format!("done, except on {}", host_names(&errors).join(", "));
     let hint = "run the command again when these hosts work";
     Error::merge(errors).map_err(|error| Error::new(Kind::Partly, doing).hint(hint).and(error))
 }
@@ -416,6 +425,7 @@ pub fn write_atomically(path: &Path, text: impl AsRef<[u8]>) -> Result<()> {
     local_file::write(path, text.as_ref()).map_err(file_error("write", path))
 }
 
+/// Returns this number of random bytes, as hex digits.
 pub fn random(bytes: usize) -> Result<String> {
     deploy::digest::random(bytes).map_err(internal("read random bytes from the system"))
 }

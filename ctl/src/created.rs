@@ -9,12 +9,13 @@ use hosts::Inventory;
 
 use crate::common::{self, Context};
 
+/// True if the file `INVENTORY.created` exists and names this cluster.
 pub fn is_recorded(context: &Context, inventory: &Inventory) -> bool {
-    let found = path(context).and_then(|path| fs::read_to_string(path).ok());
+    let found = record_path(context).and_then(|path| fs::read_to_string(path).ok());
     found.is_some_and(|text| text.lines().next() == Some(&inventory.cluster.name))
 }
 
-/// An error is ignored, because the folder of the inventory may be read-only.
+/// Writes the file `INVENTORY.created`. An error is ignored, because its folder may be read-only.
 pub fn record(context: &Context, inventory: &Inventory) {
     if context.global.dry_run || is_recorded(context, inventory) {
         return;
@@ -24,19 +25,22 @@ pub fn record(context: &Context, inventory: &Inventory) {
          an empty one.\n# Keep this file with the inventory. `paxosctl destroy` removes it.\n",
         inventory.cluster.name
     );
-    if let Some(path) = path(context) {
+    if let Some(path) = record_path(context) {
         let _ = common::write_atomically(&path, text);
     }
 }
 
+/// Removes the file `INVENTORY.created`, if this is possible.
 pub fn forget(context: &Context) {
-    if let Some(path) = path(context).filter(|_| !context.global.dry_run) {
+    if !context.global.dry_run
+        && let Some(path) = record_path(context)
+    {
         let _ = fs::remove_file(path);
     }
 }
 
 /// Returns `None` if the inventory is not a file, such as stdin.
-fn path(context: &Context) -> Option<PathBuf> {
+fn record_path(context: &Context) -> Option<PathBuf> {
     let inventory = context.global.inventory.canonicalize().ok().filter(|it| it.is_file())?;
     let mut path = inventory.into_os_string();
     path.push(".created");

@@ -32,6 +32,7 @@ pub fn exit_code(kind: Kind) -> ExitCode {
     code_and_word(kind).0.into()
 }
 
+/// Returns the name of a kind of error in JSON output, such as `usage`.
 pub fn word(kind: Kind) -> String {
     code_and_word(kind).1.to_lowercase()
 }
@@ -67,6 +68,7 @@ pub fn describe(error: &Error, hosts: &[Host], complete: impl Fn(&str) -> String
     text.trim_end().to_owned()
 }
 
+/// Returns `error` and all errors that were merged into it, as a flat list.
 fn with_others(error: &Error) -> Vec<&Error> {
     std::iter::once(error).chain(error.others.iter().flat_map(with_others)).collect()
 }

@@ -125,9 +125,10 @@ pub fn topology(fault: Fault, all: &[u32]) -> Links {
             };
             links(all, |a, b| part(a) != part(b))
         }
+        // Each node reaches only its two neighbours.
         Fault::Ring => links(all, |a, b| {
-            let apart = a.abs_diff(b);
-            apart != 1 && apart != count - 1
+            let distance = a.abs_diff(b);
+            distance != 1 && distance != count - 1
         }),
         // The nodes are divided into two halves that cannot reach each other. Only the last node
         // reaches both halves.

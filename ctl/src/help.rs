@@ -12,17 +12,19 @@ Details and more:        COMMAND --help, man, completions SHELL";
 /// Returns the definition of the command line, with the grouped list as its help text.
 pub fn command() -> Command {
     let command = Cli::command();
-    let (bold, usage) = (command.get_styles().get_literal(), "paxosctl [-i INVENTORY] COMMAND");
+    let bold = command.get_styles().get_literal();
+    let usage = "paxosctl [-i INVENTORY] COMMAND";
     let mut text = format!("{{about}}\n{bold}Usage:{bold:#} {usage} [OPTIONS]\n\n");
-    for (mut title, lines) in [
+    for (title, lines) in [
         ("Set up", lines::<SetUp>()),
         ("Watch", lines::<Watch>()),
         ("Run", lines::<Run>()),
         ("Change", lines::<Change>()),
         ("Save", lines::<Save>()),
     ] {
-        for (name, about) in lines {
-            text += &format!("{bold}{:8}{bold:#}{name:17}{about}\n", std::mem::take(&mut title));
+        for (index, (name, about)) in lines.iter().enumerate() {
+            let title = if index == 0 { title } else { "" };
+            text += &format!("{bold}{title:8}{bold:#}{name:17}{about}\n");
         }
         text.push('\n');
     }

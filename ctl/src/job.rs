@@ -80,6 +80,7 @@ pub fn execute(name: &str, global: Global, job: impl FnOnce(&Context) -> Job<'_>
     })
 }
 
+/// Runs the job until it ends, or until Ctrl-C or `--timeout` stops it.
 async fn supervise(job: Job<'_>, name: &str, context: &Context) -> Result<ExitCode, Error> {
     let Context { global, ui, interrupt, .. } = context;
     let Job { dry_run, ctrl_c, mut work } = job;

@@ -75,10 +75,12 @@ impl Spec {
         }
     }
 
+    /// Returns the addresses of the node `id`. The ids begin at 1.
     pub fn listen(&self, id: u32) -> Listen {
         let first = self.base_port + PORTS_APART * (id as u16 - 1);
-        let at = |offset| (self.address, first + offset).into();
-        Listen::new(at(0), at(1), at(2))
+        let at = |offset: u16| (self.address, first + offset).into();
+        let [client, peer, http] = [0, 1, 2].map(at);
+        Listen::new(client, peer, http)
     }
 
     /// Returns the place for the gateway of `paxosctl run`: the port after those of the first node.
@@ -115,6 +117,16 @@ pub struct LocalCluster {
     pub nodes: Vec<LocalNode>,
 }
 
+/// The state of the cluster at one moment of a wait.
+struct Observation<'a> {
+    nodes: &'a [LocalNode],
+    leader: u32,
+    /// The status of each node, or `None` if it has not answered.
+    statuses: &'a [Option<NodeStatus>],
+    /// The time from the beginning of the wait until the nodes were read.
+    waited: Duration,
+}
+
 impl LocalCluster {
     /// Starts all nodes. An earlier cluster in `spec.dir` continues with its old data.
     pub fn start(spec: Spec) -> Result<LocalCluster> {
@@ -126,6 +138,7 @@ impl LocalCluster {
         Ok(cluster)
     }
 
+    /// Writes the files of all nodes, but starts none. Formats the nodes only if the cluster is new.
     pub fn prepare(spec: Spec) -> Result<LocalCluster> {
         let members_path = spec.dir.join("members.toml");
         let nodes: Vec<LocalNode> =
@@ -195,24 +208,27 @@ impl LocalCluster {
         within: Duration,
         wanted: impl Fn(u32) -> bool,
     ) -> Result<u32> {
-        self.wait(within, "no leader was elected", |_, leader, _, _| wanted(leader)).await
+        self.wait(within, "no leader was elected", |seen| wanted(seen.leader)).await
     }
 
     /// Waits until there is a leader and every running node has applied all chosen log entries.
+    /// Returns the id of the leader.
     pub async fn wait_until_caught_up(&mut self, within: Duration) -> Result<u32> {
         self.wait_until_close(within, 0).await
     }
 
     /// Waits until every running node lags at most `slots_max` slots. Use a number above 0 while
     /// clients write: the nodes are read at different times, so they report different slots.
+    /// Returns the id of the leader.
     pub async fn wait_until_close(&mut self, within: Duration, slots_max: u64) -> Result<u32> {
-        self.wait(within, "not all nodes have caught up", |nodes, leader, statuses, waited| {
+        self.wait(within, "not all nodes have caught up", |seen| {
+            let Observation { nodes, leader, statuses, waited } = seen;
             let chosen_slot = statuses.iter().flatten().map(|s| s.chosen_slot).max().unwrap_or(0);
             let has_caught_up = |status: &NodeStatus| {
                 status.leader == Some(leader)
                     && status.applied_slot.saturating_add(slots_max) >= chosen_slot
                     // Ignore a status that is older than this call, because it may lack writes that
-                    // were acknowledged before the call.
+                    // were acknowledged before the call. Add 1 ms, because the age is rounded down.
                     && Duration::from_millis(status.age_ms + 1) <= waited
             };
             let mut started = nodes.iter().zip(statuses).filter(|(node, _)| node.is_started());
@@ -227,7 +243,8 @@ impl LocalCluster {
         let unfinished = self.statuses().await.into_iter().flatten().find(|it| !is_finished(it));
         let Some(version) = unfinished.map(|it| it.store_version_newest) else { return Ok(None) };
         let raise = format!("admin member settings --store-version {version}");
-        self.wait(within, "the update was not finished", |nodes, leader, statuses, _| {
+        self.wait(within, "the update was not finished", |seen| {
+            let Observation { nodes, leader, statuses, .. } = seen;
             if statuses.iter().flatten().all(|it| it.configuration.store_version < version) {
                 // The leader refuses this request until all members have connected.
                 let _ = nodes[leader as usize - 1].command(&raise);
@@ -238,13 +255,12 @@ impl LocalCluster {
         Ok(Some(version))
     }
 
-    /// Waits until there is a leader and `is_reached` returns true. The last argument of
-    /// `is_reached` is the time from the beginning of this call until the nodes were read.
+    /// Waits until there is a leader and `is_reached` returns true. Returns the id of the leader.
     async fn wait(
         &mut self,
         within: Duration,
-        what: &'static str,
-        is_reached: impl Fn(&[LocalNode], u32, &[Option<NodeStatus>], Duration) -> bool,
+        failure: &'static str,
+        is_reached: impl Fn(Observation<'_>) -> bool,
     ) -> Result<u32> {
         let began = Instant::now();
         let poll = Poll::within(within, Duration::from_millis(20));
@@ -253,18 +269,24 @@ impl LocalCluster {
             let statuses = self.statuses().await;
             let leader = status::leader(statuses.iter().flatten()).map(|leader| leader.id);
             if let Some(leader) = leader
-                && is_reached(&self.nodes, leader, &statuses, waited)
+                && is_reached(Observation {
+                    nodes: &self.nodes,
+                    leader,
+                    statuses: &statuses,
+                    waited,
+                })
             {
                 return Ok(leader);
             }
             self.nobody_died()?;
             if !poll.next_try().await {
-                return Err(Error::new(Kind::Unavailable, format!("{what} within {within:?}"))
+                return Err(Error::new(Kind::Unavailable, format!("{failure} within {within:?}"))
                     .because(self.describe(&statuses)));
             }
         }
     }
 
+    /// Returns an error if a node has exited by itself.
     pub fn nobody_died(&mut self) -> Result<()> {
         self.nodes.iter_mut().try_for_each(LocalNode::still_runs)
     }
@@ -309,6 +331,7 @@ fn write_node_toml(spec: &Spec, node: &LocalNode, uuid: &str) -> Result<()> {
         ..NodeConfig::new(uuid, node.id, node.data_dir(), node.listen.clone())
     };
     // An older program, such as the baseline of a benchmark, would refuse the settings that it does not know.
+    // So leave out the settings that have their default value.
     let mut file: toml::Table = config.to_toml().parse().expect("this is TOML");
     let defaults = toml::Table::try_from(Behaviour::default()).expect("the settings are a table");
     if let Some(toml::Value::Table(behaviour)) = file.get_mut("behaviour") {

@@ -21,10 +21,9 @@ pub struct NodeProgram {
 
 impl NodeProgram {
     pub fn path(&self) -> Result<PathBuf> {
+        let Some(path) = &self.binary else { return deploy::artifacts::release::default_program() };
         // A name without a folder must not be searched in PATH.
-        let named =
-            self.binary.as_ref().map(|path| std::path::absolute(path).unwrap_or(path.clone()));
-        named.map_or_else(deploy::artifacts::release::default_program, Ok)
+        Ok(std::path::absolute(path).unwrap_or(path.clone()))
     }
 }
 
@@ -71,8 +70,8 @@ pub fn warn_of_size(servers: u32, ui: &Ui) {
 pub fn warn_of_ports(spec: &Spec, ui: &Ui) {
     let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let first = range.split_whitespace().next().and_then(|port| port.parse::<u16>().ok());
-    let highest = spec.addresses().iter().map(SocketAddr::port).max();
-    if let Some(first) = first.filter(|first| highest >= Some(*first)) {
+    let Some(first) = first else { return };
+    if spec.addresses().iter().any(|address| address.port() >= first) {
         ui.warn(format!(
             "this machine uses ports from {first} on for outgoing connections, so a node may fail \
              with `Address already in use`: choose a lower port with `--base-port` (with `make`: \
@@ -103,7 +102,8 @@ pub fn prepare(spec: &Spec, keep: bool) -> Result<bool> {
     }
     check_ports(&spec.addresses())?;
     if keep {
-        return create_folder(&spec.dir).map(|()| false);
+        create_folder(&spec.dir)?;
+        return Ok(false);
     }
     remove_old_data(&spec.dir, &["members.toml", "n1/node.toml"])
 }
@@ -125,7 +125,8 @@ pub fn remove_old_data(dir: &Path, marks: &[&str]) -> Result<bool> {
         .hint("move the folder away, or choose another one with `--dir`"));
     }
     fs::remove_dir_all(dir).map_err(folder_error(dir))?;
-    create_folder(dir).map(|()| true)
+    create_folder(dir)?;
+    Ok(true)
 }
 
 pub fn check_ports(addresses: &[SocketAddr]) -> Result<()> {

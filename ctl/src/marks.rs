@@ -24,15 +24,23 @@ pub fn open_held(path: &Path) -> Option<File> {
 /// processes whose command line contains `word`. Only root sees the open files of other accounts.
 pub fn folders(name: &str, word: &str) -> BTreeSet<PathBuf> {
     let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
-    let has_word = |process: &PathBuf| {
-        String::from_utf8_lossy(&fs::read(process.join("cmdline")).unwrap_or_default())
-            .contains(word)
-    };
-    let processes = entries("/proc".into()).map(|process| process.path()).filter(has_word);
-    let files = processes.flat_map(|process| entries(process.join("fd")));
-    let paths = files.flat_map(|file| fs::read_link(file.path()));
-    let marks = paths.filter(|path| path.ends_with(name) && open_held(path).is_some());
-    marks.filter_map(|mark| Some(mark.parent()?.to_owned())).collect()
+    let mut folders = BTreeSet::new();
+    for process in entries("/proc".into()) {
+        let command_line = fs::read(process.path().join("cmdline")).unwrap_or_default();
+        if !String::from_utf8_lossy(&command_line).contains(word) {
+            continue;
+        }
+        for open_file in entries(process.path().join("fd")) {
+            if let Ok(path) = fs::read_link(open_file.path())
+                && path.ends_with(name)
+                && open_held(&path).is_some()
+                && let Some(folder) = path.parent()
+            {
+                folders.insert(folder.to_owned());
+            }
+        }
+    }
+    folders
 }
 
 #[cfg(test)]

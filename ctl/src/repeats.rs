@@ -25,21 +25,26 @@ pub fn group<'a>(
     messages: impl IntoIterator<Item = (Option<&'a str>, Message)>,
 ) -> Vec<Group<'a>> {
     let mut groups: Vec<Group<'a>> = Vec::new();
-    for (first, (name, mut message)) in messages.into_iter().enumerate() {
+    for (index, (name, mut message)) in messages.into_iter().enumerate() {
         let host = hosts.iter().find(|host| Some(&*host.name) == name);
         if let Some(host) = host {
-            message = select(message, &host.name, &[ANY_HOST]);
+            // Replace the host by placeholders, so that messages about different hosts can be equal.
+            message = retarget_commands(message, &host.name, &[ANY_HOST]);
             message = map_texts(message, |text| host_words::pattern(text, host));
         }
         let pattern = message.parts;
         match groups.iter_mut().find(|group| group.pattern == pattern) {
             Some(group) => {
-                group.names.extend(name.filter(|name| !group.names.contains(name)));
+                if let Some(name) = name
+                    && !group.names.contains(&name)
+                {
+                    group.names.push(name);
+                }
                 group.hosts.extend(host);
             }
             None => {
                 let (names, hosts) = (Vec::from_iter(name), Vec::from_iter(host));
-                groups.push(Group { first, names, pattern, hosts });
+                groups.push(Group { first: index, names, pattern, hosts });
             }
         }
     }
@@ -51,7 +56,7 @@ impl Group<'_> {
     pub fn for_all(&self, message: impl Into<Message>) -> String {
         let message = map_texts(message.into(), |text| host_words::generalize(text, &self.hosts));
         match self.hosts.first() {
-            Some(first) => select(message, &first.name, &self.names).to_string(),
+            Some(first) => retarget_commands(message, &first.name, &self.names).to_string(),
             None => message.to_string(),
         }
     }
@@ -68,14 +73,15 @@ pub fn sentences(hosts: &[Host], messages: &[Message]) -> Vec<Message> {
             if mentions(&message, name) {
                 message = message.and(format!(" (the same for {})", others.join(", ")));
             }
-            message = select(message, name, &group.names);
+            message = retarget_commands(message, name, &group.names);
         }
         merged.push(message);
     }
     merged
 }
 
-/// Returns the subject if the reader sees it. Otherwise a merged message could not name the other hosts.
+/// Returns the host that `message` is about, if its text or a command in it names this host.
+/// Otherwise a merged message could not name the other hosts.
 fn shown_subject(message: &Message) -> Option<&str> {
     let name = message.subject.as_deref()?;
     let selects = |part: &Part| matches!(part, Part::Command(command) if command.hosts == [name]);
@@ -91,7 +97,7 @@ fn mentions(message: &Message, name: &str) -> bool {
 }
 
 /// Lets the commands that select only `subject` select `names` instead.
-fn select(mut message: Message, subject: &str, names: &[&str]) -> Message {
+fn retarget_commands(mut message: Message, subject: &str, names: &[&str]) -> Message {
     for part in &mut message.parts {
         if let Part::Command(command) = part
             && command.hosts == [subject]

@@ -22,6 +22,8 @@ use crate::marks;
 use crate::ui::Ui;
 
 const MARK: &str = "open-in-paxosctl-run";
+/// The argument `run` as it appears in `/proc/PID/cmdline`.
+const RUN_ARGUMENT: &str = "\0run\0";
 
 /// The cluster of a `paxosctl run`, as another process sees it.
 pub struct RunCluster {
@@ -42,7 +44,7 @@ pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
     }
     let here = std::env::current_dir().unwrap_or_default();
     let mut folders = Vec::new();
-    for dir in marks::folders(MARK, "\0run\0") {
+    for dir in marks::folders(MARK, RUN_ARGUMENT) {
         match common::check_owner(&dir) {
             Ok(()) => folders.push(dir),
             Err(error) if dir.starts_with(&here) => {
@@ -55,20 +57,24 @@ pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
             Err(_) => {}
         }
     }
-    if let Some(dir) = the_one(&folders, &here)? {
-        (global.inventory, global.source) = (dir.to_owned(), Source::Run);
+    if let Some(dir) = choose_folder(&folders, &here)? {
+        global.inventory = dir.to_owned();
+        global.source = Source::Run;
     }
     Ok(())
 }
 
 /// Chooses among the folders of clusters. Prefers those below the folder `here`, and returns their
-/// short paths.
-fn the_one<'a>(folders: &'a [PathBuf], here: &Path) -> Result<Option<&'a Path>> {
-    let short = |dir: &'a PathBuf| match dir.strip_prefix(here).ok()? {
-        _ if dir == here => Some(Path::new(".")),
-        short => Some(short),
-    };
-    let mut choices: Vec<&Path> = folders.iter().filter_map(short).collect();
+/// relative paths. Returns `None` without any folder, and an error if several remain.
+fn choose_folder<'a>(folders: &'a [PathBuf], here: &Path) -> Result<Option<&'a Path>> {
+    let mut choices: Vec<&Path> = Vec::new();
+    for dir in folders {
+        if dir == here {
+            choices.push(Path::new("."));
+        } else if let Ok(relative) = dir.strip_prefix(here) {
+            choices.push(relative);
+        }
+    }
     if choices.is_empty() {
         choices = folders.iter().map(PathBuf::as_path).collect();
     }
@@ -82,6 +88,7 @@ fn the_one<'a>(folders: &'a [PathBuf], here: &Path) -> Result<Option<&'a Path>> 
 }
 
 /// Says which cluster the command uses, and returns its inventory. `read` reads an inventory file.
+/// The second result is `None` unless the cluster belongs to a `paxosctl run`.
 pub fn load(
     context: &Context,
     read: fn(&Context) -> Result<Inventory>,
@@ -162,7 +169,7 @@ mod tests {
     #[test]
     fn cluster_below_the_current_folder_is_preferred_and_several_need_a_choice() {
         let folders = ["/a/.run/7379", "/b/.run/7379", "/b/.run/8379"].map(PathBuf::from);
-        let choose = |count, here| the_one(&folders[..count], Path::new(here));
+        let choose = |count, here| choose_folder(&folders[..count], Path::new(here));
         assert_eq!(choose(0, "/a").unwrap(), None);
         assert_eq!(choose(1, "/c").unwrap(), Some(Path::new("/a/.run/7379")));
         assert_eq!(choose(3, "/a").unwrap(), Some(Path::new(".run/7379")));

@@ -79,7 +79,7 @@ impl<T: Into<String>> From<T> for Cell {
 
 impl Ui {
     pub fn new(global: &Global) -> Self {
-        let wants = |detected| match global.color {
+        let wants_color = |detected| match global.color {
             ColorChoice::Always => true,
             ColorChoice::Never => false,
             ColorChoice::Auto => detected != anstream::ColorChoice::Never,
@@ -87,8 +87,8 @@ impl Ui {
         let stdout_is_terminal = io::stdout().is_terminal();
         let stderr_is_terminal = io::stderr().is_terminal();
         Ui {
-            stdout_color: wants(AutoStream::choice(&io::stdout())),
-            stderr_color: wants(AutoStream::choice(&io::stderr())),
+            stdout_color: wants_color(AutoStream::choice(&io::stdout())),
+            stderr_color: wants_color(AutoStream::choice(&io::stderr())),
             stdout_is_terminal,
             stdout_is_live: stdout_is_terminal && !console::is_dumb(),
             stderr_is_live: stderr_is_terminal && !console::is_dumb(),
@@ -109,7 +109,7 @@ impl Ui {
         self.hosts.get().map_or(&[], Vec::as_slice)
     }
 
-    /// See [`repeats::sentences`].
+    /// Merges the messages that say the same about several hosts.
     pub fn merged(&self, texts: impl IntoIterator<Item = impl Into<Message>>) -> Vec<Message> {
         repeats::sentences(self.hosts(), &Vec::from_iter(texts.into_iter().map(Into::into)))
     }
@@ -149,7 +149,9 @@ impl Ui {
 
     /// Shows a view in the place of the previous one. It needs [`Ui::stdout_is_live`].
     pub fn show_live(&self, view: View) {
-        live::show(Term::buffered_stdout, "", view, usize::MAX, self.stdout_color);
+        let no_host = "";
+        let rows_max = usize::MAX;
+        live::show(Term::buffered_stdout, no_host, view, rows_max, self.stdout_color);
     }
 
     fn write(&self, text: &str) {
@@ -203,10 +205,13 @@ impl Ui {
 
     /// Adds the option `-i` to the commands in a hint, if they need this option and do not have it.
     pub fn complete(&self, hint: &str) -> String {
-        let complete = hint.replace("`paxosctl ", &format!("`{} ", self.paxosctl));
-        ["-i", "init", "gateway"].iter().fold(complete, |hint, word| {
-            hint.replace(&format!("`{} {word} ", self.paxosctl), &format!("`paxosctl {word} "))
-        })
+        let mut hint = hint.replace("`paxosctl ", &format!("`{} ", self.paxosctl));
+        // Undo this for commands that name an inventory already, or that need none.
+        for word in ["-i", "init", "gateway"] {
+            hint =
+                hint.replace(&format!("`{} {word} ", self.paxosctl), &format!("`paxosctl {word} "));
+        }
+        hint
     }
 
     pub fn describe(&self, error: &Error) -> String {
@@ -358,14 +363,14 @@ impl Interrupt {
 
 /// The first Ctrl-C or SIGTERM asks the command to stop, and the second one ends the program. While
 /// the program waits for an answer of the user, the first one already ends it.
-pub fn watch_ctrl_c(interrupt: Interrupt, ui: Ui, changes: bool) {
+pub fn watch_ctrl_c(interrupt: Interrupt, ui: Ui, finishes_step: bool) {
     tokio::spawn(async move {
         wait_for_signal().await;
         if ui.is_asking.load(Ordering::Relaxed) {
             let _ = writeln!(io::stderr());
             error::exit(Kind::Interrupted);
         }
-        if changes {
+        if finishes_step {
             ui.say("stopping after the current step; press Ctrl-C again to stop immediately");
         }
         interrupt.request();

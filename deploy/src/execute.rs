@@ -74,7 +74,7 @@ impl Run<'_> {
         let mut shown = None;
         for (position, scheduled) in schedule.iter().enumerate() {
             let title = scheduled.step.words(self.plan.role).title;
-            let mut outcome = self.pause(&title);
+            let mut outcome = self.fail_if_stopped(&title);
             if outcome.is_ok() {
                 if shown.as_ref() != Some(&title) {
                     shown = Some(title.clone());

@@ -222,7 +222,7 @@ pub fn stop(
             steps.push(Step::BeginWipe);
             steps.push(Step::Wipe { incarnation, old_data: found.old_data.clone() });
         }
-        Some(HostPlan { steps, ..HostPlan::untouched(host, found, false) })
+        Some(HostPlan { steps, ..HostPlan::untouched(host, found) })
     };
     Ok(Plan {
         hosts: hosts.iter().filter_map(host_plan).collect(),
@@ -410,13 +410,12 @@ impl HostPlan {
         })
     }
 
-    fn untouched(host: &Host, facts: &Facts, stays_out: bool) -> HostPlan {
+    fn untouched(host: &Host, facts: &Facts) -> HostPlan {
         HostPlan {
             name: host.name.clone(),
             id: host.id,
             votes: host.votes(),
             is_leader: facts.status.as_ref().is_some_and(|status| status.leader == Some(host.id)),
-            stays_out,
             starts_itself: facts.process.is_none() && facts.supervisor.is_watched,
             trial: facts.supervisor.trial.clone(),
             ..HostPlan::default()

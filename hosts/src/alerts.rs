@@ -75,6 +75,7 @@ fn smtp_server(text: &str) -> Parsed<String> {
     Ok(text.to_owned())
 }
 
+/// Parses `$NAME`.
 fn variable(text: &str) -> Parsed<Setting> {
     let is_name = |name: &&str| {
         !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')

@@ -41,6 +41,7 @@ fn interval(text: &str) -> Parsed<Duration> {
     }
 }
 
+/// Returns whether `word` is an absolute path, or a name to search in `PATH`.
 fn is_program(word: &str) -> bool {
     word.starts_with('/') || !word.is_empty() && !word.contains(['/', ' '])
 }

@@ -21,6 +21,7 @@ struct PlacedHost<'a> {
 }
 
 impl<'a> PlacedHost<'a> {
+    /// Returns the value from the table of the host, or else from `[defaults]`.
     fn written(&self, key: &str) -> Option<&'a Spanned> {
         self.table.get(key).or_else(|| self.defaults?.get(key))
     }
@@ -47,28 +48,28 @@ impl<'a> PlacedHost<'a> {
 }
 
 pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
-    let hosts = placed(draft);
-    names_and_ids(&hosts, findings);
-    ports(&hosts, findings);
-    folders(&hosts, findings);
+    let hosts = placed_hosts(draft);
+    check_names_and_ids(&hosts, findings);
+    check_ports(&hosts, findings);
+    check_folders(&hosts, findings);
     let nodes = &hosts[..draft.inventory.hosts.len()];
-    loopback(draft, nodes, findings);
-    scrape_interval(draft, findings);
+    check_loopback(draft, nodes, findings);
+    check_scrape_interval(draft, findings);
     if !draft.incomplete {
-        voters(nodes, findings);
-        spread(draft, findings);
+        check_voters(nodes, findings);
+        check_spread(draft, findings);
     }
-    identity_files(&hosts, findings);
-    config(draft, findings);
+    check_identity_files(&hosts, findings);
+    check_config(draft, findings);
 }
 
-fn placed<'a>(draft: &'a Draft<'a>) -> Vec<PlacedHost<'a>> {
+fn placed_hosts<'a>(draft: &'a Draft<'a>) -> Vec<PlacedHost<'a>> {
     let defaults = draft.root.get("defaults");
     let hosts = draft.inventory.all_hosts().zip(&draft.tables);
     hosts.map(|(host, table)| PlacedHost { host, table, defaults }).collect()
 }
 
-fn names_and_ids(hosts: &[PlacedHost<'_>], findings: &Findings) {
+fn check_names_and_ids(hosts: &[PlacedHost<'_>], findings: &Findings) {
     let mut names: BTreeMap<&str, &PlacedHost<'_>> = BTreeMap::new();
     let mut ids: BTreeMap<u32, &PlacedHost<'_>> = BTreeMap::new();
     let free_id = hosts.iter().map(|this| this.host.id).max().unwrap_or(0).saturating_add(1);
@@ -94,7 +95,7 @@ fn names_and_ids(hosts: &[PlacedHost<'_>], findings: &Findings) {
     }
 }
 
-fn ports(hosts: &[PlacedHost<'_>], findings: &Findings) {
+fn check_ports(hosts: &[PlacedHost<'_>], findings: &Findings) {
     for (position, this) in hosts.iter().enumerate() {
         let own = this.host.ports();
         for (index, (key, port)) in own.iter().enumerate() {
@@ -112,6 +113,7 @@ fn ports(hosts: &[PlacedHost<'_>], findings: &Findings) {
     }
 }
 
+/// Reports ports that two hosts would both use at the same address.
 fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findings) {
     let (host, before) = (this.host, other.host);
     let is_one_machine = host.shares_machine_with(before) && host.listens_clash(before);
@@ -134,7 +136,7 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
         numbers.join(", "),
         host.advertise
     );
-    let free = before.ports().into_iter().map(|(_, port)| port).max().unwrap_or_default();
+    let highest_port = before.ports().into_iter().map(|(_, port)| port).max().unwrap_or_default();
     let keys = if host.is_node() {
         "client_port, peer_port and http_port".to_owned()
     } else {
@@ -144,13 +146,13 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
         .label(host.name.clone())
         .conflict(places[1], before.name.clone())
         .hint(format!(
-            "use other ports for {} ({keys} above {free}), or another address",
+            "use other ports for {} ({keys} above {highest_port}), or another address",
             host.name
         ));
     findings.add(problem);
 }
 
-fn folders(hosts: &[PlacedHost<'_>], findings: &Findings) {
+fn check_folders(hosts: &[PlacedHost<'_>], findings: &Findings) {
     for (position, this) in hosts.iter().enumerate() {
         let host = this.host;
         // `deploy_dir` must not be inside the data folder, because `destroy` deletes the whole
@@ -205,7 +207,8 @@ fn named_folders(host: &Host) -> [(&'static str, &Path); 2] {
     [("deploy_dir", &host.deploy_dir), ("data_dir", &host.data_dir)]
 }
 
-fn loopback(draft: &Draft<'_>, hosts: &[PlacedHost<'_>], findings: &Findings) {
+/// If a node is on another machine, refuses loopback addresses and peers without TLS.
+fn check_loopback(draft: &Draft<'_>, hosts: &[PlacedHost<'_>], findings: &Findings) {
     let local = hosts.iter().find(|this| this.host.is_loopback());
     let Some(remote) = hosts.iter().find(|this| !this.host.is_loopback()) else { return };
     let remote = remote.advertise_place();
@@ -235,7 +238,7 @@ fn loopback(draft: &Draft<'_>, hosts: &[PlacedHost<'_>], findings: &Findings) {
     }
 }
 
-fn identity_files(hosts: &[PlacedHost<'_>], findings: &Findings) {
+fn check_identity_files(hosts: &[PlacedHost<'_>], findings: &Findings) {
     let mut seen: BTreeSet<(&Path, usize)> = BTreeSet::new();
     for this in hosts {
         let Some(path) = this.host.ssh.identity_file.as_deref() else { continue };
@@ -263,7 +266,7 @@ fn identity_files(hosts: &[PlacedHost<'_>], findings: &Findings) {
     }
 }
 
-fn config(draft: &Draft<'_>, findings: &Findings) {
+fn check_config(draft: &Draft<'_>, findings: &Findings) {
     let place = draft.root.place("cluster.config");
     match &draft.inventory.cluster.config {
         ConfigChoice::Preset(name) if !config::preset_names().contains(&name.as_str()) => {
@@ -279,7 +282,7 @@ fn config(draft: &Draft<'_>, findings: &Findings) {
 }
 
 /// Some alert rules compute a rate over one minute. For this, they need two readings in a minute.
-fn scrape_interval(draft: &Draft<'_>, findings: &Findings) {
+fn check_scrape_interval(draft: &Draft<'_>, findings: &Findings) {
     if draft.inventory.monitoring.scrape_interval > Duration::from_secs(30) {
         let place = draft.root.place("monitoring.scrape_interval");
         let message = "scrape_interval is longer than 30 s, so some alerts never fire";
@@ -287,7 +290,7 @@ fn scrape_interval(draft: &Draft<'_>, findings: &Findings) {
     }
 }
 
-fn voters(hosts: &[PlacedHost<'_>], findings: &Findings) {
+fn check_voters(hosts: &[PlacedHost<'_>], findings: &Findings) {
     let count = hosts.iter().filter(|this| this.is_voter()).count();
     let Some(last) = hosts.iter().rfind(|this| this.is_voter()) else {
         if let Some(first) = hosts.first() {
@@ -318,7 +321,8 @@ fn voters(hosts: &[PlacedHost<'_>], findings: &Findings) {
     }
 }
 
-fn spread(draft: &Draft<'_>, findings: &Findings) {
+/// Warns if the loss of one zone or rack (`guard.spread`) would cost the quorum.
+fn check_spread(draft: &Draft<'_>, findings: &Findings) {
     let Some(label) = &draft.inventory.guard.spread else { return };
     let place = draft.root.place("guard");
     let voters: Vec<&Host> = draft.inventory.voters().collect();

@@ -58,6 +58,7 @@ fn read(text: &str) -> Result<Spanned, EditError> {
     spanned::parse(text).map_err(|_| EditError::Unreadable)
 }
 
+/// Returns the `[[host]]` table with this name. Fails if a host is written as an inline table.
 fn find<'t>(text: &str, tree: &'t Spanned, name: &str) -> Result<&'t Spanned, EditError> {
     let tables = tree.get("host").map_or(&[][..], Spanned::items);
     if tables.iter().any(|table| !text[table.span.clone()].starts_with("[[")) {

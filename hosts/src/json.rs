@@ -102,6 +102,7 @@ impl JsonScan<'_> {
         }
     }
 
+    /// Returns the position after the white space.
     fn skip_space(&mut self) -> usize {
         while self.text.as_bytes().get(self.at).is_some_and(u8::is_ascii_whitespace) {
             self.at += 1;

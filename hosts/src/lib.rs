@@ -37,8 +37,8 @@ pub use validate::cluster_name;
 
 /// Reads the inventory at `path`. The path `-` means standard input.
 pub fn load(path: impl AsRef<Path>) -> Result<Inventory, Problems> {
-    let (path, here) =
-        (path.as_ref(), std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/")));
+    let path = path.as_ref();
+    let here = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
     let (read, origin, folder) = if path == Path::new("-") {
         (std::io::read_to_string(std::io::stdin()), "stdin".to_owned(), here)
     } else {

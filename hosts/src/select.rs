@@ -22,6 +22,7 @@ pub struct SelectionError {
 }
 
 impl Selection {
+    /// Returns whether the host is selected. The label `kind` also matches its role.
     fn admits(&self, host: &Host) -> bool {
         let named = self.names.is_empty() || self.names.contains(&host.name);
         let has = |(key, value): &(String, String)| {

@@ -80,12 +80,12 @@ pub(crate) fn jump(text: &str) -> Parsed<String> {
 /// Checks the path of a folder on a host. It must not need quotes in units and crontabs. System folders are
 /// not allowed, because `destroy` deletes files in the folder.
 pub(crate) fn host_dir(text: &str) -> Parsed<PathBuf> {
-    const SYSTEM: &str = "/ /home /lib /lib64 /media /mnt /opt /root /run /srv /tmp /usr /usr/bin \
+    const SYSTEM_FOLDERS: &str = "/ /home /lib /lib64 /media /mnt /opt /root /run /srv /tmp /usr /usr/bin \
                           /usr/lib /usr/local /usr/local/bin /usr/local/etc /usr/local/lib \
                           /usr/local/sbin /usr/sbin /var /var/lib /var/log /var/tmp";
     let path = Path::new(text);
     let clean: PathBuf = path.components().collect();
-    let system = ["/proc", "/sys", "/dev", "/bin", "/sbin", "/boot", "/etc"];
+    let system_trees = ["/proc", "/sys", "/dev", "/bin", "/sbin", "/boot", "/etc"];
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"/._+@-".contains(&byte);
     let rule = if !path.is_absolute() {
         "the folder must be an absolute path, because the meaning of a relative path depends on \
@@ -95,8 +95,8 @@ pub(crate) fn host_dir(text: &str) -> Parsed<PathBuf> {
          special meaning in shell scripts and unit files"
     } else if path.components().any(|part| part == Component::ParentDir) {
         "the folder must not contain `..`"
-    } else if SYSTEM.split(' ').any(|folder| Path::new(folder) == clean)
-        || system.iter().any(|folder| clean.starts_with(folder))
+    } else if SYSTEM_FOLDERS.split(' ').any(|folder| Path::new(folder) == clean)
+        || system_trees.iter().any(|folder| clean.starts_with(folder))
     {
         "this folder belongs to the system: choose a folder that contains nothing else"
     } else {

@@ -71,10 +71,14 @@ impl Recorder {
         self.points.iter().copied().collect()
     }
 
+    /// Adds an empty point for each step that has begun, and merges `status` into the newest point.
     pub fn observe(&mut self, status: &NodeStatus) {
         // Use the uptime, because the wall clock may jump.
         let step = (status.uptime_ms + status.age_ms) / STEP_MS;
-        let new_steps = step.saturating_sub(self.newest_step).max(self.points.is_empty().into());
+        let mut new_steps = step.saturating_sub(self.newest_step);
+        if self.points.is_empty() {
+            new_steps = new_steps.max(1);
+        }
         for _ in 0..new_steps.min(POINTS_MAX as u64) {
             self.points.push_front(Point::default());
         }

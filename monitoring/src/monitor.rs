@@ -152,13 +152,15 @@ pub(crate) fn replace_settings(
         let is_there = files.iter().any(|(_, text)| text.contains(shipped));
         assert!(is_there, "the files of this crate no longer contain `{shipped}`");
     }
-    let files = files.iter().map(|(path, text)| {
-        let replace =
-            |text: String, (shipped, setting): &(&str, String)| text.replace(shipped, setting);
-        let text = replacements.iter().fold((*text).to_owned(), replace);
-        File { path: (*path).to_owned(), text }
-    });
-    files.collect()
+    let mut replaced = Vec::new();
+    for &(path, text) in files {
+        let mut text = text.to_owned();
+        for (shipped, setting) in replacements {
+            text = text.replace(shipped, setting);
+        }
+        replaced.push(File { path: path.to_owned(), text });
+    }
+    replaced
 }
 
 /// Returns the file with the nodes of a cluster, for Prometheus' `file_sd_configs`. If this file is
@@ -166,7 +168,7 @@ pub(crate) fn replace_settings(
 pub fn targets_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
     File {
         path: format!("prometheus/targets/{cluster}.json"),
-        text: groups(cluster, "node", targets),
+        text: target_groups_json(cluster, "node", targets),
     }
 }
 
@@ -174,7 +176,7 @@ pub fn targets_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
 pub fn gateways_file(cluster: &str, targets: &[ScrapeTarget]) -> File {
     File {
         path: format!("prometheus/gateways-{cluster}.yml"),
-        text: groups(cluster, "gateway", targets),
+        text: target_groups_json(cluster, "gateway", targets),
     }
 }
 
@@ -184,7 +186,7 @@ pub fn monitor_file(cluster: &str, address: SocketAddr) -> File {
     File { path: MONITOR_TARGET.to_owned(), text: format!("{groups:#}\n") }
 }
 
-fn groups(cluster: &str, label_of_name: &str, targets: &[ScrapeTarget]) -> String {
+fn target_groups_json(cluster: &str, label_of_name: &str, targets: &[ScrapeTarget]) -> String {
     let group = |ScrapeTarget { node, host, zone, address }: &ScrapeTarget| {
         let mut labels = json!({ "cluster": cluster, label_of_name: node, "host": host });
         if !zone.is_empty() {

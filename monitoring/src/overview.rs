@@ -159,6 +159,7 @@ pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own: u32) -> Overv
     Overview {
         seen_from: configuration.name_of(own),
         meaning,
+        // The first two facts are the cluster and the verdict, which have their own fields.
         facts: judged.facts().split_off(2),
         nodes: nodes(samples, &judged.rows),
         graphs: graphs_of(&judged, &graphs::merge(histories)),
@@ -219,17 +220,18 @@ fn nodes(samples: &[Sample], rows: &[Row]) -> Vec<Node> {
 }
 
 impl Measure {
+    /// Formats the value of the node at `index`, and compares it with the values of the other nodes.
     fn stat(&self, values: &[Option<u64>], index: usize) -> Stat {
         let value = values[index];
         let others = values.iter().enumerate().filter(|(other, _)| *other != index);
         let highest = others.filter_map(|(_, value)| *value).max();
-        let is_unlike = |highest: &u64| {
+        let is_far_exceeded = |highest: &u64| {
             value.is_some_and(|value| value >= self.least.max(highest.saturating_mul(self.factor)))
         };
         Stat {
             name: self.name,
             text: value.map_or("-".to_owned(), self.text),
-            others: highest.filter(is_unlike).map(self.text),
+            others: highest.filter(is_far_exceeded).map(self.text),
         }
     }
 }

@@ -57,6 +57,7 @@ pub async fn scrape_all(
     samples
 }
 
+/// Reads the status of one node over HTTP, and through ssh if that fails.
 async fn scrape(
     target: Target,
     start: Instant,

@@ -75,8 +75,9 @@ impl History {
         let is_old = |event: &Event| event.time_ms.saturating_add(WINDOW_MS) < now_ms;
         while self.events.len() > EVENTS_MAX || self.events.front().is_some_and(is_old) {
             let oldest = self.events.pop_front();
-            let leads = oldest.filter(|event| event.kind == EventKind::Leads);
-            self.earlier_leader = leads.or(self.earlier_leader.take());
+            if oldest.as_ref().is_some_and(|event| event.kind == EventKind::Leads) {
+                self.earlier_leader = oldest;
+            }
         }
     }
 }

@@ -44,20 +44,28 @@ impl<'a> Applied<'a> {
         }
     }
 
-    /// Notes a plan that was shown, or with `audit_id` one that was executed.
-    pub(super) fn note(&mut self, planned: &Planned<'_>, audit_id: Option<String>) {
+    /// Notes a plan before it is shown.
+    pub(super) fn note_planned(&mut self, planned: &Planned<'_>) {
         match planned.group {
-            Group::Nodes => {
-                self.plan = planned.plan.clone();
-                self.skipped_nodes =
-                    common::of_selected(&self.selected_nodes, planned.unasked.clone());
-                self.audit_id = audit_id;
-            }
-            Group::Service(_) if audit_id.is_some() || planned.plan.is_empty() => {}
+            Group::Nodes => self.note_plan_of_nodes(planned),
+            Group::Service(_) if planned.plan.is_empty() => {}
             Group::Service(host) => {
-                _ = self.service_plans.insert(host.name.clone(), planned.plan.clone())
+                self.service_plans.insert(host.name.clone(), planned.plan.clone());
             }
         }
+    }
+
+    /// Notes an executed plan of the nodes. For a service, the report keeps the plan that was shown.
+    pub(super) fn note_executed(&mut self, planned: &Planned<'_>, audit_id: String) {
+        if let Group::Nodes = planned.group {
+            self.note_plan_of_nodes(planned);
+            self.audit_id = Some(audit_id);
+        }
+    }
+
+    fn note_plan_of_nodes(&mut self, planned: &Planned<'_>) {
+        self.plan = planned.plan.clone();
+        self.skipped_nodes = common::of_selected(&self.selected_nodes, planned.unasked.clone());
     }
 
     /// Applies the stage's rule for failures: only a failure of the nodes ends the operation.
@@ -94,13 +102,13 @@ impl<'a> Applied<'a> {
             0 => command.to_string(),
             count => format!("{command}, except on {}", some_names(&postponed, count)),
         };
-        let goes_on =
+        let should_say_next =
             context.report(&done, self.audit_id.as_deref(), merge(self.json(context), own));
         for (kind, names) in &self.postponed {
             let rest = command.clone().on_all(names).with(format!("--allow {kind}"));
             context.ui.say(format!("still to do: {} {rest}", context.ui.paxosctl));
         }
-        goes_on
+        should_say_next
     }
 
     fn json(&self, context: &Context) -> Value {
@@ -133,6 +141,7 @@ impl<'a> Applied<'a> {
         let is_partly_done =
             self.has_changed_services && self.service_plans.len() > self.failed_services.len();
         if self.selected_nodes.is_empty() && !is_partly_done {
+            // No host is done, so do not report the errors as a partial success.
             return Error::merge(self.errors());
         }
         common::except_on(self.errors())

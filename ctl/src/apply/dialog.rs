@@ -18,34 +18,34 @@ pub(super) fn show(context: &Context, all: &[Planned<'_>], failed_count: usize) 
             context.ui.data_wrapped(text);
         }
     };
-    let mut names_of: BTreeMap<Vec<Line>, Vec<&str>> = BTreeMap::new();
+    let mut hosts_by_plan: BTreeMap<Vec<Line>, Vec<&str>> = BTreeMap::new();
     for Planned { group, plan, .. } in all {
         match group {
-            Group::Nodes => return print(text(context, plan)),
+            Group::Nodes => return print(plan_with_summary(context, plan)),
             Group::Service(_) if plan.is_empty() => {}
             Group::Service(host) => {
-                names_of.entry(plan.lines_without_name()).or_default().push(&host.name)
+                hosts_by_plan.entry(plan.lines_without_name()).or_default().push(&host.name)
             }
         }
     }
     context.ui.warn_all(all.iter().flat_map(|it| it.plan.notes.clone()));
-    for (lines, names) in &names_of {
+    for (lines, names) in &hosts_by_plan {
         print(format!("\nPlan for {}:\n{}", names.join(", "), styled(context, lines)));
     }
-    if names_of.is_empty() && !all.is_empty() {
+    if hosts_by_plan.is_empty() && !all.is_empty() {
         let failed = match failed_count {
             0 => String::new(),
             count => format!(" {} could not be planned.", counted(count, "other host")),
         };
-        print(format!("No changes for {}.{failed}", names(all)));
+        print(format!("No changes for {}.{failed}", some_host_names(all)));
     }
 }
 
-fn names(all: &[Planned<'_>]) -> String {
+fn some_host_names(all: &[Planned<'_>]) -> String {
     some_names(all.iter().flat_map(|it| &it.plan.hosts).map(|host| &host.name), all.len())
 }
 
-fn text(context: &Context, plan: &Plan) -> String {
+fn plan_with_summary(context: &Context, plan: &Plan) -> String {
     let plan = Plan { notes: context.ui.merged(plan.notes.clone()), ..plan.clone() };
     let text = styled(context, &plan.lines_with_names());
     let gap = if text.is_empty() { "" } else { "\n" };
@@ -81,21 +81,22 @@ pub(super) fn ask_about_risks<'a>(
     plans: Vec<Planned<'a>>,
     has_selection: bool,
 ) -> Vec<(Planned<'a>, Consent)> {
-    let mut known: BTreeMap<BTreeSet<Risk>, Result<()>> = BTreeMap::new();
-    let mut ask =
-        |risks| known.entry(risks).or_insert_with_key(|it| confirm_risks(context, it)).clone();
+    let mut earlier_answers: BTreeMap<BTreeSet<Risk>, Result<()>> = BTreeMap::new();
+    let mut ask_once = |risks| {
+        earlier_answers.entry(risks).or_insert_with_key(|it| confirm_risks(context, it)).clone()
+    };
     let mut answers = Vec::new();
     for planned in plans {
         let is_service = matches!(planned.group, Group::Service(_));
         let may_wait = |it: &Risk| is_service && !has_selection && it.kind.postponement().is_some();
         let (postponable, others): (BTreeSet<_>, _) =
             planned.plan.risks.iter().cloned().partition(may_wait);
-        let consent = if let Err(refusal) = ask(others) {
+        let consent = if let Err(refusal) = ask_once(others) {
             // Scripts rely on the exit code of a guard for a service.
             let kind = if is_service { Kind::Guard } else { refusal.kind };
             Consent::Refused(Error { kind, ..refusal })
         } else if let Some(&Risk { kind, .. }) = postponable.first()
-            && ask(postponable).is_err()
+            && ask_once(postponable).is_err()
         {
             Consent::Postponed(kind)
         } else {
@@ -108,16 +109,17 @@ pub(super) fn ask_about_risks<'a>(
 
 /// Asks the user about the risks of a plan that `--allow` does not name. `--yes` is not sufficient.
 pub fn confirm_risks(context: &Context, risks: &BTreeSet<Risk>) -> Result<()> {
-    let open = || risks.iter().filter(|risk| !context.global.allow.contains(&risk.kind));
-    let mut kinds = Vec::from_iter(open().map(|risk| risk.kind.to_string()));
+    let not_allowed: Vec<&Risk> =
+        risks.iter().filter(|risk| !context.global.allow.contains(&risk.kind)).collect();
+    let mut kinds = Vec::from_iter(not_allowed.iter().map(|risk| risk.kind.to_string()));
     kinds.dedup();
     if kinds.is_empty() {
         return Ok(());
     }
-    for remedy in BTreeSet::from_iter(open().map(|risk| &risk.remedy)) {
+    for remedy in BTreeSet::from_iter(not_allowed.iter().map(|risk| &risk.remedy)) {
         context.ui.hint(remedy);
     }
-    let effects = Vec::from_iter(open().map(|risk| risk.effect.as_str())).join(". It ");
+    let effects = Vec::from_iter(not_allowed.iter().map(|risk| risk.effect.as_str())).join(". It ");
     let question = format!("This plan {effects}. Do you want that?");
     context.ui.confirm_phrase(&question, "allow", &format!("--allow {}", kinds.join(",")))
 }
@@ -125,8 +127,8 @@ pub fn confirm_risks(context: &Context, risks: &BTreeSet<Risk>) -> Result<()> {
 /// Asks the user before nodes are restarted. With one or two voters, the cluster does not serve
 /// requests during a restart, so scripts need `--yes`.
 pub fn confirm_restarts(ui: &Ui, plan: &Plan) -> Result<()> {
-    let ask = if plan.voters <= 2 { Ui::confirm } else { Ui::confirm_on_terminal };
-    restart_question(plan).map_or(Ok(()), |question| ask(ui, &question))
+    let Some(question) = restart_question(plan) else { return Ok(()) };
+    if plan.voters <= 2 { ui.confirm(&question) } else { ui.confirm_on_terminal(&question) }
 }
 
 /// Returns the question before the restarts of a plan, or `None` if it restarts no node.
@@ -158,5 +160,5 @@ pub(super) fn confirm_services(
     };
     let has_gateway = all.iter().any(|it| it.plan.role == Role::Gateway);
     let effect = if has_gateway { "The clients of a gateway lose their connections. " } else { "" };
-    ui.confirm(&format!("{effect}{verb} {}?", names(all)))
+    ui.confirm(&format!("{effect}{verb} {}?", some_host_names(all)))
 }

@@ -35,9 +35,10 @@ impl LockWait {
         while self.may_wait(context)
             && let Some(Holder { who, what, .. }) = lock::live(fleet).await
         {
-            if !std::mem::replace(&mut has_waited, true) {
+            if !has_waited {
                 context.ui.say(format!("waiting for the operator lock: {who} runs {what:?}"));
             }
+            has_waited = true;
             tokio::time::sleep(RETRY_LOCK_AFTER).await;
         }
         has_waited

@@ -68,6 +68,7 @@ const PIPELINE_BYTES_MAX: usize = 4 << 20;
 const ALL_PIPELINES_BYTES_MAX: usize = 1 << 30;
 
 impl Args {
+    /// Approximate memory of one key with its value.
     fn key_bytes(&self) -> u64 {
         KEY_BYTES + u64::from(self.value_bytes)
     }
@@ -77,13 +78,19 @@ impl Args {
         self.keys.unwrap_or(Workload::ONE_CLIENT.keys.min(fitting))
     }
 
+    /// Returns the loads with their names: the one that the options describe, or the standard loads.
     fn workloads(&self) -> Vec<(String, Workload)> {
         let Args { clients, pipeline, reads, rate, .. } = *self;
         let (keys, value_bytes) = (self.key_count(), self.value_bytes as usize);
         if (clients, pipeline, reads, rate) == (None, None, None, None) {
-            let sized = |(name, it): (&str, _)| (name.into(), Workload { keys, value_bytes, ..it });
-            let standard = Workload::STANDARD.map(sized).into_iter();
-            return standard.filter(|(_, workload)| fits(workload)).collect();
+            let mut workloads = Vec::new();
+            for (name, standard) in Workload::STANDARD {
+                let workload = Workload { keys, value_bytes, ..standard };
+                if pipelines_fit(&workload) {
+                    workloads.push((name.to_owned(), workload));
+                }
+            }
+            return workloads;
         }
         let workload = Workload {
             clients: clients.map_or(Workload::MANY_CLIENTS.clients, usize::from),
@@ -103,14 +110,14 @@ impl Args {
     }
 }
 
-fn fits(workload: &Workload) -> bool {
+fn pipelines_fit(workload: &Workload) -> bool {
     let bytes = workload.pipeline * (KEY_BYTES as usize + workload.value_bytes);
     bytes <= PIPELINE_BYTES_MAX && workload.clients * bytes <= ALL_PIPELINES_BYTES_MAX
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let (workloads, keys) = (args.workloads(), args.key_count());
-    if !workloads.iter().all(|(_, workload)| fits(workload)) {
+    if !workloads.iter().all(|(_, workload)| pipelines_fit(workload)) {
         return Err(Error::usage("the pipelines of this load are too large")
             .because("one client may send 4 MiB at once, and all clients together 1 GiB")
             .hint("lower --pipeline, --value-bytes or --clients"));
@@ -178,11 +185,12 @@ async fn leader(cluster: &Cluster, known: &[String]) -> Result<String> {
 fn first_node(reply: &Reply) -> Option<String> {
     let Reply::Array(ranges) = reply else { return None };
     let Reply::Array(range) = ranges.first()? else { return None };
-    let Reply::Array(node) = range.get(2)? else { return None };
+    let [_first_slot, _last_slot, Reply::Array(node), ..] = &range[..] else { return None };
     let [Reply::Bulk(host), Reply::Integer(port), ..] = &node[..] else { return None };
     Some(format!("{}:{port}", String::from_utf8_lossy(host)))
 }
 
+/// Runs one load for the time `lasts`. Ctrl-C ends it with an error.
 async fn measure(
     server: &Server,
     workload: Workload,
@@ -246,9 +254,11 @@ fn keys_are_left(count: u32) -> Error {
         ))
 }
 
+/// Returns the result of one load, as JSON and as a row of the table.
 fn row(name: &str, measured: &Measured) -> (Value, Vec<Cell>) {
-    let latencies = Some(&measured.latencies).filter(|latencies| latencies.count() > 0);
-    let percentiles = [50.0, 99.0, 99.9].map(|percent| Some(latencies?.percentile(percent)));
+    let latencies = &measured.latencies;
+    let percentile = |percent| (latencies.count() > 0).then(|| latencies.percentile(percent));
+    let percentiles = [50.0, 99.0, 99.9].map(percentile);
     let [p50_us, p99_us, p999_us] = percentiles.map(|time| Some(time?.as_micros() as u64));
     let json = json!({
         "name": name,

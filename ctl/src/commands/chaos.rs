@@ -182,7 +182,7 @@ pub async fn run(
         varied: shared.varied(),
         elements: record.taken_count() as u64,
         messages: record.message_count() as u64,
-        numbers: numbers(&proof, shared.writes_ok()),
+        numbers: main_numbers(&proof, shared.writes_ok()),
         comparison: comparison::rows(&routes, &record),
         problems,
         samples,
@@ -243,6 +243,7 @@ impl Ended {
 }
 
 impl Run<'_> {
+    /// Injects the faults of the schedule until the time `lasts` is over, Ctrl-C, or an error.
     async fn strike_until(&mut self, seed: u64, lasts: Duration) {
         for step in Schedule::new(seed).take_while(|step| step.at < lasts) {
             let wait = step.at.saturating_sub(self.stats.elapsed());
@@ -251,6 +252,7 @@ impl Run<'_> {
             }
             let from_ns = self.stats.now_ns();
             if let Err(error) = self.strike(&step).await {
+                // From this fault on, failed requests are not counted against the gateway.
                 self.routes.excuse(from_ns..u64::MAX);
                 return self.give_up(&error);
             }
@@ -267,12 +269,7 @@ impl Run<'_> {
     /// Injects one fault, ends it, and waits until all nodes have recovered.
     async fn strike(&mut self, step: &Step) -> Result<()> {
         let leader = self.cluster.wait_for_leader(LOADING_MAX, |_| true).await?;
-        let mut all: Vec<u32> = self.cluster.nodes.iter().map(|node| node.id).collect();
-        all.retain(|id| *id != leader);
-        let followers = all.len();
-        all.rotate_left(step.first_follower % followers);
-        all.insert(0, leader);
-        let hit = Hit::new(step.fault, &all);
+        let hit = Hit::new(step.fault, &self.ids_with_leader_first(leader, step.first_follower));
 
         let before = self.stats.total();
         let (from_ns, moves_before) = (self.stats.now_ns(), self.gateway.move_count());
@@ -296,7 +293,7 @@ impl Run<'_> {
         self.strikes[number].to_s = to_s;
         self.strikes[number].what = format!("{} for {:.1} s.", hit.done, to_s - from_s);
         self.wait_for_write().await?;
-        let leads = self.cluster.wait_until_close(LOADING_MAX, LAG_MAX).await?;
+        let leader_now = self.cluster.wait_until_close(LOADING_MAX, LAG_MAX).await?;
         if hit.takes_majority {
             self.routes.excuse(from_ns..self.stats.now_ns());
         }
@@ -314,8 +311,8 @@ impl Run<'_> {
         if moves > 0 {
             noticed += &format!("; the gateway moved {}", counted(moves, "connection"));
         }
-        if leads != leader {
-            noticed += &format!("; n{leads} leads now");
+        if leader_now != leader {
+            noticed += &format!("; n{leader_now} leads now");
         }
         self.say("          ", &noticed);
         let json = json!({
@@ -326,11 +323,21 @@ impl Run<'_> {
             "to_ms": (to_s * 1e3) as u64,
             "longest_pause_ms": pause.as_millis() as u64,
             "gateway_moves": moves,
-            "leader": format!("n{leads}"),
+            "leader": format!("n{leader_now}"),
         });
         self.context.print_json(json);
         self.strikes[number].noticed = format!("Clients: {noticed}.");
         Ok(())
+    }
+
+    /// Returns the ids of all nodes. The random number `first_follower` chooses the second one.
+    fn ids_with_leader_first(&self, leader: u32, first_follower: usize) -> Vec<u32> {
+        let mut ids: Vec<u32> = self.cluster.nodes.iter().map(|node| node.id).collect();
+        ids.retain(|id| *id != leader);
+        let follower_count = ids.len();
+        ids.rotate_left(first_follower % follower_count);
+        ids.insert(0, leader);
+        ids
     }
 
     /// Asks the nodes in turn for a snapshot, because a short run writes too little to cause one. So
@@ -448,7 +455,8 @@ fn in_one_sentence(verdict: &Verdict) -> &'static str {
     }
 }
 
-fn numbers(proof: &Proof, more_writes: u64) -> Vec<(String, &'static str, bool)> {
+/// Returns the numbers at the top of the report: each a value, its name, and whether it is good.
+fn main_numbers(proof: &Proof, writes_of_mixed_clients: u64) -> Vec<(String, &'static str, bool)> {
     let audit = &proof.audit;
     let count = |count: u64| match count {
         0 => "0".to_owned(),
@@ -460,7 +468,7 @@ fn numbers(proof: &Proof, more_writes: u64) -> Vec<(String, &'static str, bool)>
         Verdict::Unknown(_) => "unknown",
     };
     vec![
-        (grouped(audit.writes_acknowledged + more_writes), "confirmed writes", true),
+        (grouped(audit.writes_acknowledged + writes_of_mixed_clients), "confirmed writes", true),
         (count(audit.lost), "lost", audit.lost == 0),
         (count(audit.doubled), "applied twice", audit.doubled == 0),
         (linearizable.to_owned(), "linearizable", proof.linearizability == Verdict::Holds),

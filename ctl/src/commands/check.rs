@@ -127,15 +127,17 @@ fn refusal_of_up(
     desired: &DesiredState<'_>,
     facts: &AllFacts,
 ) -> Option<Finding> {
-    let error = match up::authority::plan(desired, facts, true, |it| deploy::plan::up(&it, facts)) {
-        Ok(plan) => {
-            let is_recorded = created::is_recorded(context, desired.inventory);
-            let Risk { effect, remedy, .. } = lost_cluster::risk(&plan, facts, is_recorded)?;
-            let message = format!("`up` {effect}: {remedy}");
-            return Some(Finding::new("cluster", "plan", Outcome::Warn, message));
-        }
-        Err(error) => error,
-    };
+    let is_dry_run = true;
+    let error =
+        match up::authority::plan(desired, facts, is_dry_run, |it| deploy::plan::up(&it, facts)) {
+            Ok(plan) => {
+                let is_recorded = created::is_recorded(context, desired.inventory);
+                let Risk { effect, remedy, .. } = lost_cluster::risk(&plan, facts, is_recorded)?;
+                let message = format!("`up` {effect}: {remedy}");
+                return Some(Finding::new("cluster", "plan", Outcome::Warn, message));
+            }
+            Err(error) => error,
+        };
     let message = message!("`up` would refuse: ", in_one_line(&error));
     Some(Finding::new(error.host.as_deref().unwrap_or("cluster"), "plan", Outcome::Fail, message))
 }

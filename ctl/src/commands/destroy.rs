@@ -70,6 +70,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     applied.into_result()
 }
 
+/// Returns a gateway with the default settings at the address that the user has typed.
 fn former_gateway(inventory: &Inventory, typed: &str) -> Result<Host> {
     let SshAddress { user, address, port } = common::ssh_address(typed)?;
     let mut host = inventory.default_gateway.clone();
@@ -94,6 +95,7 @@ impl Change for Destroy<'_> {
         request.draft(Group::Nodes, facts)
     }
 
+    /// `--yes-destroy` also confirms the removal of the gateways and the monitor.
     fn confirms_services(&self) -> bool {
         self.args.yes_destroy.as_ref() == Some(&self.inventory.cluster.name)
     }

@@ -53,6 +53,7 @@ pub struct Args {
     memory: usize,
 }
 
+/// Parses the address of a node, and adds the default port if it has none.
 fn seed(text: &str) -> Result<String, String> {
     let address = match text.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(ip) => SocketAddr::new(ip, NODE_PORT).to_string(),

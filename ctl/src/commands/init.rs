@@ -61,6 +61,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     Ok(())
 }
 
+/// Returns the text of the new inventory.
 fn render(args: &Args) -> Result<String> {
     let identity_file = match &args.identity_file {
         Some(file) => {
@@ -79,7 +80,7 @@ fn render(args: &Args) -> Result<String> {
     }
     for typed in &args.gateway {
         let host = ssh_address(typed)?;
-        hosts += &format!("\n[[gateway]]\n{}", login(&host));
+        hosts += &format!("\n[[gateway]]\n{}", address_and_ssh_lines(&host));
         if seen.contains_key(host.address) {
             hosts += "client_port = 7382               # the node on this machine has port 6379\n";
         }
@@ -99,7 +100,8 @@ fn render(args: &Args) -> Result<String> {
 /// Returns the inventory lines of a host. `nth` is the number of earlier nodes on the same machine.
 /// If there are any, the new node gets other ports and folders.
 fn describe(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
-    let mut text = format!("\n[[host]]\nname = \"n{id}\"\nid = {id}\n{}", login(host));
+    let mut text =
+        format!("\n[[host]]\nname = \"n{id}\"\nid = {id}\n{}", address_and_ssh_lines(host));
     if nth > 0 {
         let [client, peer, http] = [6_379, 7_380, 7_381].map(|port| port + 10 * nth);
         text += &format!(
@@ -110,8 +112,9 @@ fn describe(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
     text
 }
 
+/// Returns the inventory lines of the monitor. For a host name, `advertise` gets its IP address.
 fn describe_monitor(host: &SshAddress<'_>) -> String {
-    let mut text = format!("\n[monitoring.host]\n{}", login(host));
+    let mut text = format!("\n[monitoring.host]\n{}", address_and_ssh_lines(host));
     if host.address.parse::<IpAddr>().is_err()
         && let Some(found) = (host.address, 0).to_socket_addrs().into_iter().flatten().min()
     {
@@ -126,7 +129,7 @@ fn describe_monitor(host: &SshAddress<'_>) -> String {
             # environment = \"~/.config/paxos/alerts.env\"   # has the line SLACK_URL='https://...'\n"
 }
 
-fn login(host: &SshAddress<'_>) -> String {
+fn address_and_ssh_lines(host: &SshAddress<'_>) -> String {
     let mut text = format!("address = {}\n", quoted(host.address));
     let user = host.user.map(|user| format!("user = {}", quoted(user)));
     let port = host.port.map(|port| format!("port = {port}"));

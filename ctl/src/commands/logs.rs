@@ -130,6 +130,7 @@ enum News {
     Gap(String, LogGap),
 }
 
+/// A host reports missing lines with a line of JSON. Returns `None` for a normal log line.
 fn gap_in(line: &str) -> Option<LogGap> {
     serde_json::from_str(line).ok()
 }
@@ -153,7 +154,7 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
                     _ if is_dropping && was_dropping => return,
                     _ if is_dropping => News::Gap(name.clone(), LogGap::Flood),
                     Some(gap) => News::Gap(name.clone(), gap),
-                    None => News::Line(time_line(&name, text, &mut time)),
+                    None => News::Line(line_with_time(&name, text, &mut time)),
                 };
                 let _ = sender.try_send(news);
             });
@@ -185,19 +186,22 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
 fn timed(node: &str, text: &str, count: usize) -> Vec<Line> {
     let mut time = String::new();
     let lines = text.lines().filter(|line| !line.is_empty() && gap_in(line).is_none());
-    lines.take(count.saturating_mul(2)).map(|line| time_line(node, line, &mut time)).collect()
+    lines.take(count.saturating_mul(2)).map(|line| line_with_time(node, line, &mut time)).collect()
 }
 
-fn time_line(node: &str, text: &str, last: &mut String) -> Line {
-    let word = text.split_whitespace().next().unwrap_or_default();
-    let is_time = (20..=40).contains(&word.len())
-        && word.as_bytes()[4] == b'-'
-        && word.as_bytes()[10] == b'T';
-    if is_time {
-        word.clone_into(last);
+/// Returns true for a word with the length and the separators of `2026-01-02T03:04:05.678Z`.
+fn looks_like_time(word: &str) -> bool {
+    (20..=40).contains(&word.len()) && word.as_bytes()[4] == b'-' && word.as_bytes()[10] == b'T'
+}
+
+/// A `text` that begins with a time updates `last_time`. Any other text gets `last_time` as its time.
+fn line_with_time(node: &str, text: &str, last_time: &mut String) -> Line {
+    let first_word = text.split_whitespace().next().unwrap_or_default();
+    if looks_like_time(first_word) {
+        first_word.clone_into(last_time);
     }
     Line {
-        time: last.clone(),
+        time: last_time.clone(),
         node: node.to_owned(),
         text: text.chars().take(LINE_CHARS_MAX).collect(),
     }
@@ -237,7 +241,7 @@ mod tests {
     fn short_and_unusual_lines_have_no_time() {
         let mut last = String::new();
         for odd in ["", "x", "é", "thread 'main' panicked", "aaaaéaaaaaéaaaaaaaaaaaa"] {
-            assert_eq!(time_line("n1", odd, &mut last).time, "");
+            assert_eq!(line_with_time("n1", odd, &mut last).time, "");
         }
     }
 }

@@ -71,6 +71,7 @@ pub struct Migration {
     pub missing: bool,
 }
 
+/// Runs the move. Ctrl-C cancels it only before the switch of the programs to the target.
 pub async fn run(request: Migration, context: &Context) -> Result<()> {
     let Migration { cluster: side, options, .. } = &request;
     let verb = if *side == Side::Target { "import" } else { "export" };
@@ -125,6 +126,7 @@ async fn execute(
     show_summary(verb, &migration::run(&plan, terminal).await.map_err(explain)?, context)
 }
 
+/// Starts a gateway in this process. The endpoint reaches the cluster while this gateway runs.
 async fn open_cluster(
     options: &Options,
     database: Option<u32>,
@@ -181,6 +183,7 @@ fn show_findings(findings: &[Finding], context: &Context) -> Result<()> {
     }
 }
 
+/// Prints what was moved. Returns an error if a program has written to the source too late.
 fn show_summary(verb: &str, summary: &Summary, context: &Context) -> Result<()> {
     let Summary { keys, expiring, kept, libraries, skipped, late_write, .. } = summary;
     for line in skipped.lines() {

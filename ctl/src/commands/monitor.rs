@@ -116,43 +116,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             let _lock = lock_folder(&dir).await?;
             write_files(&inventory, &read_nodes(&inventory).await, &args, &dir, context).await?;
         }
-        Action::Up => {
-            let mut inventory = common::load_inventory(context)?;
-            let _lock = lock_folder(&dir).await?;
-            let statuses = read_nodes(&inventory).await;
-            write_files(&inventory, &statuses, &args, &dir, context).await?;
-            let settings = program_settings(&inventory, &args);
-            let prometheus = monitor::prometheus_command(&dir, &settings);
-            if prometheus.find_program().is_none() {
-                return Err(Error::usage("Prometheus is not installed").hint(prometheus.get_it));
-            }
-            bring_up(&dir, &prometheus, context).await?;
-            let grafana = grafana::command(&dir, &settings);
-            match grafana.find_program() {
-                Some(_) => {
-                    bring_up(&dir, &grafana, context).await?;
-                    warn_of_broken_dashboards(&dir, &grafana, context).await;
-                }
-                None => context.ui.warn(format!(
-                    "Grafana is not installed ({}); its dashboards are in {}",
-                    grafana.get_it,
-                    dir.join("grafana/dashboards").display()
-                )),
-            }
-            if let Some(members) = status::newest_configuration(statuses.iter()) {
-                inventory.hosts.retain(|host| members.member(host.id).is_some());
-            }
-            warn_of_unreadable(&inventory, context).await;
-            say_where_alerts_go(&dir, context).await;
-            let is_default = args.dir == Path::new(DIR);
-            let dir = if is_default { "" } else { &format!(" --dir {}", args.dir.display()) };
-            context.ui.hint(format!(
-                "{}{} shows the firing alerts. `paxosctl monitor{dir} down` stops \
-                 Prometheus and Grafana",
-                prometheus.url,
-                alerts_page(&prometheus).await
-            ));
-        }
+        Action::Up => run_up(&args, &dir, context).await?,
         Action::TestAlert { within } => test_alert::run(context, *within).await?,
         Action::Down => bring_down(&dir, context).await?,
         Action::Page { program: Some(program) } => {
@@ -163,6 +127,46 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             page::show(context, &inventory, &common::select(context, &inventory)?).await;
         }
     }
+    Ok(())
+}
+
+/// Runs `monitor up`: writes the files, starts Prometheus and Grafana, and warns of problems.
+async fn run_up(args: &Args, dir: &Path, context: &Context) -> Result<()> {
+    let mut inventory = common::load_inventory(context)?;
+    let _lock = lock_folder(dir).await?;
+    let statuses = read_nodes(&inventory).await;
+    write_files(&inventory, &statuses, args, dir, context).await?;
+    let settings = program_settings(&inventory, args);
+    let prometheus = monitor::prometheus_command(dir, &settings);
+    if prometheus.find_program().is_none() {
+        return Err(Error::usage("Prometheus is not installed").hint(prometheus.get_it));
+    }
+    bring_up(dir, &prometheus, context).await?;
+    let grafana = grafana::command(dir, &settings);
+    match grafana.find_program() {
+        Some(_) => {
+            bring_up(dir, &grafana, context).await?;
+            warn_of_broken_dashboards(dir, &grafana, context).await;
+        }
+        None => context.ui.warn(format!(
+            "Grafana is not installed ({}); its dashboards are in {}",
+            grafana.get_it,
+            dir.join("grafana/dashboards").display()
+        )),
+    }
+    if let Some(members) = status::newest_configuration(statuses.iter()) {
+        inventory.hosts.retain(|host| members.member(host.id).is_some());
+    }
+    warn_of_unreadable(&inventory, context).await;
+    say_where_alerts_go(dir, context).await;
+    let is_default = args.dir == Path::new(DIR);
+    let dir = if is_default { "" } else { &format!(" --dir {}", args.dir.display()) };
+    context.ui.hint(format!(
+        "{}{} shows the firing alerts. `paxosctl monitor{dir} down` stops \
+         Prometheus and Grafana",
+        prometheus.url,
+        alerts_page(&prometheus).await
+    ));
     Ok(())
 }
 
@@ -204,7 +208,8 @@ fn program_settings(inventory: &Inventory, args: &Args) -> ProgramSettings {
 
 /// Returns the status of each node that answers.
 async fn read_nodes(inventory: &Inventory) -> Vec<NodeStatus> {
-    let samples = StatusReader::new(inventory, true).await.samples().await;
+    let with_ssh = true;
+    let samples = StatusReader::new(inventory, with_ssh).await.samples().await;
     samples.into_iter().flat_map(|sample| sample.outcome).map(|reading| reading.status).collect()
 }
 
@@ -239,6 +244,7 @@ async fn write_files(
     Ok(())
 }
 
+/// Returns the facts by which this cluster finds its own list of nodes in a folder.
 fn owner<'a>(inventory: &Inventory, statuses: impl Iterator<Item = &'a NodeStatus>) -> Owner<'_> {
     let uuid = cluster_state::cluster_uuid(statuses);
     Owner {
@@ -248,6 +254,7 @@ fn owner<'a>(inventory: &Inventory, statuses: impl Iterator<Item = &'a NodeStatu
     }
 }
 
+/// Creates or removes the file that records the option `--private`.
 fn mark_private(dir: &Path, is_private: bool) -> Result<()> {
     let mark = dir.join(PRIVATE_MARK);
     match (is_private, mark.exists()) {
@@ -306,9 +313,15 @@ pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context
     for folder in folders.iter().filter(|folder| owner.has_list_in(folder)) {
         let targets = targets(inventory, Some(members), &routes_for(folder, inventory).await);
         let file = monitor::targets_file(&inventory.cluster.name, &targets);
-        let marked = owner.uuid_file().map_or(Ok(false), |uuid| replace_file(folder, &uuid));
-        let marked = marked.and_then(|_| replace_file(folder, &gateways_file(folder, inventory)));
-        match marked.and_then(|_| replace_file(folder, &file)) {
+        let write_lists = || -> io::Result<bool> {
+            if let Some(uuid_file) = owner.uuid_file() {
+                replace_file(folder, &uuid_file)?;
+            }
+            replace_file(folder, &gateways_file(folder, inventory))?;
+            replace_file(folder, &file)
+        };
+        let have_nodes_changed = write_lists();
+        match have_nodes_changed {
             Ok(false) => {}
             Ok(true) => {
                 let names: Vec<&str> = targets.iter().map(|target| target.node.as_str()).collect();
@@ -363,7 +376,8 @@ async fn say_where_alerts_go(dir: &Path, context: &Context) {
 /// because it runs on this machine.
 async fn warn_of_unreadable(inventory: &Inventory, context: &Context) {
     let (mut warnings, mut is_forbidden) = (Vec::new(), false);
-    for sample in StatusReader::new(inventory, false).await.samples().await {
+    let with_ssh = false;
+    for sample in StatusReader::new(inventory, with_ssh).await.samples().await {
         if let Err(failure) = &sample.outcome {
             let node = &sample.target.node;
             warnings.push(
@@ -432,12 +446,12 @@ async fn bring_down(dir: &Path, context: &Context) -> Result<()> {
         match Detached::find(dir, name) {
             None => context.ui.say(format!("{name} is not running")),
             Some(process) => {
-                let stopped = process.stop(STOP_WITHIN).await.map_err(|cause| {
+                let has_stopped_in_time = process.stop(STOP_WITHIN).await.map_err(|cause| {
                     Error::usage(format!("cannot stop {name}"))
                         .because(cause)
                         .hint("run the command under the account that has started it")
                 });
-                let how = match stopped? {
+                let how = match has_stopped_in_time? {
                     true => format!("stopped {name}"),
                     false => format!("killed {name}, because it did not stop in {STOP_WITHIN:?}"),
                 };

@@ -94,7 +94,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
              like `{paxosctl} restore --set-aside {0}`.",
             file.display()
         ));
-        confirm(format!("Replace the data of {name} by {}?", file.display()), false)?;
+        let has_damage = false;
+        confirm(format!("Replace the data of {name} by {}?", file.display()), has_damage)?;
         let args = restore::Args { file, set_aside: true, drill: false, start: args.start };
         return Box::pin(restore::run(args, context)).await;
     }
@@ -183,6 +184,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     })
 }
 
+/// Returns the common part of the names of the backups that `recover` writes for this cluster.
 /// The addresses of the hosts tell clusters apart here, because the uuid changes during a recovery.
 fn series(inventory: &Inventory) -> String {
     let address = |host: &hosts::Host| format!("{} {}\n", host.address, host.peer_endpoint());
@@ -216,6 +218,7 @@ struct Recover<'a> {
 }
 
 impl Recover<'_> {
+    /// Returns an error if a `lost` member runs. Otherwise returns the names of those with an unknown state.
     async fn refuse_living(&self, fleet: &Fleet, lost: &[LostMember]) -> Result<Vec<String>> {
         refuse_living(fleet, lost, &self.former, self.stopped, DOING, STILL_RUNS).await
     }

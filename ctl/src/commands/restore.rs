@@ -194,6 +194,7 @@ impl Restore<'_> {
         Verb::Restore.with(format!("{option}{drill}{}", quote_path(&path)))
     }
 
+    /// Returns an error if a former member runs. Otherwise returns the names of those with an unknown state.
     async fn refuse_living(&self, fleet: &Fleet) -> Result<Vec<String>> {
         let doing = "cannot start a new cluster from a backup";
         let (lost, stopped) = (&self.lost, &self.start.stopped);

@@ -310,6 +310,7 @@ impl<'a> Observer<'a> {
         }
     }
 
+    /// Records the current leader, and counts the elections and leader changes of this run.
     fn note_leader(&mut self, statuses: &[Option<NodeStatus>]) {
         let status = status::leader(statuses.iter().flatten());
         self.leader = status.map(|status| status.name.clone());
@@ -324,6 +325,7 @@ impl<'a> Observer<'a> {
         }
     }
 
+    /// Returns the line of status that replaces the live view if stdout is not a terminal.
     fn line(&self, cluster: &LocalCluster, reading: &Reading) -> String {
         let followers = cluster.nodes.iter().zip(reading.statuses);
         let followers = followers.filter(|(node, _)| Some(&node.name) != self.leader.as_ref());

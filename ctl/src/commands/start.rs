@@ -166,32 +166,37 @@ impl Installed<'_> {
             Action::Start => Some(Command::from(Verb::Stop).on_all(&started)),
             _ => None,
         });
-        let returned = plan.hosts.iter().find_map(|host| {
-            host.steps.iter().find_map(|step| match step {
-                Step::Deploy { from: Some(from), to, .. } => Some((from, to)),
-                _ => None,
-            })
-        });
-        let Some((from, to)) = returned else { return };
-        let mut changes = plan.hosts.iter().flat_map(|host| host.transition.differences());
-        if from == to && changes.any(|change| change.key == Key::Watcher) {
-            context
-                .ui
-                .hint("to keep the restored paxos-host, use the `paxosctl` that has installed it");
-            return;
-        }
-        if from == to {
-            context.ui.hint(
-                "`paxosctl up` asks before it installs the rejected settings again. Write the \
-                 restored settings into your files",
-            );
-            return;
-        }
-        // Never suggest a copy from a host: this machine and all other hosts would run it.
-        context.ui.hint(format!(
-            "`paxosctl up` asks before it installs the rejected release {from} \
-             again. To keep release {to}, use the `paxosctl` that has installed it, or set \
-             `binary` under [cluster] in the inventory to your own file of this release"
-        ));
+        say_how_to_keep_rollback(plan, context);
     }
+}
+
+/// If the plan was a rollback, says how to keep the next `up` from undoing it.
+fn say_how_to_keep_rollback(plan: &Plan, context: &Context) {
+    let releases = plan.hosts.iter().find_map(|host| {
+        host.steps.iter().find_map(|step| match step {
+            Step::Deploy { from: Some(from), to, .. } => Some((from, to)),
+            _ => None,
+        })
+    });
+    let Some((from, to)) = releases else { return };
+    let mut changes = plan.hosts.iter().flat_map(|host| host.transition.differences());
+    if from == to && changes.any(|change| change.key == Key::Watcher) {
+        context
+            .ui
+            .hint("to keep the restored paxos-host, use the `paxosctl` that has installed it");
+        return;
+    }
+    if from == to {
+        context.ui.hint(
+            "`paxosctl up` asks before it installs the rejected settings again. Write the \
+             restored settings into your files",
+        );
+        return;
+    }
+    // Never suggest a copy from a host: this machine and all other hosts would run it.
+    context.ui.hint(format!(
+        "`paxosctl up` asks before it installs the rejected release {from} \
+         again. To keep release {to}, use the `paxosctl` that has installed it, or set \
+         `binary` under [cluster] in the inventory to your own file of this release"
+    ));
 }

@@ -138,7 +138,8 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
             let (mut status, mut others) = tokio::join!(reader.once(within), read_others(within));
             // The user cannot type the password within the time limit of a reading, so read again.
             if sudo::was_typed().await {
-                reader = StatusReader::new(&inventory, true).await;
+                let with_ssh = true;
+                reader = StatusReader::new(&inventory, with_ssh).await;
                 (status, others) = tokio::join!(reader.once(READ_WITHIN), read_others(READ_WITHIN));
             }
             others.judge(&inventory, &mut status);
@@ -157,8 +158,8 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
         true => context.ui.json(&common::merge(others.json(&status), details.json)),
         false => context.ui.data(context.ui.fit(&view(context, &status, &others, &details.text))),
     }
-    let is_there = args.wait.is_some_and(|wanted| wanted.is_met_by(&status));
-    Ok(if is_there { ExitCode::SUCCESS } else { status.verdict.exit_code().into() })
+    let has_wanted_state = args.wait.is_some_and(|wanted| wanted.is_met_by(&status));
+    Ok(if has_wanted_state { ExitCode::SUCCESS } else { status.verdict.exit_code().into() })
 }
 
 /// What the wide output adds to the status.
@@ -228,6 +229,7 @@ async fn watch(
     }
 }
 
+/// Reads the cluster until it has the `wanted` state or the time is over. Returns the last reading.
 async fn wait(
     args: &Args,
     wanted: Wanted,
@@ -248,10 +250,11 @@ async fn wait(
             others = Services::read(&reader.logins.inventory, !args.no_ssh, within).await;
             others.judge(&reader.logins.inventory, &mut status);
         }
-        let is_there = wanted.is_met_by(&status);
+        let has_wanted_state = wanted.is_met_by(&status);
         // Also stop if the nodes have different data, because waiting does not repair this.
-        let is_over =
-            is_there || context.interrupt.is_requested() || status.verdict == Health::Divergent;
+        let is_over = has_wanted_state
+            || context.interrupt.is_requested()
+            || status.verdict == Health::Divergent;
         let took = began.elapsed();
         let pause = pause(args.every, left.saturating_sub(took), took);
         let Some(pause) = pause.filter(|_| !is_over) else { return (status, others) };
@@ -271,7 +274,8 @@ async fn wait(
 /// Returns `None` if there is not enough time for another reading. `took` is the duration of the
 /// last reading.
 fn pause(every: Duration, left: Duration, took: Duration) -> Option<Duration> {
-    Some(every.min(left.checked_sub(took + SPARE_TIME)?))
+    let longest_pause = left.checked_sub(took + SPARE_TIME)?;
+    Some(every.min(longest_pause))
 }
 
 /// `details` has the tables of the wide output, or is empty.
@@ -328,6 +332,12 @@ fn risk(setting: &str) -> Option<&'static str> {
         api::status::NodeStatus::PLAIN_PEERS => Some("traffic between nodes is not encrypted"),
         _ => None,
     }
+}
+
+/// Puts `hint` first. Only the hint that nodes have different data stays before it.
+fn insert_urgent_hint(status: &mut ClusterStatus, hint: Hint) {
+    let index = if status.verdict == Health::Divergent { 1 } else { 0 };
+    status.hints.insert(index, hint);
 }
 
 /// Returns a hint if another start of this node would fail.
@@ -394,7 +404,7 @@ impl StatusReader {
         let (deadlines, end) = (Deadlines::within(within), Instant::now() + within);
         let mut samples = scrape::scrape_all(&self.targets, deadlines, self.fallback.clone()).await;
         let mut status = health::judge(&samples, &self.expectations);
-        let ((mut changed, facts), unfinished) = tokio::join!(
+        let ((mut host_hints, facts), unfinished) = tokio::join!(
             self.diagnose(&samples, status.verdict, end),
             timeout_at(end.into(), self.unfinished(&status.rows))
         );
@@ -410,9 +420,7 @@ impl StatusReader {
             if advice.is_skip && status.leader.is_none() {
                 status.hints.iter_mut().for_each(Hint::remove_up_or_start);
             }
-            status
-                .hints
-                .insert(usize::from(status.verdict == Health::Divergent), advice.text.into());
+            insert_urgent_hint(&mut status, advice.text.into());
         }
         if self.logins.inventory.backup.is_some() && status.backup.is_none() && !status.partial {
             let what = "the inventory has [backup], but no host sends backups";
@@ -424,11 +432,11 @@ impl StatusReader {
         for (Host { name, .. }, hint) in cannot_start {
             status.replace_advice_to_start(name, hint);
         }
-        changed.retain(|hint| !status.hints.contains(hint));
-        status.hints.extend(changed);
+        host_hints.retain(|hint| !status.hints.contains(hint));
+        status.hints.extend(host_hints);
         if let Some(hint) = unfinished.ok().flatten().or(lost.filter(|_| status.leader.is_none())) {
             status.hints.iter_mut().for_each(Hint::remove_up_or_start);
-            status.hints.insert(usize::from(status.verdict == Health::Divergent), hint.into());
+            insert_urgent_hint(&mut status, hint.into());
         }
         status
     }
@@ -446,7 +454,7 @@ impl StatusReader {
         use Failure::{NoLogin, Silent, Unreachable};
         let mut reads = JoinSet::new();
         for (host, sample) in self.hosts.iter().zip(samples).filter(|_| self.fallback.is_some()) {
-            let is_named = match &sample.outcome {
+            let has_reported_change = match &sample.outcome {
                 Ok(reading)
                     if reading.status.needs_host_check || verdict == Health::Unavailable =>
                 {
@@ -465,8 +473,10 @@ impl StatusReader {
             let check = async move {
                 let member = logins.member(id).await.ok()?;
                 let found = facts::read(&member).await.ok()?;
-                let changed =
-                    found.damage(&member.host.name).filter(|_| !is_named).map(|it| it.hint());
+                let changed = found
+                    .damage(&member.host.name)
+                    .filter(|_| !has_reported_change)
+                    .map(|it| it.hint());
                 let hint = |trouble| Hint::from(diagnosis::of(&member.host, trouble).message());
                 let hints = Vec::from_iter(found.troubles.iter().map(hint).chain(changed));
                 Some((hints, Some((id, found))))
@@ -497,6 +507,7 @@ impl StatusReader {
 
     /// Returns a hint if an interrupted command has left the nodes in this state.
     async fn unfinished(&self, rows: &[Row]) -> Option<String> {
+        // Only ssh can read the traces of a command, and without ssh there is no fallback.
         self.fallback.as_ref()?;
         let has_drift = rows.iter().any(|row| row.version_drift);
         for (host, row) in self.hosts.iter().zip(rows) {
@@ -544,6 +555,7 @@ struct Logins {
     members: Mutex<BTreeMap<u32, Login>>,
 }
 
+/// Returns a function that reads a node through ssh. After a silent session, it logs in again.
 fn through_ssh(logins: Arc<Logins>) -> Fallback {
     Arc::new(move |target: Target| {
         let logins = logins.clone();
@@ -574,6 +586,7 @@ async fn log_in(inventory: &Inventory, host: &Host) -> Result<Member, Failure> {
 }
 
 impl Logins {
+    /// Returns the connection to a host, and logs in if necessary. A recent failure is not tried again.
     async fn member(&self, id: u32) -> Result<Member, Failure> {
         match self.members.lock().await.get(&id) {
             Some(Ok(member)) => return Ok(member.clone()),

@@ -157,6 +157,7 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
 }
 
 impl Up<'_> {
+    /// Makes the plan again, and returns an error if it still has steps.
     async fn check_result(&self, fleet: &Fleet) -> Result<()> {
         let (facts, errors) = facts::survey(fleet).await;
         let left = self.draft(self.request, &facts, &errors)?;
@@ -180,7 +181,10 @@ impl Change for Up<'_> {
             // A dry run skips hosts although the user has not asked for it. A skipped host is
             // probably why there is no plan, so return the error of this host.
             let skipped = common::of_selected(selected, errors.to_vec());
-            Error::merge(skipped).err().filter(|_| *is_dry_run).unwrap_or(error)
+            match Error::merge(skipped) {
+                Err(of_skipped_host) if *is_dry_run => of_skipped_host,
+                _ => error,
+            }
         })
     }
 
@@ -220,7 +224,7 @@ impl Change for Up<'_> {
     }
 }
 
-/// Returns the command that undoes this run, or an empty text if no single command can do this.
+/// Returns the command that undoes this run, or `None` if no single command can do this.
 fn undo(plan: &Plan, context: &Context) -> Option<Command> {
     let has = |which: fn(&Step) -> bool| plan.hosts.iter().any(|host| host.steps.iter().any(which));
     if has(|step| matches!(step, Step::ChangeAddresses { .. })) {

@@ -21,6 +21,7 @@ use serde_json::json;
 use crate::apply::confirm_risks;
 use crate::common::{self, Context};
 use crate::error::{self, Error, Kind, Result};
+use crate::ui::Cell;
 use crate::{login, run_cluster};
 
 /// Add, change and remove the users that may connect.
@@ -190,7 +191,7 @@ async fn prepare(
         Action::Rotate { name, finish: true } => (name, Edit::DropOldPassword),
         Action::Remove { name } => (name, Edit::Remove),
         Action::List => {
-            show(&list.users, &count_connections(found, context).await?, context);
+            print_users(&list.users, &count_connections(found, context).await?, context);
             return Ok(None);
         }
     };
@@ -222,25 +223,38 @@ async fn prepare(
     Ok(None)
 }
 
-fn show(users: &[User], connections: &Connections, context: &Context) {
-    let at_least = if connections.uncounted.is_empty() { "" } else { "at least " };
-    let (mut listed, mut rows) = (Vec::new(), Vec::new());
+fn print_users(users: &[User], connections: &Connections, context: &Context) {
+    let is_count_complete = connections.uncounted.is_empty();
+    let mut json_users = Vec::new();
+    let mut rows: Vec<Vec<Cell>> = Vec::new();
     for user in users {
-        let (User { name, rules, .. }, counts) = (user, connections.of(user));
-        let passwords = counts.len();
-        let connected = match counts[..] {
-            [old, new] => format!("{at_least}{old} old, {new} new"),
-            _ => format!("{at_least}{}", counts.iter().sum::<u64>()),
-        };
-        let cells = [name.clone(), passwords.to_string(), connected, harmless_text(rules)];
-        rows.push(Vec::from(cells.map(Into::into)));
-        listed.push(
-            json!({ "name": name, "passwords": passwords, "connections": counts, "rules": rules }),
-        );
+        let connections_by_password = connections.of(user);
+        let password_count = connections_by_password.len();
+        json_users.push(json!({
+            "name": user.name,
+            "passwords": password_count,
+            "connections": connections_by_password,
+            "rules": user.rules,
+        }));
+        rows.push(vec![
+            user.name.clone().into(),
+            password_count.to_string().into(),
+            describe_connections(&connections_by_password, is_count_complete).into(),
+            harmless_text(&user.rules).into(),
+        ]);
     }
-    let json =
-        json!({ "users": listed, "uncounted": Vec::from_iter(connections.uncounted.keys()) });
+    let uncounted_nodes = Vec::from_iter(connections.uncounted.keys());
+    let json = json!({ "users": json_users, "uncounted": uncounted_nodes });
     context.print(json, context.ui.table(&["USER", "PASSWORDS", "CONNECTIONS", "RULES"], rows));
+}
+
+/// Says how many connections a user has. During `user rotate`, it has an old and a new password.
+fn describe_connections(connections_by_password: &[u64], is_count_complete: bool) -> String {
+    let at_least = if is_count_complete { "" } else { "at least " };
+    match connections_by_password {
+        [old, new] => format!("{at_least}{old} old, {new} new"),
+        _ => format!("{at_least}{}", connections_by_password.iter().sum::<u64>()),
+    }
 }
 
 impl PreparedChange {
@@ -278,7 +292,7 @@ impl PreparedChange {
             return outcome;
         }
         if outcome.is_ok() {
-            context.ui.say(context.ui.complete(&success(change)));
+            context.ui.say(context.ui.complete(&success_message(change)));
         }
         if let Some(password) = password {
             context.ui.say(title);
@@ -288,7 +302,7 @@ impl PreparedChange {
     }
 }
 
-fn success(Change { name, edit, before }: &Change) -> String {
+fn success_message(Change { name, edit, before }: &Change) -> String {
     match edit {
         Edit::Add { rules, .. } => format!("added user {name} with the rules {rules}"),
         Edit::SetRules { rules } => {

@@ -25,19 +25,7 @@ type Order = (Command, mpsc::Sender<io::Result<Child>>);
 /// Starts a program in its own process group, so that Ctrl-C on the terminal does not reach it.
 pub fn spawn(mut command: Command) -> io::Result<ChildProcess> {
     static SPAWNER: OnceLock<mpsc::Sender<Order>> = OnceLock::new();
-    let spawner = SPAWNER.get_or_init(|| {
-        let (orders, inbox) = mpsc::channel::<Order>();
-        std::thread::Builder::new()
-            .name("spawner".to_owned())
-            .spawn(move || {
-                for (mut command, answer) in inbox {
-                    // Ignore an error. It means that the caller no longer waits for the child.
-                    let _ = answer.send(command.spawn());
-                }
-            })
-            .expect("the system can create a thread");
-        orders
-    });
+    let spawner = SPAWNER.get_or_init(start_spawner_thread);
     let parent = getpid();
     command.process_group(0);
     // SAFETY: the closure makes only async-signal-safe system calls, and allocates no memory.
@@ -46,10 +34,29 @@ pub fn spawn(mut command: Command) -> io::Result<ChildProcess> {
             set_parent_process_death_signal(Some(Signal::KILL))?;
             // If the parent died before the previous line, the kernel will not kill this child. So
             // do not execute the program.
-            if getppid() == Some(parent) { Ok(()) } else { Err(io::Error::from_raw_os_error(3)) }
+            if getppid() == Some(parent) {
+                Ok(())
+            } else {
+                Err(io::Error::from(rustix::io::Errno::SRCH))
+            }
         });
     }
     let (answer, child) = mpsc::channel();
     spawner.send((command, answer)).expect("the thread runs as long as the process");
     child.recv().expect("the thread answers every request").map(ChildProcess)
+}
+
+/// Starts the thread that creates all children. Returns the channel for its orders.
+fn start_spawner_thread() -> mpsc::Sender<Order> {
+    let (orders, inbox) = mpsc::channel::<Order>();
+    std::thread::Builder::new()
+        .name("spawner".to_owned())
+        .spawn(move || {
+            for (mut command, answer) in inbox {
+                // Ignore an error. It means that the caller no longer waits for the child.
+                let _ = answer.send(command.spawn());
+            }
+        })
+        .expect("the system can create a thread");
+    orders
 }

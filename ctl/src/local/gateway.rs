@@ -26,7 +26,8 @@ impl LocalGateway {
         self.running.address()
     }
 
-    /// Its clients wait longer than the gateway, and follow no redirect around it.
+    /// Returns the target for clients of this gateway. They wait longer than the gateway holds a
+    /// command, and they follow no redirect.
     pub fn target(&self) -> Target {
         let open = Target::open(vec![self.address().to_string()]);
         Target { patience: 2 * self.hold, redirects: Some(Vec::new()), ..open }

@@ -79,7 +79,9 @@ impl LocalNode {
         let mut command = Command::new(&self.binary);
         command.arg("--config").arg(self.config_path());
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        command.envs(self.broken_rule.iter().map(|rule| ("PAXOS_BROKEN", rule)));
+        if let Some(rule) = &self.broken_rule {
+            command.env("PAXOS_BROKEN", rule);
+        }
         self.child = Some(child_process::spawn(command).map_err(cannot("start", &self.binary))?);
         self.ended = None;
         self.asked_to_end = false;
@@ -119,27 +121,33 @@ impl LocalNode {
 
     /// Returns true if the process has ended, or was never started.
     pub fn has_ended(&mut self) -> bool {
+        self.reap_if_ended();
+        self.child.is_none()
+    }
+
+    /// If the process has ended, keeps only its exit status.
+    fn reap_if_ended(&mut self) {
         if let Some(child) = &mut self.child
             && let Ok(Some(status)) = child.0.try_wait()
         {
             self.child = None;
             self.ended = Some(status);
         }
-        self.child.is_none()
     }
 
     /// Returns the exit status of the process. `None` if it is still running, was never started, or
     /// was stopped with [`Self::kill`].
     pub fn exit_status(&mut self) -> Option<ExitStatus> {
-        self.has_ended();
+        self.reap_if_ended();
         self.ended
     }
 
     /// Returns an error if the process has exited without being stopped by this program.
     pub fn still_runs(&mut self) -> Result<()> {
-        let Some(status) = self.exit_status().filter(|_| !self.asked_to_end) else {
+        let Some(status) = self.exit_status() else { return Ok(()) };
+        if self.asked_to_end {
             return Ok(());
-        };
+        }
         let log = self.log_path();
         let (name, path, end) = (&self.name, log.display(), last_lines(&log, 12));
         let doing = format!("{name} has exited ({status}); the end of {path}:\n{end}");
@@ -152,7 +160,7 @@ impl LocalNode {
 
     fn signal(&mut self, signal: Signal) {
         // Check whether the process has ended, because then its pid may belong to another process.
-        self.has_ended();
+        self.reap_if_ended();
         if let Some(child) = &self.child {
             let _ = kill_process(Pid::from_child(&child.0), signal);
         }

@@ -39,6 +39,11 @@ pub fn holder(address: SocketAddr) -> Option<(String, u32)> {
 /// Returns the inode of the socket that listens at this IPv4 address and port, or at this port on
 /// all addresses of the machine.
 fn listening_inode(address: SocketAddr) -> Option<String> {
+    // The columns of `/proc/net/tcp`.
+    const LOCAL_ADDRESS: usize = 1;
+    const STATE: usize = 3;
+    const INODE: usize = 9;
+    // The state of a listening socket.
     const LISTEN: &str = "0A";
     let IpAddr::V4(ip) = address.ip() else { return None };
     // The kernel prints an address as hex digits, in the byte order of the machine.
@@ -48,10 +53,10 @@ fn listening_inode(address: SocketAddr) -> Option<String> {
     let tables = tables.map(|table| fs::read_to_string(table).unwrap_or_default()).concat();
     tables.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let (found_ip, found_port) = fields.get(1)?.split_once(':')?;
+        let (found_ip, found_port) = fields.get(LOCAL_ADDRESS)?.split_once(':')?;
         let is_any = found_ip.bytes().all(|digit| digit == b'0');
-        let is_used = found_port == port && (found_ip == ip || is_any) && fields[3] == LISTEN;
-        is_used.then(|| fields[9].to_owned())
+        let is_used = found_port == port && (found_ip == ip || is_any) && fields[STATE] == LISTEN;
+        is_used.then(|| fields[INODE].to_owned())
     })
 }
 

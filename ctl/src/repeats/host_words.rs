@@ -11,7 +11,7 @@ fn words_of(host: &Host) -> [String; 4] {
     [host.name.clone(), host.address.clone(), host.advertise.clone(), host.http_port.to_string()]
 }
 
-/// Returns a text that is equal for all hosts of which `text` says the same.
+/// Replaces the name, addresses and port of `host` by marks, so that texts of hosts can be compared.
 pub(super) fn pattern(text: &str, host: &Host) -> String {
     let mut text = text.to_owned();
     for (word, (mark, _)) in words_of(host).iter().zip(PLACEHOLDERS) {
@@ -45,11 +45,12 @@ fn places(text: &str, word: &str) -> impl Iterator<Item = usize> {
 }
 
 fn replace_word(text: &str, word: &str, by: &str) -> String {
-    let (mut replaced, mut rest) = (String::new(), 0);
+    let mut replaced = String::new();
+    let mut copied_until = 0;
     for at in places(text, word) {
-        replaced += &text[rest..at];
+        replaced += &text[copied_until..at];
         replaced += by;
-        rest = at + word.len();
+        copied_until = at + word.len();
     }
-    replaced + &text[rest..]
+    replaced + &text[copied_until..]
 }

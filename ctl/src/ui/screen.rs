@@ -56,6 +56,7 @@ impl Screen {
         self.state.lock().expect("no holder of this lock panics")
     }
 
+    /// Returns the room for a frame. After the live output has ended, the rows have no limit.
     pub(super) fn space(&self) -> Space {
         let state = self.state();
         let (rows, columns) = state.size;
@@ -70,6 +71,7 @@ impl Screen {
         self.state().has_ended = true;
         complete();
         let state = self.state();
+        // An empty frame erases the live output.
         let _ = self.draw(&[], 0);
         for row in &state.frame {
             let _ = self.term.write_line(row);
@@ -103,9 +105,9 @@ fn codes(rows: &[String], columns: usize) -> String {
 /// Collects a frame, and draws it in `flush`. So the movements of the cursor need no action.
 impl TermLike for Screen {
     fn width(&self) -> u16 {
-        let size = self.term.size();
-        self.state().size = size;
-        size.1
+        let (rows, columns) = self.term.size();
+        self.state().size = (rows, columns);
+        columns
     }
 
     fn height(&self) -> u16 {
@@ -117,7 +119,8 @@ impl TermLike for Screen {
         let mut state = self.state();
         state.row += text;
         let width = measure_text_width(&state.row);
-        if width > 0 && width.is_multiple_of(state.size.1.into()) {
+        let (_, columns) = state.size;
+        if width > 0 && width.is_multiple_of(columns.into()) {
             let row = std::mem::take(&mut state.row);
             state.rows.push(row.trim_end().to_owned());
         }
@@ -136,7 +139,8 @@ impl TermLike for Screen {
         state.frame = std::mem::take(&mut state.rows);
         let next = (state.frame.clone(), state.size);
         if !state.has_ended && next != state.drawn {
-            let _ = self.draw(&state.frame, state.size.1.into());
+            let (_, columns) = state.size;
+            let _ = self.draw(&state.frame, columns.into());
             state.drawn = next;
         }
         Ok(())

@@ -27,6 +27,10 @@ pub(super) struct Space {
 impl Space {
     /// The room in a file or a pipe.
     pub(super) const UNLIMITED: Space = Space { columns: usize::MAX, rows: None };
+
+    fn is_live(self) -> bool {
+        self.rows.is_some()
+    }
 }
 
 /// The parts of an output, from top to bottom.
@@ -111,10 +115,11 @@ impl View {
         self.parts.push((Rank::Essential, Part::Verbatim(text.to_owned())));
     }
 
+    /// Returns the rows of the view. If they are too many, drops tips and notes, then the last rows.
     pub(super) fn lay_out(&self, space: Space, color: bool) -> Vec<String> {
         let mut parts: Vec<(Rank, Vec<String>)> = Vec::new();
         for (rank, part) in &self.parts {
-            if *rank != Rank::Tip || space.rows.is_some() {
+            if *rank != Rank::Tip || space.is_live() {
                 parts.push((*rank, part.lay_out(space, color)));
             }
         }
@@ -168,7 +173,9 @@ fn words(text: &str) -> Vec<String> {
             }
             _ => words.push(word.to_owned()),
         }
-        is_in_command ^= word.matches('`').count() % 2 == 1;
+        if word.matches('`').count() % 2 == 1 {
+            is_in_command = !is_in_command;
+        }
     }
     words
 }
@@ -197,26 +204,30 @@ pub(super) fn wrap(line: &str, columns: usize) -> String {
     wrapped
 }
 
+/// Fills rows with `label` and then `pieces`, with `gap` between two pieces. Further rows are indented.
 fn flow(label: &str, pieces: &[Cell], gap: &str, space: Space, color: bool) -> Vec<String> {
     let label_width = measure_text_width(label);
     // The indentation also keeps the words of a host from passing for a message of their own.
     let indent = label_width.min(space.columns / 2);
-    let width_max = if space.rows.is_some() { space.columns - indent } else { usize::MAX };
+    let width_max = if space.is_live() { space.columns - indent } else { usize::MAX };
     let mut rows = Vec::new();
-    let (mut row, mut used, mut before) = (label.to_owned(), label_width, "");
+    let mut row = label.to_owned();
+    let mut row_width = label_width;
+    let mut separator = "";
     for piece in pieces {
         for (index, text) in split(&piece.text, width_max).into_iter().enumerate() {
             let width = measure_text_width(text);
-            let is_full = used > indent && used + before.len() + width > space.columns;
-            if is_full || index > 0 {
+            let is_full = row_width > indent && row_width + separator.len() + width > space.columns;
+            let continues_piece = index > 0;
+            if is_full || continues_piece {
                 rows.push(std::mem::replace(&mut row, " ".repeat(indent)));
-                used = indent;
-                before = "";
+                row_width = indent;
+                separator = "";
             }
-            row += before;
+            row += separator;
             row += &paint(text, piece.style, color);
-            used += before.len() + width;
-            before = gap;
+            row_width += separator.len() + width;
+            separator = gap;
         }
     }
     rows.push(row);
@@ -244,13 +255,23 @@ fn split(text: &str, width_max: usize) -> Vec<&str> {
     parts
 }
 
+/// Returns the width of each column that has a title.
+fn column_widths(rows: &[Vec<Cell>]) -> Vec<usize> {
+    let mut widths: Vec<usize> = vec![0; rows[0].len()];
+    for row in rows {
+        for (widest, cell) in widths.iter_mut().zip(row) {
+            let width = measure_text_width(&cell.text);
+            if width > *widest && width <= COLUMN_CHARS_MAX {
+                *widest = width;
+            }
+        }
+    }
+    widths
+}
+
+/// Lays out a table. If it is too wide, drops `optional` columns, then continues in sections below.
 fn table(rows: &[Vec<Cell>], optional: &[usize], space: Space, color: bool) -> Vec<String> {
-    let width = |cell: &Cell| measure_text_width(&cell.text);
-    let column_width = |index: usize| {
-        let widths = rows.iter().filter_map(|row| row.get(index)).map(width);
-        widths.filter(|width| *width <= COLUMN_CHARS_MAX).max().unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..rows[0].len()).map(column_width).collect();
+    let widths = column_widths(rows);
     let mut shown: Vec<usize> = (0..widths.len()).collect();
     for left_out in optional {
         let needed: usize = shown.iter().map(|index| widths[*index] + COLUMN_GAP).sum();
@@ -263,15 +284,21 @@ fn table(rows: &[Vec<Cell>], optional: &[usize], space: Space, color: bool) -> V
         for &index in shown {
             let Some(cell) = row.get(index) else { break };
             line += &paint(&cell.text, cell.style, color);
-            line += &" ".repeat(widths[index].saturating_sub(width(cell)) + COLUMN_GAP);
+            let padding = widths[index].saturating_sub(measure_text_width(&cell.text));
+            line += &" ".repeat(padding + COLUMN_GAP);
         }
         line.trim_end().to_owned()
     };
     // A live view has no rows to spare.
-    let columns_max = if space.rows.is_some() { usize::MAX } else { space.columns };
-    let sections = sections(&shown, &widths, columns_max).into_iter();
-    let lines = sections.map(|shown| Vec::from_iter(rows.iter().map(|row| line(row, &shown))));
-    Vec::from_iter(lines).join(&String::new())
+    let columns_max = if space.is_live() { usize::MAX } else { space.columns };
+    let mut lines = Vec::new();
+    for section in sections(&shown, &widths, columns_max) {
+        if !lines.is_empty() {
+            lines.push(String::new());
+        }
+        lines.extend(rows.iter().map(|row| line(row, &section)));
+    }
+    lines
 }
 
 /// Divides the columns of a table into sections that fit. Each section begins with the first column.

@@ -53,7 +53,10 @@ pub(crate) fn may_have_crontab(site: &Site) -> bool {
 /// The arguments are the texts of `cron.allow` and `cron.deny`, if these files exist.
 fn lists_admit_node(allow: Option<String>, deny: Option<String>) -> bool {
     let names_node = |list: String| list.lines().any(|line| line.trim() == NODE_ACCOUNT);
-    allow.map_or_else(|| !deny.is_some_and(names_node), names_node)
+    match allow {
+        Some(allow) => names_node(allow),
+        None => !deny.is_some_and(names_node),
+    }
 }
 
 /// Returns whether the `systemd --user` of the account runs without a login.
@@ -61,6 +64,7 @@ pub(crate) fn lingers(site: &Site) -> bool {
     Path::new("/var/lib/systemd/linger").join(&site.owner.name).exists()
 }
 
+/// Returns whether systemd can enforce `memory_max`. This needs the cgroup controller `memory`.
 pub(crate) fn limits_memory(site: &Site, boot: Boot) -> bool {
     let has_memory = |group: &str| {
         let controllers = system_text(format!("/sys/fs/cgroup/{group}/cgroup.controllers"));
@@ -81,7 +85,7 @@ pub(crate) fn link(site: &Site, setup: &Setup, boot: Boot) -> Option<PathBuf> {
         Boot::User => "default.target.wants",
         Boot::Cron | Boot::None => return None,
     };
-    Some(units(site, boot).join(folder).join(&setup.unit))
+    Some(units_dir(site, boot).join(folder).join(&setup.unit))
 }
 
 /// Returns whether the unit or the line in the crontab is as [`enable`] has written it.
@@ -96,13 +100,13 @@ pub(crate) fn enable(site: &Site, installation: &Installation, boot: Boot) -> Re
     let Installation { setup, unit, .. } = installation;
     match boot {
         Boot::System | Boot::User => {
-            let units = units(site, boot);
+            let units = units_dir(site, boot);
             units.create("", 0o755)?;
             units.write(&setup.unit, Readers::All, unit)?;
             // `enable` also lets systemd read its units again.
             systemctl(site, boot, &["enable", &setup.unit]).map(drop)
         }
-        Boot::Cron => change_crontab(site, true),
+        Boot::Cron => replace_cron_line(site, Some(cron_line(site))),
         Boot::None => Ok(()),
     }
 }
@@ -111,14 +115,14 @@ pub(crate) fn enable(site: &Site, installation: &Installation, boot: Boot) -> Re
 /// searches them, because the state file may be lost. A running watcher continues.
 pub(crate) fn disable(site: &Site, kept: Option<(Boot, &str)>) -> Result<()> {
     if !matches!(kept, Some((Boot::Cron, _))) && crontab(site).contains(&watch_command(site)) {
-        change_crontab(site, false)?;
+        replace_cron_line(site, None)?;
     }
     let boot = systemd_of(site);
     for name in own_units(site) {
         if kept != Some((boot, &name)) {
             // systemd may not run. Without the unit, its link starts nothing.
             let _ = systemctl(site, boot, &["disable", &name]);
-            units(site, boot).remove(&name)?;
+            units_dir(site, boot).remove(&name)?;
             let _ = systemctl(site, boot, &["daemon-reload"]);
         }
     }
@@ -132,7 +136,7 @@ pub(crate) fn has_entry(site: &Site) -> bool {
 
 /// Returns the names of the units that start this watcher.
 fn own_units(site: &Site) -> Vec<String> {
-    let units = units(site, systemd_of(site));
+    let units = units_dir(site, systemd_of(site));
     let own_line = format!("ExecStart={}", watch_command(site));
     let is_own = |text: String| text.lines().any(|line| line == own_line);
     let mut names = units.list("").unwrap_or_default();
@@ -146,7 +150,7 @@ fn own_units(site: &Site) -> Vec<String> {
 pub(crate) fn launch(site: &Site, setup: &Setup, boot: Boot) -> Result<()> {
     match boot {
         Boot::System | Boot::User => systemctl(site, boot, &["start", "--", &setup.unit]).map(drop),
-        Boot::Cron | Boot::None => spawn(site, layout::PROGRAM, None),
+        Boot::Cron | Boot::None => spawn_watcher(site, layout::PROGRAM, None),
     }
 }
 
@@ -162,12 +166,12 @@ pub(crate) fn stop_unit(site: &Site, unit: &str, boot: Boot) {
 pub(crate) fn launch_on_trial(site: &Site, tried: &Installation, trial_id: &str) -> Result<()> {
     let boot = offered(site, tried.setup.allows_systemd, tried.setup.forbids_cron);
     if let Boot::Cron | Boot::None = boot {
-        return spawn(site, &tried.program_file(), Some(trial_id));
+        return spawn_watcher(site, &tried.program_file(), Some(trial_id));
     }
     let deploy_dir = site.deploy.path.display();
     let command = format!("{deploy_dir}/{} watch {deploy_dir} {trial_id}", tried.program_file());
     let text = tried.unit.replace(&watch_command(site), &command) + "\n[Service]\nRestart=no\n";
-    let units = trial_units(site);
+    let units = trial_units_dir(site);
     units.create("", 0o755)?;
     units.write(&tried.setup.unit, Readers::All, &text)?;
     systemctl(site, boot, &["daemon-reload"])?;
@@ -181,7 +185,7 @@ pub(crate) fn remove_trial_unit(
     unit: &str,
     meanwhile: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
-    let units = trial_units(site);
+    let units = trial_units_dir(site);
     if !units.has(unit) {
         return meanwhile();
     }
@@ -191,7 +195,7 @@ pub(crate) fn remove_trial_unit(
 }
 
 /// A unit in this folder hides the installed unit of the same name. A reboot empties the folder.
-fn trial_units(site: &Site) -> Dir {
+fn trial_units_dir(site: &Site) -> Dir {
     match site.owner.uid {
         0 => Dir::at(Path::new("/run/systemd/system.control")),
         uid => Dir::at(Path::new(&format!("/run/user/{uid}/systemd/user.control"))),
@@ -203,7 +207,7 @@ pub(crate) fn systemd_of(site: &Site) -> Boot {
     if site.is_root() { Boot::System } else { Boot::User }
 }
 
-fn spawn(site: &Site, program: &str, trial_id: Option<&str>) -> Result<()> {
+fn spawn_watcher(site: &Site, program: &str, trial_id: Option<&str>) -> Result<()> {
     let mut command = site.account()?.command(site.deploy.path.join(program));
     command.arg("watch").arg(&site.deploy.path).args(trial_id);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -216,7 +220,7 @@ fn systemctl(site: &Site, boot: Boot, arguments: &[&str]) -> Result<String> {
     site.owner.tool(&[&["systemctl", scope], arguments].concat(), "")
 }
 
-fn units(site: &Site, boot: Boot) -> Dir {
+fn units_dir(site: &Site, boot: Boot) -> Dir {
     match boot {
         Boot::User => Dir::at(&site.owner.home.join(".config/systemd/user")),
         _ => Dir::at(Path::new("/etc/systemd/system")),
@@ -236,14 +240,15 @@ fn crontab(site: &Site) -> String {
     site.account().and_then(|node| node.tool(&["crontab", "-l"], "")).unwrap_or_default()
 }
 
-fn change_crontab(site: &Site, has_line: bool) -> Result<()> {
+/// Removes the lines of this watcher from the crontab, and appends `new_line`.
+fn replace_cron_line(site: &Site, new_line: Option<String>) -> Result<()> {
     let node = site.account()?;
     // Other clusters of the account may change the crontab now. All of them lock its home folder.
     let home = node.run(|| Ok(File::open(&node.home).or_else(|_| File::open("/")).ok()))?;
     let _ = home.as_ref().map(File::lock);
     let (table, own) = (crontab(site), format!(" {} ", watch_command(site)));
     let others = table.lines().filter(|line| !line.contains(&own)).map(str::to_owned);
-    let lines = others.chain(has_line.then(|| cron_line(site)));
+    let lines = others.chain(new_line);
     node.tool(&["crontab", "-"], &lines.map(|line| line + "\n").collect::<String>()).map(drop)
 }
 

@@ -129,7 +129,8 @@ fn read_part(site: &Site, source: Source) -> Result<Output> {
         },
         Trace => site.as_node(|| {
             let files = logs::log_files(data);
-            files[files.len().saturating_sub(2)..].iter().map(|name| in_data(name)).collect()
+            let newest_two = &files[files.len().saturating_sub(2)..];
+            newest_two.iter().map(|name| in_data(name)).collect()
         })?,
     };
     Ok(Output { stdout, ..Output::default() })

@@ -18,6 +18,8 @@ const IDENTITY_WITHIN: Duration = Duration::from_secs(5);
 const CHANGE_WITHIN: Duration = Duration::from_secs(25);
 /// Exit code of `paxos-node identity` for a data folder that was never formatted.
 const UNFORMATTED: i32 = 4;
+/// From this exit status on, a signal has ended the program.
+const KILLED_MIN: i32 = 128;
 
 /// What can read the identity of a data folder.
 #[derive(Debug, Default)]
@@ -55,6 +57,7 @@ pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataFolder
     })
 }
 
+/// Fills in `folder` from the `names` in the data folder: backups, old data and the identity.
 fn describe(site: &Site, readable: &Readable<'_>, names: &[String], folder: &mut DataFolder) {
     let data = &site.data;
     let first_line = |name: &str| Some(data.read(name).ok()??.lines().next()?.to_owned());
@@ -93,9 +96,9 @@ fn describe(site: &Site, readable: &Readable<'_>, names: &[String], folder: &mut
 fn old_data<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
     let is_old = |name: &&String| {
         let Some(rest) = name.strip_prefix(SET_ASIDE_PREFIX) else { return false };
-        let is_time =
-            rest.len() == 16 && rest.chars().all(|c| c.is_ascii_digit() || "TZ".contains(c));
-        let is_of_hint = rest.len() == 6 && data.has(&format!("{name}/{IDENTITY}"));
+        let is_time = rest.len() == "20260102T030405Z".len()
+            && rest.chars().all(|c| c.is_ascii_digit() || "TZ".contains(c));
+        let is_of_hint = rest.len() == "XXXXXX".len() && data.has(&format!("{name}/{IDENTITY}"));
         data.join(name).symlink_metadata().is_ok_and(|found| found.is_dir())
             && (is_time || is_of_hint || *name == RECOVERY)
     };
@@ -121,7 +124,7 @@ fn ask_program(site: &Site, readable: &Readable<'_>) -> Option<Data> {
                 Err(error) => Data::Broken { said: format!("{}: {error}", stdout.trim()) },
             },
             Ok(Output { status: UNFORMATTED, .. }) => return Some(Data::Blank),
-            Ok(Output { status: ..128, stdout, stderr }) => {
+            Ok(Output { status: ..KILLED_MIN, stdout, stderr }) => {
                 Data::Broken { said: format!("{stdout}{stderr}").trim().to_owned() }
             }
             // This says nothing about the data.
@@ -160,6 +163,7 @@ pub(crate) fn skip_request(site: &Site, position: &str) -> Result<()> {
     node::demand(site, &["skip", position], CHANGE_WITHIN).map(drop)
 }
 
+/// Writes a tombstone, and uninstalls the node. Returns false if the data is not that of node `id`.
 pub(crate) fn retire(site: &Site, &Retire { id, configuration }: &Retire) -> Result<bool> {
     supervisor::keep_stopped(site)?;
     let is_retired = site.as_node(|| {
@@ -168,7 +172,7 @@ pub(crate) fn retire(site: &Site, &Retire { id, configuration }: &Retire) -> Res
                 return Ok(false);
             }
             let text = format!("removed by configuration {configuration}\nversion 2\n");
-            site.data.write(TOMBSTONE, Readers::Nobody, &text)?;
+            site.data.write(TOMBSTONE, Readers::OwnerOnly, &text)?;
         }
         Ok(true)
     })?;
@@ -178,6 +182,7 @@ pub(crate) fn retire(site: &Site, &Retire { id, configuration }: &Retire) -> Res
     Ok(is_retired)
 }
 
+/// Moves the data into a new folder `replaced-TIME`, and returns its path.
 /// Until the backup is copied, a file in the data folder names it. While this file exists, `up`
 /// refuses to start the node, because the new cluster would be empty.
 pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
@@ -191,14 +196,13 @@ pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
     site.as_node(|| {
         data.create(&to, 0o700)?;
         if let Some(line) = backup.map(|name| format!("{name}\n")) {
-            data.write(&format!("{to}/{}", layout::REPLACED_BY), Readers::Nobody, &line)?;
-            data.write(UNFINISHED_BACKUP, Readers::Nobody, &line)?;
+            data.write(&format!("{to}/{}", layout::REPLACED_BY), Readers::OwnerOnly, &line)?;
+            data.write(UNFINISHED_BACKUP, Readers::OwnerOnly, &line)?;
         }
-        for name in data
-            .list("")?
-            .iter()
-            .filter(|name| ![IDENTITY, UNFINISHED_BACKUP].contains(&name.as_str()))
-        {
+        for name in &data.list("")? {
+            if [IDENTITY, UNFINISHED_BACKUP].contains(&name.as_str()) {
+                continue;
+            }
             if layout::is_of_restore(name) || [RECOVERY, "admin.sock"].contains(&name.as_str()) {
                 data.remove(name)?;
             } else if layout::is_data(name) || name.starts_with(layout::BACKUP_PREFIX) {
@@ -217,6 +221,7 @@ pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
     Ok(data.path.join(to).display().to_string())
 }
 
+/// Stores the backup that a new node loads, and lets the node's program check it.
 pub(crate) fn put_backup(
     site: &Site,
     source: &mut (dyn Read + Send),
@@ -226,7 +231,7 @@ pub(crate) fn put_backup(
     install::create_data_dir(site)?;
     let (data, name) = (&site.data, layout::backup(digest));
     site.as_node(|| {
-        data.write(UNFINISHED_BACKUP, Readers::Nobody, &format!("{name}\n"))?;
+        data.write(UNFINISHED_BACKUP, Readers::OwnerOnly, &format!("{name}\n"))?;
         for other in data.list("")? {
             if other == UNFINISHED_BACKUP || !other.starts_with(layout::BACKUP_PREFIX) {
                 continue;
@@ -239,7 +244,7 @@ pub(crate) fn put_backup(
             }
             data.remove(&other)?;
         }
-        data.receive(&name, Readers::Nobody, source, digest)
+        data.receive(&name, Readers::OwnerOnly, source, digest)
     })?;
     let path = data.path.join(&name).display().to_string();
     let checked = node::ask(site, &["backup", "check", &path], within)?;
@@ -256,7 +261,9 @@ pub(crate) fn put_log(
     source: &mut (dyn Read + Send),
     digest: &str,
 ) -> Result<()> {
-    site.as_node(|| site.data.receive(&layout::recovered_log(id), Readers::Nobody, source, digest))
+    site.as_node(|| {
+        site.data.receive(&layout::recovered_log(id), Readers::OwnerOnly, source, digest)
+    })
 }
 
 pub(crate) fn clear_recovery(site: &Site, keeps_folder: bool) -> Result<()> {
@@ -287,6 +294,7 @@ pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result
     Ok(())
 }
 
+/// Removes the data, the backups and the old data. Fails if the incarnation is not the `expected` one.
 fn remove_data(data: &Dir, expected: Option<&str>) -> Result<()> {
     if let Some(found) = read_identity(data).filter(|it| Some(&*it.incarnation) != expected) {
         return fail(format!(

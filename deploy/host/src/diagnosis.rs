@@ -15,21 +15,21 @@ use crate::storage::{self, Mount};
 
 /// Returns the first trouble of each folder. Writes nothing.
 pub(crate) fn troubles(site: &Site) -> Vec<Trouble> {
-    let first = |folder| of_mounts(site, folder).or_else(|| of_owners(site, folder));
+    let first = |folder| mount_trouble(site, folder).or_else(|| owner_trouble(site, folder));
     [Folder::Deploy, Folder::Data].into_iter().filter_map(first).collect()
 }
 
 /// Fails if it is unsafe or impossible to create files in `folder`.
 pub(crate) fn refuse(site: &Site, folder: Folder) -> Result<()> {
-    let trouble = of_mounts(site, folder).or_else(|| of_owners(site, folder));
+    let trouble = mount_trouble(site, folder).or_else(|| owner_trouble(site, folder));
     trouble.map_or(Ok(()), |trouble| Err(Failure::Trouble(trouble)))
 }
 
-fn at(folder: Folder, place: &Path, cause: Cause) -> Option<Trouble> {
+fn trouble_at(folder: Folder, place: &Path, cause: Cause) -> Option<Trouble> {
     Some(Trouble { folder, place: place.display().to_string(), cause })
 }
 
-fn of_mounts(site: &Site, folder: Folder) -> Option<Trouble> {
+fn mount_trouble(site: &Site, folder: Folder) -> Option<Trouble> {
     let (mounts, fstab) = (system_text("/proc/self/mounts"), system_text("/etc/fstab"));
     judge_mounts(folder, &real_path(site.path_of(folder)), &mounts, &fstab)
 }
@@ -39,53 +39,55 @@ fn judge_mounts(folder: Folder, path: &Path, mounts: &str, fstab: &str) -> Optio
     for Mount { place, options, .. } in storage::mounts(fstab) {
         let is_expected = path.starts_with(place) && !options.contains(&"noauto");
         if is_expected && mounted.iter().all(|other| other.place != place) {
-            return at(folder, place, Cause::Unmounted);
+            return trouble_at(folder, place, Cause::Unmounted);
         }
     }
     let Mount { place, options, .. } = storage::holder(path, &mounted)?;
     // After a disk error, the ext4 of newer kernels keeps `rw`, and adds `emergency_ro`.
     if options.contains(&"ro") || options.contains(&"emergency_ro") {
-        return at(folder, place, Cause::ReadOnly);
+        return trouble_at(folder, place, Cause::ReadOnly);
     }
     if folder == Folder::Deploy && options.contains(&"noexec") {
-        return at(folder, place, Cause::NoExec);
+        return trouble_at(folder, place, Cause::NoExec);
     }
     None
 }
 
-fn of_owners(site: &Site, folder: Folder) -> Option<Trouble> {
+fn owner_trouble(site: &Site, folder: Folder) -> Option<Trouble> {
     let path = site.path_of(folder);
     let place = nearest(path);
     if !place.is_dir() {
-        return at(folder, place, Cause::NotAFolder);
+        return trouble_at(folder, place, Cause::NotAFolder);
     }
     if site.is_root() {
-        return of_owners_for_root(site, folder);
+        return owner_trouble_for_root(site, folder);
     }
     let is_writable = access(place, Access::WRITE_OK | Access::EXEC_OK).is_ok();
-    if is_writable { None } else { at(folder, place, Cause::Unwritable) }
+    if is_writable { None } else { trouble_at(folder, place, Cause::Unwritable) }
 }
 
-fn of_owners_for_root(site: &Site, folder: Folder) -> Option<Trouble> {
+fn owner_trouble_for_root(site: &Site, folder: Folder) -> Option<Trouble> {
     let path = site.path_of(folder);
     // The owner of a link could let it point to the data of another node.
     let is_data_dir = |place: &Path| {
         folder == Folder::Data && !place.is_symlink() && real_path(place) == real_path(path)
     };
     match obstacle(path) {
-        Some((place, Obstacle::Open)) => return at(folder, &place, Cause::Open),
-        Some((place, _)) if !is_data_dir(&place) => return at(folder, &place, Cause::Foreign),
+        Some((place, Obstacle::Open)) => return trouble_at(folder, &place, Cause::Open),
+        Some((place, _)) if !is_data_dir(&place) => {
+            return trouble_at(folder, &place, Cause::Foreign);
+        }
         _ => {}
     }
     if let Some(place) = closed_to_node(site, folder) {
-        return at(folder, &place, Cause::Closed);
+        return trouble_at(folder, &place, Cause::Closed);
     }
     let found = path.metadata().ok()?;
     let is_of_node = site.node.as_ref().is_some_and(|node| node.uid == found.uid());
     match folder {
-        Folder::Deploy if is_open(&found) => at(folder, path, Cause::Open),
+        Folder::Deploy if is_open(&found) => trouble_at(folder, path, Cause::Open),
         Folder::Data if !is_of_node && !is_new_disk(site) => {
-            at(folder, path, Cause::DataOfOtherAccount)
+            trouble_at(folder, path, Cause::DataOfOtherAccount)
         }
         _ => None,
     }
@@ -104,7 +106,8 @@ fn closed_to_node(site: &Site, folder: Folder) -> Option<PathBuf> {
     let mut way = way.into_iter().rev();
     if site.node.is_none() {
         // A new account has no group and no entry in an ACL that could let it in.
-        return way.find(|place| place.metadata().is_ok_and(|found| found.mode() & 0o001 == 0));
+        return way
+            .find(|place| place.metadata().is_ok_and(|found| found.mode() & libc::S_IXOTH == 0));
     }
     site.as_node(|| Ok(way.find(|place| access(place, Access::EXEC_OK).is_err()))).ok()?
 }
@@ -150,6 +153,7 @@ pub(crate) fn try_to_write<T: Send>(
 
 pub(crate) fn disk(path: &Path) -> Option<Disk> {
     let found = statvfs(nearest(path)).ok()?;
+    // A file system that creates inodes on demand reports none.
     let free_inodes = if found.f_files == 0 { u64::MAX } else { found.f_favail };
     Some(Disk { free_bytes: found.f_bavail.saturating_mul(found.f_frsize), free_inodes })
 }

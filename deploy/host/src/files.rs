@@ -25,7 +25,7 @@ pub(crate) enum Readers {
     /// All accounts may also run the file.
     AllAsProgram,
     Group(u32),
-    Nobody,
+    OwnerOnly,
 }
 
 /// A folder, which may be missing.
@@ -176,39 +176,32 @@ impl Dir {
     ) -> Result<()> {
         let doing = self.doing("write", name);
         let folder = name.rsplit_once('/').map_or("", |(folder, _)| folder);
-        // Only the holder of the operator lock writes, so these files are left from a power cut.
+        self.remove_partial_files(folder)?;
+        let random = digest::random(6).cannot(&doing)?;
+        let partial = self.join(folder).join(format!("{PARTIAL_PREFIX}{random}"));
+        let mut file = create_private(&partial).cannot(&doing)?;
+        let written = match copy_and_digest(source, &mut file, readers).cannot(&doing) {
+            Ok(found) if found == expected => {
+                move_into_place(file, readers, &partial, &self.join(name)).cannot(&doing)
+            }
+            Ok(found) => {
+                fail(format!("cannot {doing}: its digest is {found}, but must be {expected}"))
+            }
+            Err(failure) => Err(failure),
+        };
+        if let Err(failure) = written {
+            let _ = fs::remove_file(&partial);
+            return Err(failure);
+        }
+        self.sync(folder)
+    }
+
+    /// Only the holder of the operator lock writes, so partial files are left from a power cut.
+    fn remove_partial_files(&self, folder: &str) -> Result<()> {
         for partial in self.list(folder)?.iter().filter(|it| it.starts_with(PARTIAL_PREFIX)) {
             let _ = fs::remove_file(self.join(folder).join(partial));
         }
-        let random = digest::random(6).cannot(&doing)?;
-        let partial = self.join(folder).join(format!("{PARTIAL_PREFIX}{random}"));
-        let mut options = OpenOptions::new();
-        let mut file = options
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&partial)
-            .cannot(&doing)?;
-        let found = match readers {
-            Readers::AllAsProgram => {
-                io::copy(source, &mut file).and_then(|_| digest::of_program(&file))
-            }
-            _ => digest::copy(source, &mut file),
-        };
-        let written = found.cannot(&doing).and_then(|found| {
-            if found != expected {
-                return fail(format!(
-                    "cannot {doing}: its digest is {found}, but must be {expected}"
-                ));
-            }
-            finish(file, readers, &partial, &self.join(name)).cannot(&doing)
-        });
-        if written.is_err() {
-            let _ = fs::remove_file(&partial);
-        }
-        written?;
-        self.sync(folder)
+        Ok(())
     }
 
     /// Removes a file, or a folder with all its files. It is no error if there is none.
@@ -236,8 +229,21 @@ impl Dir {
     }
 }
 
+fn create_private(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// Copies `source` into `file`, and returns its digest. Programs have their own kind of digest.
+fn copy_and_digest(source: &mut dyn Read, file: &mut File, readers: Readers) -> io::Result<String> {
+    if matches!(readers, Readers::AllAsProgram) {
+        io::copy(source, file)?;
+        return digest::of_program(file);
+    }
+    digest::copy(source, file)
+}
+
 /// Gives a complete file its permissions and its name. Closes it, so that it can be run.
-fn finish(file: File, readers: Readers, partial: &Path, path: &Path) -> io::Result<()> {
+fn move_into_place(file: File, readers: Readers, partial: &Path, path: &Path) -> io::Result<()> {
     let mode = match readers {
         Readers::All => 0o644,
         Readers::AllAsProgram => 0o755,
@@ -245,7 +251,7 @@ fn finish(file: File, readers: Readers, partial: &Path, path: &Path) -> io::Resu
             fchown(&file, None, Some(gid))?;
             0o640
         }
-        Readers::Nobody => 0o600,
+        Readers::OwnerOnly => 0o600,
     };
     file.set_permissions(Permissions::from_mode(mode))?;
     file.sync_all()?;

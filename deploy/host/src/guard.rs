@@ -79,6 +79,7 @@ pub fn run(deploy_dir: PathBuf, data_dir: PathBuf, id: &str) -> std::result::Res
 }
 
 impl Turn<'_> {
+    /// Waits for the lock on the file of the trial, and reads its record.
     pub(crate) fn take(site: &Site) -> Turn<'_> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).mode(0o600);
@@ -153,6 +154,7 @@ impl Turn<'_> {
         Ok(())
     }
 
+    /// Returns to the confirmed watcher, unless the node of the open trial still runs.
     pub(crate) fn go_back_if_failed(&mut self) -> Result<()> {
         let Some(open) = self.open() else { return Ok(()) };
         let report = match node::order(self.site, &Order::Report) {
@@ -170,8 +172,8 @@ impl Turn<'_> {
     pub(crate) fn go_back(&mut self, why: &str) -> Result<()> {
         let Some(open) = self.open() else { return Ok(()) };
         let site = self.site;
-        let ended = end(site, &open);
-        tell(site, &format!("returning to the confirmed watcher: {why}"));
+        let ended = end_trial_watcher(site, &open);
+        log(site, &format!("returning to the confirmed watcher: {why}"));
         let launched = installation::launch(site);
         let returned_to = State::read(&site.deploy)?.deployment()?.clone();
         let failed = FailedTrial { trial: open.timed.trial, why: why.to_owned(), returned_to };
@@ -181,7 +183,8 @@ impl Turn<'_> {
 
     /// Forgets the last trial. If it is open, ends its watcher, and returns whether its node was running.
     pub(crate) fn abandon(&mut self) -> Result<bool> {
-        let was_running = self.open().map_or(Ok(false), |open| end(self.site, &open))?;
+        let was_running =
+            self.open().map_or(Ok(false), |open| end_trial_watcher(self.site, &open))?;
         let _ = self.write(Record::None);
         Ok(was_running)
     }
@@ -199,7 +202,7 @@ impl Turn<'_> {
 }
 
 /// Ends the watcher of a trial, by force if it does not obey. Returns whether its node was running.
-fn end(site: &Site, open: &OpenTrial) -> Result<bool> {
+fn end_trial_watcher(site: &Site, open: &OpenTrial) -> Result<bool> {
     let was_running = installation::end_watcher(site).unwrap_or(true);
     // Every process can have these arguments, so do not use the rights of root.
     site.as_node(|| {
@@ -212,6 +215,7 @@ fn end(site: &Site, open: &OpenTrial) -> Result<bool> {
     Ok(was_running)
 }
 
+/// Finds the watcher of a trial by its command line.
 fn processes_of(site: &Site, trial_id: &str) -> Vec<Pid> {
     let arguments = format!("\0watch\0{}\0{trial_id}\0", site.deploy.path.display());
     let has_arguments =
@@ -221,7 +225,7 @@ fn processes_of(site: &Site, trial_id: &str) -> Vec<Pid> {
 }
 
 /// Appends to the file that `paxosctl logs` shows.
-fn tell(site: &Site, text: &str) {
+fn log(site: &Site, text: &str) {
     let _ = site.as_node(|| {
         let file = site.data.open_with(layout::OUTPUT, OpenOptions::new().append(true));
         let now = jiff::Timestamp::now();

@@ -69,6 +69,7 @@ fn give(folder: Folder, path: &Path, account: &Account) -> Result<()> {
     fchown(opened, Some(account.uid), Some(account.gid)).cannot(&doing)
 }
 
+/// Creates an account for ssh logins, and gives it both folders.
 /// Checks both folders before it changes anything.
 pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstrap) -> Result<()> {
     if !site.is_root() {
@@ -77,7 +78,8 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
     let folders = [(Folder::Deploy, 0o755), (Folder::Data, 0o700)];
     let check = |uid| folders.iter().try_for_each(|(folder, _)| may_give(site, *folder, name, uid));
     check(Account::find(name).map(|account| account.uid))?;
-    let account = Account::create(name, true)?;
+    let logs_in = true;
+    let account = Account::create(name, logs_in)?;
     for (folder, mode) in folders {
         let path = site.path_of(folder);
         if obstacle(path).is_none() {
@@ -91,7 +93,7 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
             fs::set_permissions(path, Permissions::from_mode(mode)).cannot(dir.doing("use", ""))
         })?;
     }
-    account.run(|| authorize(&account, keys))?;
+    account.run(|| add_ssh_keys(&account, keys))?;
     if process::has_systemd() {
         // Without logind this fails. Then cron starts the node, and `paxosctl check` says so.
         let _ = site.owner.tool(&["loginctl", "enable-linger", name], "");
@@ -131,7 +133,7 @@ fn may_give(site: &Site, folder: Folder, name: &str, uid: Option<u32>) -> Result
     }
 }
 
-fn authorize(account: &Account, keys: &[String]) -> Result<()> {
+fn add_ssh_keys(account: &Account, keys: &[String]) -> Result<()> {
     const FILE: &str = ".ssh/authorized_keys";
     let home = Dir::at(&account.home);
     let known = fs::read_to_string(home.join(FILE)).unwrap_or_default();
@@ -150,11 +152,13 @@ fn authorize(account: &Account, keys: &[String]) -> Result<()> {
 fn prepare(site: &mut Site) -> Result<()> {
     diagnosis::refuse(site, Folder::Deploy)?;
     if site.node.is_none() {
-        site.node = Some(Account::create(site.account_name, false)?);
+        let logs_in = false;
+        site.node = Some(Account::create(site.account_name, logs_in)?);
     }
     Ok(())
 }
 
+/// Stores this program as a watcher, and lets a watcher start at boot. Returns what starts it.
 pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     prepare(site)?;
     if !site.is_root() && setup.allows_systemd && process::has_systemd() && !boot::lingers(site) {
@@ -262,6 +266,7 @@ fn remove_old(
     Ok(())
 }
 
+/// Replaces `access.toml`. Restores the old file if the running node refuses to reload it.
 /// Writes the file first, so that a node that crashes now starts with the new settings.
 pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result<()> {
     prepare(site)?;
@@ -283,7 +288,7 @@ pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result
 }
 
 fn only_the_node(site: &Site) -> Result<Readers> {
-    Ok(if site.is_root() { Readers::Group(site.account()?.gid) } else { Readers::Nobody })
+    Ok(if site.is_root() { Readers::Group(site.account()?.gid) } else { Readers::OwnerOnly })
 }
 
 /// Writes the variables first, because new settings start a job.
@@ -310,7 +315,7 @@ pub(crate) fn write_alert_secrets(site: &Site, secrets: Option<Secret>) -> Resul
 }
 
 pub(crate) fn write_file(site: &Site, file: TextFile, text: Option<&str>) -> Result<()> {
-    let readers = if matches!(file, TextFile::Members) { Readers::All } else { Readers::Nobody };
+    let readers = if matches!(file, TextFile::Members) { Readers::All } else { Readers::OwnerOnly };
     match text {
         Some(text) => site.deploy.write(file.name(), readers, text),
         None => site.deploy.remove(file.name()),

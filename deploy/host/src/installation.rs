@@ -21,6 +21,8 @@ pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
 pub(crate) const STARTS_WITHIN: Duration = Duration::from_secs(10);
 /// systemd ignores a start while the former watcher is still ending. So the launch is repeated.
 const LAUNCH_EVERY: Duration = Duration::from_millis(500);
+const READ_BITS: u32 = 0o444;
+const EXECUTE_BITS: u32 = 0o111;
 
 pub(crate) fn own_digest() -> Result<String> {
     File::open(OWN_PROGRAM).and_then(|file| digest::of_program(&file)).cannot("read this program")
@@ -56,16 +58,17 @@ pub(crate) fn stored(site: &Site, deployment: &Deployment) -> Result<Installatio
 
 /// Returns whether the account of the node can run the installed watcher, and read its state.
 pub(crate) fn can_run(site: &Site, installed: &Installation) -> bool {
-    has_program(site, layout::PROGRAM, installed) && allows_node(site, layout::STATE, 0o444)
+    has_program(site, layout::PROGRAM, installed) && allows_node(site, layout::STATE, READ_BITS)
 }
 
 fn has_program(site: &Site, file: &str, installation: &Installation) -> bool {
-    allows_node(site, file, 0o111)
+    allows_node(site, file, EXECUTE_BITS)
         && site.deploy.program_digest(file).as_ref() == Some(&installation.program)
 }
 
 /// `right` has the bit of one permission for the owner, the group and the others.
 fn allows_node(site: &Site, file: &str, right: u32) -> bool {
+    // The node counts as "others" for the files of root. Otherwise, it is their owner.
     let of_node = if site.is_root() { 0o007 } else { 0o700 };
     site.deploy.join(file).metadata().is_ok_and(|found| found.mode() & right & of_node != 0)
 }
@@ -125,6 +128,7 @@ pub(crate) fn end_watcher(site: &Site) -> Result<bool> {
     Ok(was_running)
 }
 
+/// Returns the error for a node that does not stay up, with its last output.
 pub(crate) fn ends_at_once<T>(site: &Site) -> Result<T> {
     let output =
         site.as_node(|| Ok(site.data.read_end(layout::OUTPUT, 4096).unwrap_or_default()))?;

@@ -30,12 +30,14 @@ pub(crate) fn open(deploy: &Dir, creates: bool) -> std::io::Result<File> {
 
 impl Lock {
     pub(crate) fn take(deploy: &Dir, holder: Holder) -> Result<Lock> {
-        let file = open(deploy, true).cannot(deploy.doing("write", LOCK))?;
+        let creates = true;
+        let file = open(deploy, creates).cannot(deploy.doing("write", LOCK))?;
         for _ in 0..ATTEMPTS {
             match file.try_lock() {
                 Ok(()) => {
                     let lock = Lock { file, holder };
-                    lock.describe(false);
+                    let is_ending = false;
+                    lock.write_holder(is_ending);
                     return Ok(lock);
                 }
                 Err(TryLockError::WouldBlock) => std::thread::sleep(ATTEMPT_EVERY),
@@ -44,11 +46,11 @@ impl Lock {
                 }
             }
         }
-        Err(Failure::Locked(read(deploy)))
+        Err(Failure::Locked(read_holder(deploy)))
     }
 
     /// Writes who holds the lock. The lock also works if this fails, for example on a full disk.
-    pub(crate) fn describe(&self, is_ending: bool) {
+    pub(crate) fn write_holder(&self, is_ending: bool) {
         let held = Held { holder: self.holder.clone(), is_ending };
         let line = serde_json::to_string(&held).expect("all keys are strings") + "\n";
         let _ = self.file.write_all_at(line.as_bytes(), 0);
@@ -63,15 +65,16 @@ impl Lock {
     }
 }
 
+/// Returns who holds the lock, or `None` if it is free.
 pub(crate) fn show(deploy: &Dir) -> Result<Option<Held>> {
     let file = match deploy.open(LOCK) {
         Err(error) if is_missing(&error) => return Ok(None),
         file => file.cannot(deploy.doing("read", LOCK))?,
     };
-    Ok(matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)).then(|| read(deploy)))
+    Ok(matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)).then(|| read_holder(deploy)))
 }
 
-fn read(deploy: &Dir) -> Held {
+fn read_holder(deploy: &Dir) -> Held {
     let text = deploy.read(LOCK).ok().flatten().unwrap_or_default();
     serde_json::from_str(text.lines().next().unwrap_or_default()).unwrap_or_default()
 }

@@ -51,6 +51,7 @@ pub(crate) fn send(
         if !request.follows || has_ended() {
             return Ok(());
         }
+        // Close the files that were deleted.
         reader.tails.retain(|_, tail| tail.file().metadata().is_ok_and(|it| it.nlink() > 0));
         selection = Selection { count: NEW_LINES_MAX, grep, since: None };
         gap_if_cut = Some(LogGap::Flood);
@@ -67,6 +68,7 @@ fn line_of(gap: LogGap) -> String {
     serde_json::to_string(&gap).expect("the time of a gap is after 1970, as that of its request")
 }
 
+/// Returns a gap if the oldest line of the log is newer than the requested time.
 fn late_beginning(data: &Dir, request: &ReadLogs) -> Option<LogGap> {
     let since = request.since?;
     let time = log_files(data).iter().find_map(|name| tail::first_time(data.open(name).ok()?))?;
@@ -87,7 +89,9 @@ impl Reader<'_> {
         for name in names.iter().rev() {
             let rest = Selection { count: selection.count - lines.len(), ..selection };
             let older = self.read(name, rest).unwrap_or_default();
-            older.into_iter().rev().for_each(|line| lines.push_front(line));
+            for line in older.into_iter().rev() {
+                lines.push_front(line);
+            }
         }
         lines
     }

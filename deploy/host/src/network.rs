@@ -9,6 +9,8 @@ use crate::files::system_text;
 use crate::protocol::{Connection, Target};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// Only this many addresses of a name are tried.
+const ADDRESSES_MAX: usize = 2;
 const PAGE_BYTES_MAX: usize = 64 << 10;
 /// With HTTP/1.0, the server closes the connection after its answer.
 const REQUEST: &[u8] = b"GET /status HTTP/1.0\r\n\r\n";
@@ -26,7 +28,7 @@ pub fn connect_all(targets: &[Target]) -> Vec<Connection> {
 fn connect(target: &Target) -> Connection {
     let mut best = Connection::Blocked;
     // A name may have several addresses. One that accepts counts more than one that refuses.
-    for address in target.address.to_socket_addrs().into_iter().flatten().take(2) {
+    for address in target.address.to_socket_addrs().into_iter().flatten().take(ADDRESSES_MAX) {
         match connect_to(address, target) {
             accepted @ Connection::Accepted { .. } => return accepted,
             refused @ Connection::Refused { .. } => best = refused,
@@ -36,6 +38,7 @@ fn connect(target: &Target) -> Connection {
     best
 }
 
+/// Returns the outcome of the last attempt, with the time of the fastest one.
 fn connect_to(address: SocketAddr, target: &Target) -> Connection {
     let (mut took_us, mut stream) = (u64::MAX, None);
     for _ in 0..target.attempts.max(1) {

@@ -56,6 +56,7 @@ pub(crate) fn report(site: &Site, sent: &Order) -> Result<Option<Report>> {
     }
 }
 
+/// Returns the pid of the process that has the lock file of the journal open.
 /// Does not try to take the lock, because a node that starts at this moment would fail.
 fn user_of_data(site: &Site) -> Option<u32> {
     let find = || {
@@ -138,6 +139,7 @@ pub(crate) fn download(
     })
 }
 
+/// Reads a line of JSON, a file and a line with its digest. Passes the file to `send` in pieces.
 fn send_file(mut from: impl BufRead, send: SendData<'_>) -> Result<Downloaded> {
     let doing = "read the file from the node's program";
     let (mut head, mut digest) = (String::new(), String::new());

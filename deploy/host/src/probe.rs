@@ -81,6 +81,7 @@ fn measure_syncs(file: &File, count: usize) -> io::Result<Vec<u64>> {
     Ok(syncs_us)
 }
 
+/// Returns which process listens on an address that clashes with `wanted`.
 fn use_of(wanted: SocketAddr, node_pid: Option<u32>) -> PortUse {
     let clashes = |other: &SocketAddr| {
         let [own, theirs] = [wanted.ip(), other.ip().to_canonical()];
@@ -113,6 +114,7 @@ fn nofile_of(pid: u32) -> Option<u64> {
     line.split_whitespace().nth(1)?.parse().ok()
 }
 
+/// Returns whether systemd ends the processes of an account when it logs out.
 fn kills_user_processes() -> bool {
     let parts = fs::read_dir("/etc/systemd/logind.conf.d").into_iter().flatten().flatten();
     let mut files =

@@ -27,7 +27,7 @@ pub(crate) fn leave_login_behind() {
     let _ = rustix::thread::set_name(c"paxos-host");
     let open = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     let open: Vec<i32> = open.filter_map(|file| file.file_name().to_str()?.parse().ok()).collect();
-    for descriptor in open.into_iter().filter(|descriptor| *descriptor > 2) {
+    for descriptor in open.into_iter().filter(|descriptor| *descriptor > libc::STDERR_FILENO) {
         // SAFETY: no value of this program owns a descriptor yet.
         unsafe { libc::close(descriptor) };
     }
@@ -61,6 +61,7 @@ pub(crate) fn tool(command: &mut Command, input: &str) -> Result<String> {
     succeeded(command, output)
 }
 
+/// Returns the stdout of a program that has succeeded, or else an error that quotes its output.
 pub(crate) fn succeeded(command: &Command, output: Output) -> Result<String> {
     if output.status == 0 {
         return Ok(output.stdout);
@@ -103,6 +104,7 @@ pub(crate) fn detach(command: &mut Command) {
     unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
 }
 
+/// Reads stdout and stderr until the child ends. The pause between reads grows while it is silent.
 fn collect(child: &mut Child, within: Duration) -> Result<Output> {
     let doing = "read the output of a command";
     let stdout = OwnedFd::from(child.stdout.take().expect("stdout was piped"));

@@ -10,6 +10,7 @@ use crate::{installation, process};
 
 const PROGRAM: &str = "reboot";
 
+/// Fails if this account cannot reboot the host.
 pub(crate) fn test(site: &Site) -> Result<()> {
     if !process::is_installed(PROGRAM) {
         return fail(format!("the host has no program {PROGRAM}"));

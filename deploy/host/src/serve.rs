@@ -43,7 +43,7 @@ pub fn run(
     write_all(&[format!("\n{GREETING} {VERSION}\n").as_bytes()])?;
     let mut input = BufReader::with_capacity(PIECE_BYTES, io::stdin());
     loop {
-        end_after(if held().is_some() { SILENCE_MAX } else { Duration::ZERO });
+        end_after(if held_lock().is_some() { SILENCE_MAX } else { Duration::ZERO });
         let mut line = String::new();
         input.read_line(&mut line).cannot("read a request")?;
         if !line.ends_with('\n') {
@@ -78,12 +78,13 @@ fn await_end_of_connection() {
     // SAFETY: the pointer is valid for one element.
     while unsafe { libc::poll(&mut stdin, 1, -1) } < 0 {}
     HAS_ENDED.store(true, Ordering::Relaxed);
-    if let Some(lock) = &*held() {
-        lock.describe(true);
+    if let Some(lock) = &*held_lock() {
+        let is_ending = true;
+        lock.write_holder(is_ending);
     }
 }
 
-fn held() -> MutexGuard<'static, Option<Lock>> {
+fn held_lock() -> MutexGuard<'static, Option<Lock>> {
     LOCK.lock().expect("no holder of this mutex panics")
 }
 
@@ -110,7 +111,8 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
     {
         site.pin()?;
     }
-    if request.needs_lock() && !held().as_ref().is_some_and(|lock| lock.is_valid(&site.deploy)) {
+    if request.needs_lock() && !held_lock().as_ref().is_some_and(|lock| lock.is_valid(&site.deploy))
+    {
         return Err(Failure::LockLost);
     }
     let within = request.within();
@@ -149,14 +151,14 @@ fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send))
         AnyRequest::TestLock(it) => done(it, |_| test_lock(site)),
         AnyRequest::TakeLock(it) => done(it, |it| {
             install::create_deploy_dir(site)?;
-            held().take();
+            held_lock().take();
             let lock = Lock::take(&site.deploy, it.0)?;
-            *held() = Some(lock);
+            *held_lock() = Some(lock);
             Ok(())
         }),
         AnyRequest::RenewLock(it) => done(it, |_| Ok(())),
         AnyRequest::ReleaseLock(it) => done(it, |_| {
-            held().take();
+            held_lock().take();
             Ok(())
         }),
         AnyRequest::BreakLock(it) => done(it, |_| site.deploy.remove(layout::LOCK)),
@@ -225,9 +227,11 @@ fn send_audit(site: &Site, lines: usize) -> Result<()> {
         .try_for_each(|piece| send_data(piece, 0))
 }
 
+/// Fails if the lock file cannot be written. Creates nothing.
 /// A lock file that exists also works on a full disk, so that the node can be stopped there.
 fn test_lock(site: &Site) -> Result<()> {
-    match lock::open(&site.deploy, false) {
+    let creates = false;
+    match lock::open(&site.deploy, creates) {
         Ok(_) => Ok(()),
         Err(error) if is_missing(&error) && !site.deploy.is_missing() => {
             diagnosis::try_to_write(site, Folder::Deploy, |_| Ok(()))

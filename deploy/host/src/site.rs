@@ -47,7 +47,7 @@ impl Site {
         let mut owner = Account::own();
         if owner.uid == 0
             && rights == Rights::Owner
-            && let Some(uid) = plain_owner(&deploy_dir, &data_dir)
+            && let Some(uid) = non_root_owner(&deploy_dir, &data_dir)
         {
             let Some(account) = Account::find(&uid.to_string()) else {
                 let place = obstacle(&deploy_dir).map_or(deploy_dir, |(place, _)| place);
@@ -57,7 +57,7 @@ impl Site {
             owner = account;
         }
         let node = match owner.uid {
-            0 => find_plain(NODE_ACCOUNT),
+            0 => find_non_root(NODE_ACCOUNT),
             _ => Some(owner.clone()),
         };
         Ok(Site {
@@ -81,7 +81,7 @@ impl Site {
         // If another account controls the way, root still works in its own folder. But a link could
         // lead to any folder of root.
         let is_behind_link = deploy.opened_path().is_some_and(|real| real != *path);
-        if self.is_root() && is_behind_link && !is_way_of_root(&deploy) {
+        if self.is_root() && is_behind_link && !is_path_controlled_by_root(&deploy) {
             return Err(match obstacle(path) {
                 Some((place, Obstacle::Open)) => trouble(Folder::Deploy, &place, Cause::Open),
                 Some((place, _)) => trouble(Folder::Deploy, &place, Cause::Foreign),
@@ -91,7 +91,7 @@ impl Site {
         let account_name = account_name(&deploy);
         if self.is_root() && account_name != self.account_name {
             self.account_name = account_name;
-            self.node = find_plain(account_name);
+            self.node = find_non_root(account_name);
         }
         self.deploy = deploy;
         Ok(())
@@ -137,19 +137,19 @@ fn account_name(deploy: &Dir) -> &'static str {
     }
 }
 
-fn find_plain(name: &str) -> Option<Account> {
+fn find_non_root(name: &str) -> Option<Account> {
     Account::find(name).filter(|account| account.uid != 0)
 }
 
 /// Returns whether only root controls the path of the folder, and whether this path still leads to
 /// it. Another account may have chosen the folder before it was replaced by one of root.
-fn is_way_of_root(pinned: &Dir) -> bool {
+fn is_path_controlled_by_root(pinned: &Dir) -> bool {
     is_of_root(&pinned.path) && is_same_file(&pinned.path, &pinned.join(""))
 }
 
 /// Returns the account to which root has given the folders, if there is one. It is not enough that an
 /// account owns a folder above the deploy folder: then root could not use its own installation.
-fn plain_owner(deploy_dir: &Path, data_dir: &Path) -> Option<u32> {
+fn non_root_owner(deploy_dir: &Path, data_dir: &Path) -> Option<u32> {
     let given_to = |path| match obstacle(path)? {
         (_, Obstacle::Given { uid }) => Some(uid),
         _ => None,

@@ -81,6 +81,7 @@ impl State {
         deploy.write(layout::STATE, Readers::All, &(text + "\n"))
     }
 
+    /// Makes the tried deployment the current one. A rollback leaves no deployment to return to.
     pub(crate) fn confirm(&mut self, trial: &Trial) {
         self.allowed_trial = None;
         let before = self.current.replace(trial.deployment.clone());

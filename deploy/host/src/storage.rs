@@ -44,10 +44,10 @@ pub(crate) fn volatile(folder: &Path) -> Option<Volatile> {
     let mounts = mounts(&table);
     // A link that leads to a disk can get lost too.
     let links = folder.ancestors().filter(|place| place.is_symlink()).filter_map(Path::parent);
-    links.chain([folder]).find_map(|place| judge(&real_path(place), &mounts))
+    links.chain([folder]).find_map(|place| why_volatile(&real_path(place), &mounts))
 }
 
-fn judge(path: &Path, mounts: &[Mount<'_>]) -> Option<Volatile> {
+fn why_volatile(path: &Path, mounts: &[Mount<'_>]) -> Option<Volatile> {
     let mount = holder(path, mounts)?;
     // An overlay writes to its upper folder. A container does not see this folder.
     let upper = mount.options.iter().find_map(|option| option.strip_prefix("upperdir="));
@@ -85,6 +85,7 @@ pub(crate) fn is_mounted_by_hand(folder: &Path) -> bool {
     is_unlisted(&real_path(folder), &mounts(&table), &at_boot)
 }
 
+/// Returns whether `path` is on a disk that the next boot would not mount.
 /// `at_boot` has the places at which the host mounts something when it boots.
 fn is_unlisted(path: &Path, mounts: &[Mount<'_>], at_boot: &[&Path]) -> bool {
     // A container lists no disks, and gets them from outside.
@@ -109,7 +110,7 @@ mod tests {
 
     #[test]
     fn storage_that_loses_its_files_is_told_from_a_disk() {
-        let judged = |path: &str| judge(Path::new(path), &mounts(TABLE));
+        let judged = |path: &str| why_volatile(Path::new(path), &mounts(TABLE));
         for path in ["/run/paxos", "/ram", "/zram/a", "/brd/a", "/live/a"] {
             assert_eq!(judged(path), Some(Volatile::InMemory), "{path}");
         }

@@ -14,14 +14,17 @@ use crate::state::{Installation, State};
 use crate::watcher::link::{Order, Report, Running, TimedTrial};
 use crate::{layout, node};
 
+/// Makes sure that the node runs, and waits for its process. A trial may first replace the watcher.
 pub(crate) fn start(
     site: &Site,
     Start { restarts, trial, trial_seconds }: Start,
 ) -> Result<Started> {
     let mut turn = Turn::take(site);
     let state = State::read(&site.deploy)?;
+    // This fails if nothing is installed.
     state.deployment()?;
-    let tried = trial.as_ref().map(|trial| refuse_damaged(site, &trial.deployment)).transpose()?;
+    let trial_watcher =
+        trial.as_ref().map(|trial| verified_watcher(site, &trial.deployment)).transpose()?;
     let old_pid = report(site, &Order::Report)?.and_then(|it| it.node).map(|node| node.pid);
     State::change(&site.deploy, |state| {
         state.is_stopped = false;
@@ -37,9 +40,9 @@ pub(crate) fn start(
     let timed = trial.map(|trial| TimedTrial { trial, seconds: trial_seconds });
     let restarts = restarts && has_watcher && old_pid.is_some();
     let order = Order::Start { restarts, trial: timed.clone() };
-    let needs_new_watcher = !has_watcher || tried != state.installation;
-    let launched = match timed.zip(tried) {
-        Some((timed, tried)) if needs_new_watcher => turn.begin(&timed, &tried),
+    let needs_new_watcher = !has_watcher || trial_watcher != state.installation;
+    let launched = match timed.zip(trial_watcher) {
+        Some((timed, trial_watcher)) if needs_new_watcher => turn.begin(&timed, &trial_watcher),
         _ if has_watcher => Ok(()),
         _ => installation::launch(site),
     };
@@ -50,7 +53,7 @@ pub(crate) fn start(
 }
 
 /// Returns the watcher of the deployment, or an error if one of its files is damaged.
-fn refuse_damaged(site: &Site, deployment: &Deployment) -> Result<Installation> {
+fn verified_watcher(site: &Site, deployment: &Deployment) -> Result<Installation> {
     let Deployment { release, settings, .. } = deployment;
     let program_file = layout::release(release);
     let settings_file = layout::settings(settings);
@@ -93,6 +96,7 @@ fn await_node(site: &Site, order: &Order) -> Result<Running> {
     }
 }
 
+/// Keeps the deployment that runs on trial. Returns `None` on success, or else why the trial failed.
 pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
     let mut turn = Turn::take(site);
     turn.go_back_if_failed()?;
@@ -105,7 +109,8 @@ pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>>
     if is_allowed && node.is_some_and(|node| node.trial.as_ref() == Some(trial)) {
         State::change(&site.deploy, |state| state.confirm(trial))?;
         drop(answer);
-        return turn.keep().map(|()| None);
+        turn.keep()?;
+        return Ok(None);
     }
     forbid(site, trial);
     let reported = report.and_then(|it| it.failed.clone()).filter(|it| it.trial == *trial);
@@ -121,6 +126,7 @@ pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>>
     }))
 }
 
+/// Ends the trial, and waits until the confirmed deployment runs. `None` if there was no such trial.
 pub(crate) fn undo(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
     let mut turn = Turn::take(site);
     let answer = report(site, &Order::Undo(trial.clone()));
@@ -156,6 +162,7 @@ pub(crate) fn stop(site: &Site) -> Result<Stopped> {
     Ok(Stopped { was_running, was_killed: began.elapsed() >= STOP_BOUND, is_recorded })
 }
 
+/// Stops the node, and records that an operator wants it to stay down.
 pub(crate) fn hold(site: &Site) -> Result<Stopped> {
     let mut stopped = stop(site)?;
     if site.deploy.has(layout::STATE) && stopped.is_recorded {
@@ -164,6 +171,7 @@ pub(crate) fn hold(site: &Site) -> Result<Stopped> {
     Ok(stopped)
 }
 
+/// Keeps the watcher from starting a node that is down. Fails if the node runs.
 pub(crate) fn keep_stopped(site: &Site) -> Result<()> {
     match node::running(site)? {
         Some(node) => fail(format!("paxos-node still runs as process {}", node.pid)),
@@ -171,8 +179,9 @@ pub(crate) fn keep_stopped(site: &Site) -> Result<()> {
     }
 }
 
+/// Stops the node, and makes `deployment` the confirmed one without a trial.
 pub(crate) fn select(site: &Site, deployment: Deployment) -> Result<()> {
-    let watcher = refuse_damaged(site, &deployment)?;
+    let watcher = verified_watcher(site, &deployment)?;
     // The watcher may be about to start a crashed node, or may wait for the disk of a former one.
     stop(site)?;
     State::change(&site.deploy, |state| {

@@ -29,6 +29,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     // Read the state after the report, because a confirmation writes it before the trial ends.
     let state = State::read(deploy)?;
     if let Some(node) = report.as_mut().and_then(|report| report.node.as_mut()) {
+        // Ignore a trial that no operator has begun, or that is confirmed already.
         node.trial.take_if(|trial| state.allowed_trial.as_ref() != Some(trial));
     }
     let running = report.as_ref().and_then(|report| report.node.as_ref());
@@ -122,12 +123,14 @@ impl Machine {
     }
 }
 
+/// Returns the releases whose programs have the digest of their name, oldest first.
 fn intact_releases(site: &Site) -> Result<Vec<String>> {
     let mut names = site.deploy.list(layout::RELEASES)?;
     names.retain(|name| {
         let file = layout::release(name);
+        let is_executable = |found: fs::Metadata| found.mode() & libc::S_IXUSR != 0;
         digest::is_name(name)
-            && site.deploy.join(&file).metadata().is_ok_and(|found| found.mode() & 0o100 != 0)
+            && site.deploy.join(&file).metadata().is_ok_and(is_executable)
             && site.deploy.program_digest(&file).is_some_and(|digest| digest.starts_with(name))
     });
     names.sort_by_key(|name| site.deploy.modified(&layout::release(name)));
@@ -140,6 +143,7 @@ fn members(site: &Site) -> Result<Option<String>> {
     Ok(site.deploy.read(layout::MEMBERS)?.or_else(own_copy))
 }
 
+/// Describes the running node. Its release is named by the digest of the program that really runs.
 /// Returns `None` if the process has ended since the report.
 fn process(site: &Site, node: &Running, intact: &[String]) -> Option<Process> {
     let Running { pid, deployment, uptime_seconds, .. } = node.clone();
@@ -178,6 +182,7 @@ fn supervisor(
     }
 }
 
+/// Records in `supervisor` whether the installed watcher is up to date, intact, and starts at boot.
 /// `current` is the deployment on trial, or else the confirmed one.
 fn describe_watcher(
     site: &Site,
@@ -197,6 +202,7 @@ fn describe_watcher(
     supervisor.boot = if supervisor.has_lost_boot_entry { Boot::None } else { state.boot };
 }
 
+/// Returns the releases and the settings with which the data folder can be read.
 /// Puts the running release first, because it can certainly read its own data.
 fn readable(survey: &Survey) -> Readable<'_> {
     let running = survey.process.as_ref().map(|process| &process.release);

@@ -64,7 +64,7 @@ struct Watcher {
     pause: Duration,
     waits_for_disk_since: Option<Instant>,
     /// The exit code, if the watcher ends as soon as no node runs.
-    exit: Option<u8>,
+    exit_code: Option<u8>,
 }
 
 struct Node {
@@ -106,7 +106,7 @@ pub fn run(deploy_dir: &Path, is_on_trial: bool) -> Result<u8, Failure> {
         failed: None,
         pause: PAUSE_MIN,
         waits_for_disk_since: None,
-        exit: None,
+        exit_code: None,
     };
     // With one thread, the parent of the node is the thread that lives as long as the process.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -123,8 +123,8 @@ impl Watcher {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut hangup = signal(SignalKind::hangup())?;
         loop {
-            self.on_time();
-            if let (Some(code), None) = (self.exit, &self.node) {
+            self.do_due_work();
+            if let (Some(code), None) = (self.exit_code, &self.node) {
                 return Ok(code);
             }
             let wake_at = self.wake_at();
@@ -153,10 +153,10 @@ impl Watcher {
     }
 
     /// Does what is due: starts the node, kills it, or ends its trial.
-    fn on_time(&mut self) {
+    fn do_due_work(&mut self) {
         let now = Instant::now();
         match &mut self.node {
-            None if self.exit.is_none() && now >= self.start_at => self.start(),
+            None if self.exit_code.is_none() && now >= self.start_at => self.start(),
             Some(node) if node.kill_at.is_some_and(|at| now >= at) => {
                 node.signal(Signal::KILL);
                 node.kill_at = Some(now + STOP_BOUND);
@@ -169,26 +169,28 @@ impl Watcher {
         }
     }
 
+    /// Keeps the known state if the file is lost or names no deployment.
     fn read_state(&mut self) {
         if let Ok(state @ State { current: Some(_), .. }) = State::read(&self.deploy) {
             self.state = state;
         }
     }
 
+    /// Starts the next trial, or else the confirmed deployment. Ends the watcher if nothing may run.
     fn start(&mut self) {
         self.read_state();
         let Some(confirmed) = self.state.current.clone() else {
             self.data = last_data_dir(&self.deploy).map(|path| Dir::at(Path::new(&path)));
-            self.tell(&format!(
+            self.log(&format!(
                 "cannot start the process: {} is missing or damaged; `paxosctl up` writes it again",
                 self.deploy.join(layout::STATE).display()
             ));
-            self.exit = Some(0);
+            self.exit_code = Some(0);
             return;
         };
         if self.state.is_stopped && self.next_trial.is_none() {
-            self.tell("an operator has stopped the process; `paxosctl start` starts it");
-            self.exit = Some(0);
+            self.log("an operator has stopped the process; `paxosctl start` starts it");
+            self.exit_code = Some(0);
             return;
         }
         let trial = self.next_trial.take();
@@ -207,7 +209,7 @@ impl Watcher {
         match self.spawn(&deployment) {
             Ok(child) => {
                 if let Some(TimedTrial { seconds, .. }) = trial {
-                    self.tell(&format!(
+                    self.log(&format!(
                         "release {} is on trial for {seconds} s",
                         deployment.release
                     ));
@@ -228,6 +230,7 @@ impl Watcher {
         }
     }
 
+    /// Returns true while the data folder has no identity, at most for [`DISK_WITHIN`].
     /// Without its identity, the node would end with the exit code for a folder that was never
     /// formatted, and would not be started again.
     fn must_wait_for_disk(&mut self) -> bool {
@@ -236,7 +239,7 @@ impl Watcher {
         };
         if self.waits_for_disk_since.is_none() {
             let (path, seconds) = (data.path.display(), DISK_WITHIN.as_secs());
-            self.tell(&format!("{path} holds no data; waiting {seconds} s for its disk"));
+            self.log(&format!("{path} holds no data; waiting {seconds} s for its disk"));
         }
         self.waits_for_disk_since.get_or_insert_with(Instant::now).elapsed() < DISK_WITHIN
     }
@@ -256,6 +259,7 @@ impl Watcher {
         let watcher = rustix::process::getpid();
         let prepare = move || {
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+            // The watcher may have ended before the signal was set.
             if rustix::process::getppid() != Some(watcher) {
                 return Err(ErrorKind::Interrupted.into());
             }
@@ -281,7 +285,7 @@ impl Watcher {
     }
 
     /// Writes a line to the journal of systemd, and to the file that `paxosctl logs` shows.
-    fn tell(&self, text: &str) {
+    fn log(&self, text: &str) {
         let line = format!("{:.6} watcher: {text}\n", jiff::Timestamp::now());
         let _ = io::stderr().write_all(line.as_bytes());
         let _ = self.output().map(|mut output| output.write_all(line.as_bytes()));
@@ -298,23 +302,24 @@ impl Watcher {
             self.pause = PAUSE_MIN;
         }
         match (node.trial, status.code()) {
+            // The watcher has asked for this end.
             _ if node.kill_at.is_some() => {}
             (Some(timed), _) => self.fail_trial(timed, &format!("{what} during its trial")),
             (None, Some(0)) if self.data.as_ref().is_some_and(|it| it.has(layout::TOMBSTONE)) => {
-                self.tell("the node was removed from the cluster, so it stays down");
-                self.exit = Some(0);
+                self.log("the node was removed from the cluster, so it stays down");
+                self.exit_code = Some(0);
             }
             (None, Some(0)) => self.start_later("the process has stopped without `paxosctl stop`"),
             (None, Some(code)) if FINAL_EXITS.contains(&code) => {
-                self.tell(&format!("{what}, so a restart does not help"));
-                self.exit = u8::try_from(code).ok();
+                self.log(&format!("{what}, so a restart does not help"));
+                self.exit_code = u8::try_from(code).ok();
             }
             (None, _) => self.start_later(&what),
         }
     }
 
     fn start_later(&mut self, what: &str) {
-        self.tell(&format!("{what}; starting it again in {:.1} s", self.pause.as_secs_f64()));
+        self.log(&format!("{what}; starting it again in {:.1} s", self.pause.as_secs_f64()));
         self.start_at = Instant::now() + self.pause;
         self.pause = (2 * self.pause).min(PAUSE_MAX);
     }
@@ -323,7 +328,7 @@ impl Watcher {
         let output = self.data.as_ref().and_then(|data| data.read_end(layout::OUTPUT, 4096).ok());
         let returned_to = self.state.current.clone().expect("a trial needs a confirmed deployment");
         let (from, to) = (&trial.deployment.release, &returned_to.release);
-        self.tell(&format!("returning from release {from} to {to}: {why}"));
+        self.log(&format!("returning from release {from} to {to}: {why}"));
         let why = format!("{why}\n{}", last_lines(&output.unwrap_or_default(), 12));
         self.failed = Some(FailedTrial { trial, why, returned_to });
     }
@@ -344,18 +349,17 @@ impl Watcher {
         let is_unit = matches!(self.state.boot, Boot::System | Boot::User);
         if !is_unit && is_shutting_down() {
             self.stop();
-        } else if self.exit.is_none() {
-            self.tell(&format!(
-                "got {name}; restarting the process. `paxosctl stop` keeps it down"
-            ));
+        } else if self.exit_code.is_none() {
+            self.log(&format!("got {name}; restarting the process. `paxosctl stop` keeps it down"));
         }
     }
 
     fn stop(&mut self) {
-        self.exit = Some(0);
+        self.exit_code = Some(0);
         self.end_node();
     }
 
+    /// Asks the node to end, and sets the time at which it is killed.
     fn end_node(&mut self) {
         if let Some(node) = self.node.as_mut().filter(|node| node.kill_at.is_none()) {
             // A process that SIGSTOP has frozen handles SIGTERM only after SIGCONT.
@@ -366,6 +370,7 @@ impl Watcher {
         }
     }
 
+    /// Obeys one order from root or from the own account, and replies with a report.
     async fn answer(&mut self, mut stream: UnixStream) -> io::Result<()> {
         // Every account of the host can connect to an abstract socket.
         if ![0, own_uid()].contains(&stream.peer_cred()?.uid()) {
@@ -377,7 +382,7 @@ impl Watcher {
         timeout(ORDER_WITHIN, from.read_line(&mut line)).await??;
         let order: Order = serde_json::from_str(&line)?;
         self.obey(&order);
-        self.on_time();
+        self.do_due_work();
         let report = serde_json::to_string(&self.report())? + "\n";
         timeout(ORDER_WITHIN, to.write_all(report.as_bytes())).await??;
         if let Order::AwaitConfirmation = order {
@@ -430,6 +435,7 @@ impl Watcher {
 }
 
 impl Node {
+    /// Returns when the trial of this node expires. `None` without a trial.
     fn deadline(&self) -> Option<Instant> {
         let seconds = self.trial.as_ref()?.seconds.min(u32::MAX.into());
         Some(self.began + Duration::from_secs(seconds))
@@ -454,6 +460,7 @@ fn is_shutting_down() -> bool {
     process::has_systemd() && !process::run(&mut ask, "", ORDER_WITHIN).is_ok_and(is_up)
 }
 
+/// Never returns if no node runs.
 async fn exit_of(node: &mut Option<Node>) -> io::Result<ExitStatus> {
     match node {
         Some(node) => node.child.wait().await,

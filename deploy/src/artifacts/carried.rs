@@ -100,6 +100,7 @@ impl Carried {
     }
 }
 
+/// Removes the cached programs that were not used for [`KEPT_UNUSED`]. Ignores errors.
 fn remove_unused(cache: &Path) {
     for folder in fs::read_dir(cache).into_iter().flatten().flatten() {
         let folder = folder.path();

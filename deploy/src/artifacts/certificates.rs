@@ -82,6 +82,7 @@ fn choose(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Result<Pair>
     chosen.map_err(|error| error.on(&*host.name))
 }
 
+/// Keeps the installed certificate if it has the right names and lasts long enough, or issues one.
 fn keep_or_issue(
     ca: &Path,
     ca_key: &Path,
@@ -99,6 +100,7 @@ fn keep_or_issue(
     let trust = Trust::of(Some(ca))?;
     let names = issued_names(tls, host);
     let may_stay = |Pair { chain, .. }: &Pair| {
+        // Without the key of the CA, nothing can be issued. So each certificate that works stays.
         if !ca_key.exists() {
             return trust.verify(chain, &needed_names(tls, host), *NOW).is_ok();
         }

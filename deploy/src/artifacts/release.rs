@@ -100,6 +100,7 @@ pub(crate) fn host_program(binary: &hosts::Binary, arch: &str) -> Result<Arc<Hos
     Ok(program)
 }
 
+/// Returns the architecture and the description of a node program. Each error gets the `hint`.
 fn read(path: &Path, hint: &str) -> Result<(String, Release)> {
     let doing = format!("cannot read the program {}", path.display());
     let error = |cause: String| Error::usage(&*doing).because(cause).hint(hint);

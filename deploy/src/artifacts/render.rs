@@ -106,14 +106,11 @@ pub fn preset_file(inventory: &hosts::Inventory) -> Result<Option<String>> {
 }
 
 fn behaviour(inventory: &hosts::Inventory) -> Result<Behaviour> {
-    let (name, read) = match &inventory.cluster.config {
-        hosts::ConfigChoice::Preset(name) => (name.clone(), config::preset(name)),
-        hosts::ConfigChoice::File(path) => {
-            let name = path.display().to_string();
-            (name.clone(), config::preset(&name))
-        }
+    let name = match &inventory.cluster.config {
+        hosts::ConfigChoice::Preset(name) => name.clone(),
+        hosts::ConfigChoice::File(path) => path.display().to_string(),
     };
-    read.map_err(|problems| {
+    config::preset(&name).map_err(|problems| {
         Error::usage(format!("cannot read the settings file `{name}`")).because(problems)
     })
 }

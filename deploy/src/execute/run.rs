@@ -59,7 +59,7 @@ impl<'a> Run<'a> {
     }
 
     /// Returns an error if the run must stop, because of Ctrl-C or the loss of the operator lock.
-    pub(crate) fn pause(&self, next: &str) -> Result<()> {
+    pub(crate) fn fail_if_stopped(&self, next: &str) -> Result<()> {
         let Some(why) = self.progress.stopped_because() else { return Ok(()) };
         Err(Error::new(Kind::Stopped, format!("stopped before: {next}")).because(why))
     }

@@ -45,15 +45,17 @@ impl fmt::Display for Scrubbed {
 pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
     // The other checks report a host that fails.
     let (found, _) = fleet.gather(async |member| scrub(&member, SCRUB_WITHIN).await).await;
-    let finding = |(member, found): (Member, Option<Scrubbed>)| {
-        let result = match found.as_ref()? {
+    let mut findings = Vec::new();
+    for (member, scrubbed) in found {
+        let Some(scrubbed) = scrubbed else { continue };
+        let result = match scrubbed {
             Scrubbed::Whole => Outcome::Pass,
             Scrubbed::Repaired(_) | Scrubbed::Unfinished => Outcome::Warn,
             Scrubbed::Damaged(_) => Outcome::Fail,
         };
-        Some(Finding::new(&member.host.name, "scrub", result, found?.to_string()))
-    };
-    found.into_iter().filter_map(finding).collect()
+        findings.push(Finding::new(&member.host.name, "scrub", result, scrubbed.to_string()));
+    }
+    findings
 }
 
 /// Fails unless a node that can scrub has whole files in the end.

@@ -53,7 +53,9 @@ pub struct ClusterState {
 pub fn cluster_uuid<'a>(statuses: impl Iterator<Item = &'a NodeStatus>) -> Option<String> {
     let all = Vec::from_iter(statuses.map(|status| status.cluster_uuid.as_str()));
     let has_majority = |uuid: &&&str| 2 * all.iter().filter(|it| it == uuid).count() > all.len();
-    config::validate::hex(32)(all.iter().find(has_majority)?).ok()
+    let uuid = all.iter().find(has_majority)?;
+    let validate_uuid = config::validate::hex(32);
+    validate_uuid(uuid).ok()
 }
 
 pub async fn read(fleet: &Fleet) -> ClusterState {
@@ -231,8 +233,12 @@ pub fn by_node(reports: impl Iterator<Item = (u32, NodeReport)>) -> BTreeMap<u32
     let mut nodes = BTreeMap::new();
     for (host, report) in reports {
         match &report {
-            NodeReport::Running(status) => drop(nodes.insert(status.id, report)),
-            NodeReport::Stopped | NodeReport::Silent => drop(nodes.entry(host).or_insert(report)),
+            NodeReport::Running(status) => {
+                nodes.insert(status.id, report);
+            }
+            NodeReport::Stopped | NodeReport::Silent => {
+                nodes.entry(host).or_insert(report);
+            }
         }
     }
     nodes

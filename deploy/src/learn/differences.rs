@@ -114,7 +114,8 @@ impl Values {
     pub fn is_same_node(&self, other: &Values) -> bool {
         let is_same =
             |name| self.setting(name).is_some() && self.setting(name) == other.setting(name);
-        is_same("cluster_uuid") && is_same("id") || is_same("role")
+        // Only a gateway or a monitor has the setting `role`.
+        (is_same("cluster_uuid") && is_same("id")) || is_same("role")
     }
 
     /// Returns the value of a setting such as `security.clients`, without its quotation marks.

@@ -260,6 +260,7 @@ pub async fn read(member: &Member) -> Result<Facts> {
         forbids_cron: supervisor.forbids_cron(),
     };
     let mut survey = member.ask(doing, request).await?;
+    // The status page of a gateway or a monitor has another format than that of a node.
     let page = survey.status.take_if(|_| !member.host.is_node());
     let facts = validate(survey)
         .map_err(|cause| member.session.error(Kind::Remote, doing).because(cause))?;
@@ -340,9 +341,9 @@ fn validate(survey: Survey) -> Result<Facts, String> {
     };
     let texts = [(SETTINGS, &survey.settings), (layout::ACCESS, &survey.access)];
     for (name, text) in texts {
-        facts
-            .files
-            .extend(text.as_ref().map(|text| (name.to_owned(), digest::of_bytes(text.as_bytes()))));
+        if let Some(text) = text {
+            facts.files.insert(name.to_owned(), digest::of_bytes(text.as_bytes()));
+        }
     }
     if let Some(settings) = survey.settings {
         facts.set_node_toml(&(settings + &survey.access.unwrap_or_default()));

@@ -88,13 +88,14 @@ impl History {
     /// So is the certificate, because an outdated inventory keeps a renewed certificate too.
     pub fn undone(&self, present: &Values, wanted: &Values) -> Vec<(&Author, &Difference)> {
         let mut undone = Vec::new();
-        let separate = |key: &Key| {
+        // Each of these keys is a group of its own. All other keys are in the group `None`.
+        let group_of = |key: &Key| {
             matches!(key, Key::Release | Key::Watcher | Key::Certificate).then(|| key.clone())
         };
         for group in [None, Some(Key::Release), Some(Key::Watcher), Some(Key::Certificate)] {
             let mut changes = Vec::new();
             for Change { author, differences, .. } in &self.changes {
-                let own = differences.iter().filter(|it| separate(&it.key) == group);
+                let own = differences.iter().filter(|it| group_of(&it.key) == group);
                 changes.push((author, own.collect::<Vec<_>>()));
             }
             changes.retain(|(_, differences)| !differences.is_empty());

@@ -15,7 +15,7 @@ pub(crate) fn goes_down_with(other: &Machine, rebooted: &Machine) -> bool {
     /// Linux gives this number to the pid namespace that contains all others.
     const OUTERMOST: &str = "pid:[4026531836]";
     other.boot_id == rebooted.boot_id
-        && [&*other.processes, OUTERMOST].contains(&&*rebooted.processes)
+        && (rebooted.processes == other.processes || rebooted.processes == OUTERMOST)
 }
 
 /// A container keeps the boot id of its machine, but gets a new first process.

@@ -118,23 +118,23 @@ fn sets_aside(restore: &Entry) -> bool {
 /// Returns the last command that has chosen the release or the data of the nodes, if it is `verb`
 /// and has not succeeded.
 fn last_unfinished(entries: &[Entry], verb: Audited) -> Option<&Entry> {
-    let chooses = |entry: &&Entry| match entry.result.as_str() {
-        audit::OK => {
-            matches!(
-                Audited::of(entry),
+    for entry in entries.iter().rev() {
+        let command = Audited::of(entry);
+        if entry.result == audit::OK {
+            if matches!(
+                command,
                 Audited::Up | Audited::Rollback | Audited::Restore | Audited::Destroy
-            )
+            ) {
+                return None;
+            }
+        } else if command == verb {
+            return Some(entry);
+        } else if verb == Audited::Rollback && command == Audited::Up {
+            // A failed `up` counts after a rollback, because it may have installed a release.
+            return None;
         }
-        // A failed `up` counts after a rollback, because it may have installed a release.
-        _ => {
-            Audited::of(entry) == verb
-                || verb == Audited::Rollback && Audited::of(entry) == Audited::Up
-        }
-    };
-    entries
-        .iter()
-        .rfind(chooses)
-        .filter(|last| Audited::of(last) == verb && last.result != audit::OK)
+    }
+    None
 }
 
 #[cfg(test)]

@@ -105,10 +105,9 @@ pub async fn change(
         }
         // This check comes after `is_done`, because an earlier request may have succeeded although
         // its answer was lost. The leader then refuses the repeated request.
-        let is_lasting = |(since, refusal): &&(Instant, Refusal)| {
-            refusal.is_final || since.elapsed() > REFUSED_FOR
-        };
-        if let Some((_, refusal)) = refusal.as_ref().filter(is_lasting) {
+        if let Some((since, refusal)) = &refusal
+            && (refusal.is_final || since.elapsed() > REFUSED_FOR)
+        {
             return Err(leader
                 .session
                 .error(Kind::Guard, doing)
@@ -165,11 +164,11 @@ pub async fn transfer_leadership(
 ) -> Result<Transfer> {
     let doing = "transfer leadership";
     let poll = cluster_state::poll(REFUSED_FOR);
-    let mut first: Option<String> = None;
+    let mut first_leader: Option<String> = None;
     loop {
         let (leader, status) = await_leader(fleet, doing).await?;
         let name = status.configuration.name_of(status.id);
-        let from = first.get_or_insert_with(|| name.clone()).clone();
+        let from = first_leader.get_or_insert_with(|| name.clone()).clone();
         let is_done = match (to, not) {
             (Some(to), _) => status.id == to,
             (None, Some(not)) => status.id != not,
@@ -182,9 +181,9 @@ pub async fn transfer_leadership(
         let words: Vec<&str> = ["transfer"].into_iter().chain(id.as_deref()).collect();
         let refusal = match request(&leader, &words).await? {
             Ok(answer) => {
-                let leads = answer["leader"].as_u64().and_then(|id| id.try_into().ok());
-                if to.is_none_or(|to| leads == Some(to)) {
-                    let to = leads.map(|id| status.configuration.name_of(id));
+                let new_leader = answer["leader"].as_u64().and_then(|id| id.try_into().ok());
+                if to.is_none_or(|to| new_leader == Some(to)) {
+                    let to = new_leader.map(|id| status.configuration.name_of(id));
                     let took_ms = answer["took_us"].as_u64().map(|us| us.div_ceil(1_000));
                     return Ok(Transfer { from, to: to.unwrap_or_default(), took_ms });
                 }

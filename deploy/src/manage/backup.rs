@@ -155,33 +155,38 @@ async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
 async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u64> {
     let error = || source.session.error(Kind::Remote, "write a snapshot");
     let name = &source.host.name;
-    let mut before = None;
+    let mut last_percent = None;
     let mut pause = PAUSE;
-    let (began, mut moved) = (Instant::now(), Instant::now());
+    let (began, mut progressed_at) = (Instant::now(), Instant::now());
     loop {
-        let (now, said) = match admin::request(source, &["snapshot", &below.to_string()]).await? {
-            Ok(answer) => {
-                let covered = answer["below"].as_u64().unwrap_or(0);
-                if covered >= below {
-                    return Ok(covered);
+        let (percent, why_unfinished) =
+            match admin::request(source, &["snapshot", &below.to_string()]).await? {
+                Ok(answer) => {
+                    let covered = answer["below"].as_u64().unwrap_or(0);
+                    if covered >= below {
+                        return Ok(covered);
+                    }
+                    let percent = answer["percent"].as_u64().unwrap_or(0);
+                    progress.tick(name, format!("write a snapshot {percent} %"));
+                    (
+                        percent,
+                        "the node has not finished the snapshot; its disk may be full".to_owned(),
+                    )
                 }
-                let percent = answer["percent"].as_u64().unwrap_or(0);
-                progress.tick(name, format!("write a snapshot {percent} %"));
-                (percent, "the node has not finished the snapshot; its disk may be full".to_owned())
-            }
-            Err(refusal) if refusal.is_final => {
-                return Err(error()
-                    .because(refusal.said)
-                    .hint("`paxosctl logs` shows the log file of the node"));
-            }
-            Err(refusal) => (0, refusal.said),
-        };
-        if before.replace(now) != Some(now) && began.elapsed() < WRITTEN_WITHIN {
-            moved = Instant::now();
+                Err(refusal) if refusal.is_final => {
+                    return Err(error()
+                        .because(refusal.said)
+                        .hint("`paxosctl logs` shows the log file of the node"));
+                }
+                Err(refusal) => (0, refusal.said),
+            };
+        if last_percent != Some(percent) && began.elapsed() < WRITTEN_WITHIN {
+            progressed_at = Instant::now();
         }
-        if moved.elapsed() > STALLED_AFTER {
+        last_percent = Some(percent);
+        if progressed_at.elapsed() > STALLED_AFTER {
             return Err(error()
-                .because(said)
+                .because(why_unfinished)
                 .because(format!("there was no progress for {STALLED_AFTER:?}"))
                 .hint(message!(Verb::Logs.on(name), " shows the reason")));
         }

@@ -66,7 +66,7 @@ impl FormerCluster {
     }
 
     /// Returns whether `status` comes from a former member whose host is not in the inventory.
-    fn has(&self, status: &NodeStatus) -> bool {
+    fn is_outside_member(&self, status: &NodeStatus) -> bool {
         let is_inside = self.disks.contains(&(status.cluster_uuid.clone(), status.id));
         let has_same_uuid = self.disks.iter().any(|(uuid, _)| *uuid == status.cluster_uuid);
         // After an interrupted `restore`, the hosts may have another cluster uuid. So compare the
@@ -80,6 +80,7 @@ impl FormerCluster {
                 || others.any(|other| self.peers.contains(&other.peer)))
     }
 
+    /// Finds out which program has sent this HTTP answer to a request for `/status`.
     fn recognise(&self, answer: &str) -> Program {
         let mut headers = [httparse::EMPTY_HEADER; 100];
         let mut head = httparse::Response::new(&mut headers);
@@ -90,7 +91,7 @@ impl FormerCluster {
             (Err(httparse::Error::Version), _) => Program::Other,
             (Ok(Complete(length)), Some(200)) if is_json => {
                 match serde_json::from_str(&answer[length..]) {
-                    Ok(status) if self.has(&status) => Program::Member,
+                    Ok(status) if self.is_outside_member(&status) => Program::Member,
                     Ok(_) => Program::Other,
                     Err(_) => Program::Unknown,
                 }
@@ -169,6 +170,7 @@ pub async fn refuse_living(
     doing: &str,
     hint: &str,
 ) -> Result<Vec<String>> {
+    // The value is true for an HTTP port, where the status page is read too.
     let pages = lost.iter().map(|member| (member.http.clone(), true));
     let others = lost.iter().flat_map(|member| member.others.iter().cloned());
     let addresses: BTreeMap<String, bool> =
@@ -245,15 +247,15 @@ fn judge<'a>(
     former: &FormerCluster,
     stopped: &[String],
 ) -> Result<Vec<String>, (&'a str, &'a Report, Program)> {
-    let mut unknown = Vec::new();
-    let mut unclear = None;
+    let mut may_run = Vec::new();
+    let mut unknown_program = None;
     for member in lost {
         let is_stopped = stopped.contains(&member.name);
         let mut by_machine: BTreeMap<&str, Vec<&Report>> = BTreeMap::new();
         for report in reports.iter().filter(|r| member.addresses().any(|a| *a == r.address)) {
             by_machine.entry(&report.by).or_default().push(report);
         }
-        let mut certain = 0;
+        let mut found_down_count = 0;
         for reports in by_machine.into_values() {
             let accepted = reports.iter().find(|report| report.answer.is_some());
             let page = reports.iter().find(|report| report.address == member.http);
@@ -262,19 +264,21 @@ fn judge<'a>(
                 (Some((report, Program::Member)), _) => {
                     return Err((&member.name, report, Program::Member));
                 }
-                (Some((_, Program::Other)), _) => certain += 1,
+                (Some((_, Program::Other)), _) => found_down_count += 1,
                 (_, Some(report)) if !is_stopped => {
-                    unclear.get_or_insert((&*member.name, *report, Program::Unknown));
+                    unknown_program.get_or_insert((&*member.name, *report, Program::Unknown));
                 }
                 (_, Some(_)) => {}
-                (_, None) => certain += usize::from(reports.len() == member.addresses().count()),
+                (_, None) => {
+                    found_down_count += usize::from(reports.len() == member.addresses().count())
+                }
             }
         }
-        if certain < machines && !is_stopped {
-            unknown.push(member.name.clone());
+        if found_down_count < machines && !is_stopped {
+            may_run.push(member.name.clone());
         }
     }
-    unclear.map_or(Ok(unknown), Err)
+    unknown_program.map_or(Ok(may_run), Err)
 }
 
 fn to_reports(by: &str, targets: &[Target], connections: &[Connection]) -> Vec<Report> {

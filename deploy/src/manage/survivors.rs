@@ -90,6 +90,7 @@ pub async fn merge(
     merged
 }
 
+/// Copies the logs of the other hosts to `base`, merges them there, and writes the result to `out`.
 async fn merge_on(
     (base, survey): (&Member, &Survey),
     found: &[(Member, Survey)],

@@ -89,6 +89,7 @@ pub(super) fn needs_ipv6(host: &Host, facts: &Facts) -> bool {
     host.listen.is_ipv6() && listens_on(facts).is_some_and(is_ipv4)
 }
 
+/// Returns `None` if the node is down, or runs with other settings than the current ones of its host.
 fn listens_on(facts: &Facts) -> Option<Addresses> {
     let is_current = Some(&facts.process.as_ref()?.deployment) == facts.current.as_ref();
     let file: toml::Table = toml::from_str(&facts.settings).ok().filter(|_| is_current)?;

@@ -60,11 +60,13 @@ pub fn voters(
 pub fn voters_in_facts(inventory: &hosts::Inventory, facts: &AllFacts) -> Vec<Voter> {
     let max_lag_slots = inventory.guard.max_lag_slots;
     let mut voters = voters(&inventory.hosts, &facts::by_node(facts), max_lag_slots, None);
-    let is_on_trial = |voter: &&mut Voter| {
-        let found = facts.get(&voter.id).filter(|found| found.process.is_some());
-        voter.state == NodeState::CaughtUp && found.is_some_and(|f| f.supervisor.trial.is_some())
-    };
-    voters.iter_mut().filter(is_on_trial).for_each(|voter| voter.state = NodeState::OnTrial);
+    for voter in &mut voters {
+        let Some(found) = facts.get(&voter.id) else { continue };
+        let runs_on_trial = found.process.is_some() && found.supervisor.trial.is_some();
+        if runs_on_trial && voter.state == NodeState::CaughtUp {
+            voter.state = NodeState::OnTrial;
+        }
+    }
     voters
 }
 
@@ -99,7 +101,8 @@ fn keeps_quorum(
 ) -> Result<(), String> {
     let (taken, others): (Vec<_>, Vec<_>) = voters.iter().partition(|v| nodes.contains(&v.id));
     let weak: Vec<_> = others.iter().filter(|v| v.state != NodeState::CaughtUp).collect();
-    let (left, needed) = (others.len() - weak.len() + joining, count / 2 + 1);
+    let left = others.len() - weak.len() + joining;
+    let needed = count / 2 + 1;
     if left >= needed {
         return Ok(());
     }
@@ -139,10 +142,10 @@ pub async fn redundancy(fleet: &Fleet) -> Redundancy {
     loop {
         let now = cluster_state::read(fleet).await;
         let voters = voters(&[], &now.by_node(), 0, goal);
-        let counts = |voter: &&Voter| voter.state == NodeState::CaughtUp;
-        let missing = voters.iter().filter(|voter| !counts(voter));
+        let is_caught_up = |voter: &&Voter| voter.state == NodeState::CaughtUp;
+        let missing = voters.iter().filter(|voter| !is_caught_up(voter));
         let found = Redundancy {
-            caught_up: voters.iter().filter(counts).count(),
+            caught_up: voters.iter().filter(is_caught_up).count(),
             voters: voters.len(),
             has_leader: now.leader().is_some(),
             missing: missing.map(|v| (v.name.clone(), v.state.to_string())).collect(),

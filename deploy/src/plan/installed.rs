@@ -20,7 +20,7 @@ pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result
     let mut plan =
         plan(inventory, hosts, facts, Goal::Started, |host, facts| match facts.process {
             Some(_) => Ok(Vec::new()),
-            None => is_installed(host, facts).map(|()| vec![Step::Start]),
+            None => check_installed(host, facts).map(|()| vec![Step::Start]),
         })?;
     let is_silent = |found: &Facts| found.report() == NodeReport::Silent;
     let silent = hosts.iter().filter(|host| facts.get(&host.id).is_some_and(is_silent));
@@ -37,7 +37,7 @@ pub fn restart(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Resu
 
 pub(super) fn restart_steps(host: &Host, facts: &Facts) -> Result<Vec<Step>> {
     if facts.process.is_none() || facts.changed_part().is_some() {
-        return is_installed(host, facts).map(|()| vec![Step::Start]);
+        return check_installed(host, facts).map(|()| vec![Step::Start]);
     }
     // An interrupted run may have restarted the node on trial. Confirm the trial first, because
     // otherwise the host returns to the former release and settings.
@@ -51,26 +51,31 @@ pub(super) fn restart_steps(host: &Host, facts: &Facts) -> Result<Vec<Step>> {
 /// only these are rolled back, so that all nodes have the same release again.
 pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
     // During the trial of a rollback, the former release is the one before the rollback.
-    let former = |host: &Host| facts.get(&host.id).filter(|f| !is_under_way(f)).and_then(way_back);
+    let former = |host: &Host| {
+        facts.get(&host.id).filter(|f| !is_rollback_on_trial(f)).and_then(rollback_target)
+    };
     let versions: BTreeSet<_> = facts.values().filter_map(present).collect();
-    let leads_to_others =
+    let returns_to_version_in_use =
         |host: &Host| former(host).is_some_and(|f| versions.contains(&version_of(f)));
     // If a selected node is on trial after an interrupted rollback, only finish that rollback. Do
     // not take the other nodes to an even older release.
-    let continues = hosts.iter().any(|host| facts.get(&host.id).is_some_and(is_under_way));
-    let only_some = continues || hosts.iter().any(|host| leads_to_others(host));
-    let target = |host: &Host| former(host).filter(|_| !only_some || leads_to_others(host));
+    let continues = hosts.iter().any(|host| facts.get(&host.id).is_some_and(is_rollback_on_trial));
+    let only_some = continues || hosts.iter().any(|host| returns_to_version_in_use(host));
+    let target =
+        |host: &Host| former(host).filter(|_| !only_some || returns_to_version_in_use(host));
     same_version(hosts, facts, target)?;
     let mut plan = plan(inventory, hosts, facts, Goal::Restarted, |host, facts| {
-        if is_under_way(facts) {
+        if is_rollback_on_trial(facts) {
             return Ok(vec![Step::Confirm]);
         }
         let Some(former) = target(host) else {
             // A node that is down may have the release to which the others return.
-            let can_start = facts.process.is_none() && is_installed(host, facts).is_ok();
+            let can_start = facts.process.is_none() && check_installed(host, facts).is_ok();
             return Ok(if can_start { vec![Step::Start] } else { Vec::new() });
         };
-        if split_settings(&former.text).0 != split_settings(&facts.settings).0 {
+        let (former_own_settings, _) = split_settings(&former.text);
+        let (own_settings, _) = split_settings(&facts.settings);
+        if former_own_settings != own_settings {
             return Err(Error::new(Kind::Guard, "cannot return to the former settings")
                 .on(&*host.name)
                 .because("the former settings have other ports or folders for this node, or another name for the cluster")
@@ -148,7 +153,7 @@ fn same_version<'a>(
 }
 
 /// Returns whether an interrupted rollback has left the node on trial.
-pub(super) fn is_under_way(facts: &Facts) -> bool {
+pub(super) fn is_rollback_on_trial(facts: &Facts) -> bool {
     facts.supervisor.trial.as_ref().is_some_and(|trial| trial.is_rollback)
 }
 
@@ -188,13 +193,13 @@ fn split_settings(settings: &str) -> (String, String) {
 
 /// Returns the release and settings to which a rollback would return. `None` if the node uses
 /// them already, or if the release is no longer on the host.
-pub(super) fn way_back(facts: &Facts) -> Option<&Former> {
+pub(super) fn rollback_target(facts: &Facts) -> Option<&Former> {
     let former = facts.former.as_ref()?;
     let is_present = facts.current.as_ref() == Some(&former.deployment);
     (!is_present && facts.releases.contains(&former.deployment.release)).then_some(former)
 }
 
-pub(super) fn is_installed(host: &Host, facts: &Facts) -> Result<()> {
+pub(super) fn check_installed(host: &Host, facts: &Facts) -> Result<()> {
     let up = || Verb::Up.on(&host.name);
     let role = host.role();
     let error = |cause: &str| {
@@ -259,7 +264,11 @@ pub(super) fn plan(
             preconditions::can_start_again(host, facts)?;
         }
         if !steps.is_empty() || found.process.is_some() {
-            plan.hosts.push(HostPlan { steps, ..HostPlan::untouched(host, found, !is_member) });
+            plan.hosts.push(HostPlan {
+                steps,
+                stays_out: !is_member,
+                ..HostPlan::untouched(host, found)
+            });
         }
     }
     Ok(plan)

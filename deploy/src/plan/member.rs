@@ -108,7 +108,7 @@ fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<
         )));
     }
     planner.refuse_taken(host, Some(departing.id))?;
-    let mut steps = planner.bring(host)?;
+    let mut steps = planner.plan_join(host)?;
     let is_voter = planner.live.is_voter(host.id);
     if departing.is_voter && is_voter {
         let cause = format!("{new} and {old} are both voters already");
@@ -265,7 +265,7 @@ impl<'a> MembershipPlanner<'a> {
 
     fn admit(&self, host: &Host) -> Result<Plan> {
         self.refuse_taken(host, None)?;
-        let mut plan = self.bring(host)?;
+        let mut plan = self.plan_join(host)?;
         if host.votes() && !self.live.is_voter(host.id) {
             plan.steps.push(Step::Promote);
         }
@@ -274,7 +274,7 @@ impl<'a> MembershipPlanner<'a> {
 
     /// Returns the missing steps. After them, the host is a member, and its node runs and has
     /// caught up.
-    fn bring(&self, host: &Host) -> Result<HostPlan> {
+    fn plan_join(&self, host: &Host) -> Result<HostPlan> {
         let facts = self
             .facts
             .get(&host.id)
@@ -452,6 +452,22 @@ impl<'a> MembershipPlanner<'a> {
         })
     }
 
+    fn notes(&self, leaves: Option<&DepartingMember>) -> Vec<Message> {
+        let mut notes = Vec::new();
+        if let Some(departing) = leaves {
+            if departing.is_voter && departing.id == self.leader.id {
+                let name = &departing.name;
+                let note = format!("{name} is the leader, so it first transfers its leadership");
+                notes.push(Message::from(note));
+            }
+            notes.extend(self.missed_removal(departing).map(Message::from));
+        }
+        notes.extend(super::drift::warnings(self.desired.inventory, self.facts));
+        notes.extend(super::backups::note(self.desired.inventory, self.facts));
+        notes
+    }
+
+    /// Completes the steps of `hosts` to a plan, which names the voters before and after the change.
     fn plan(&self, mut hosts: Vec<HostPlan>, leaves: Option<DepartingMember>) -> Plan {
         let inventory = self.desired.inventory;
         let mut voters: BTreeMap<u32, String> =
@@ -466,14 +482,7 @@ impl<'a> MembershipPlanner<'a> {
                 voters.insert(host.id, host.name.clone());
             }
         }
-        let leading = leaves.iter().filter(|l| l.is_voter && l.id == self.leader.id);
-        let note = |DepartingMember { name, .. }: &_| {
-            format!("{name} is the leader, so it first transfers its leadership")
-        };
-        let missed = leaves.iter().filter_map(|departing| self.missed_removal(departing));
-        let mut changed = super::drift::warnings(inventory, self.facts);
-        changed.extend(super::backups::note(inventory, self.facts));
-        let notes = leading.map(note).chain(missed).map(Message::from).chain(changed).collect();
+        let notes = self.notes(leaves.as_ref());
         // Copy the inventory to all members, so that it does not exist on one machine only.
         for host in &inventory.hosts {
             if let Some(facts) = self.facts.get(&host.id)
@@ -482,7 +491,7 @@ impl<'a> MembershipPlanner<'a> {
                 && membership_of(host.id, self.facts) == Membership::Member
                 && hosts.iter().all(|plan| plan.id != host.id)
             {
-                let record = HostPlan::untouched(host, facts, false);
+                let record = HostPlan::untouched(host, facts);
                 hosts.push(HostPlan { steps: vec![Step::CopyInventory], ..record });
             }
         }

@@ -33,7 +33,7 @@ pub(super) fn has_started(facts: &AllFacts) -> bool {
 /// reached counts as a member. This is harmless, because the plan has no steps for such a host.
 pub fn membership_of(id: u32, facts: &AllFacts) -> Membership {
     let found = facts.get(&id);
-    let own_tombstone = found.is_some_and(|f| f.is_removed && holds(f, id));
+    let own_tombstone = found.is_some_and(|f| f.is_removed && may_hold_data_of(f, id));
     match newest_configuration(facts) {
         Some(live) if live.member(id).is_some() => Membership::Member,
         Some(live) if live.removed.contains(&id) || own_tombstone => Membership::Removed,
@@ -49,7 +49,7 @@ pub fn membership_of(id: u32, facts: &AllFacts) -> Membership {
 }
 
 /// Returns whether the disk may belong to node `id`.
-fn holds(facts: &Facts, id: u32) -> bool {
+fn may_hold_data_of(facts: &Facts, id: u32) -> bool {
     match &facts.data {
         Data::Identity(identity) => identity.id == id,
         Data::Blank => false,

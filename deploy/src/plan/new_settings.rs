@@ -14,10 +14,14 @@ pub struct ClusterSettings {
 
 impl ClusterSettings {
     pub fn flags(&self) -> Vec<String> {
-        let named =
-            [("--lease-ms", self.lease_ms), ("--drift-percent", self.drift_percent.map(u64::from))];
-        let given = named.into_iter().filter_map(|(name, number)| Some((name, number?)));
-        given.flat_map(|(name, number)| [name.to_owned(), number.to_string()]).collect()
+        let mut flags = Vec::new();
+        if let Some(lease_ms) = self.lease_ms {
+            flags.extend(["--lease-ms".to_owned(), lease_ms.to_string()]);
+        }
+        if let Some(percent) = self.drift_percent {
+            flags.extend(["--drift-percent".to_owned(), percent.to_string()]);
+        }
+        flags
     }
 
     pub fn are_in_effect(&self, configuration: &Configuration) -> bool {

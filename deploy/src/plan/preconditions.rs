@@ -58,10 +58,10 @@ pub(super) fn is_prepared(found: &Facts) -> bool {
 pub(super) fn no_unfinished_restore(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
     let backup = |host: &Host| facts.get(&host.id).and_then(|facts| facts.backup.as_deref());
     let has_members = has_members(facts);
-    let some = inventory.hosts.iter().find_map(backup);
+    let first_backup = inventory.hosts.iter().find_map(backup);
     let lacks_backup = |host: &&Host| {
         backup(host) == Some(UNFINISHED_BACKUP)
-            || (some.is_some() && !has_members && backup(host) != some)
+            || (first_backup.is_some() && !has_members && backup(host) != first_backup)
     };
     let Some(host) = inventory.hosts.iter().find(lacks_backup) else { return Ok(()) };
     Err(Error::new(Kind::Guard, "cannot start the nodes")
@@ -326,7 +326,8 @@ pub(super) fn no_lost_disk(
         ));
     }
     let voters = || members.iter().copied().filter(|host| host.votes());
-    let error = error.hint(match 2 * voters().filter(is_blank).count() < voters().count() {
+    let majority_has_data = 2 * voters().filter(is_blank).count() < voters().count();
+    let error = error.hint(match majority_has_data {
         true => replace_lost_disk(lost),
         false => {
             "if the data is on disks that are not mounted, mount them and run the command again. If a \

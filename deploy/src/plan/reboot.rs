@@ -4,7 +4,7 @@ use api::messages::{Verb, message};
 use hosts::{Host, Inventory};
 use paxos_host::protocol::{Boot, Machine};
 
-use super::installed::{self, is_installed};
+use super::installed::{self, check_installed};
 use super::{Goal, Plan, Step, preconditions};
 use crate::error::{Error, Kind, Result};
 use crate::learn::facts::{AllFacts, Facts};
@@ -77,7 +77,7 @@ fn starts_at_boot(host: &Host, found: &Facts) -> Result<()> {
     if let Some(trouble) = found.troubles.iter().find(|it| diagnosis::prevents_start(it)) {
         return Err(diagnosis::of(host, trouble).refusal());
     }
-    is_installed(host, found)?;
+    check_installed(host, found)?;
     let (name, supervisor) = (&host.name, &found.supervisor);
     let error = refusal(host, "nothing would start the node after the boot");
     if supervisor.offered == Boot::None {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use api::messages::message;
 use hosts::{Host, Inventory};
 
-use super::installed::is_installed;
+use super::installed::check_installed;
 use super::preconditions::{is_prepared, move_data_away, unknown_files};
 use super::up::{Cluster, host_plan, up};
 use super::{Activation, DesiredState, Plan, Quorum, Step, lost_cluster, stop};
@@ -111,12 +111,14 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
     for found in stopped.values_mut() {
         (found.process, found.status) = (None, None);
     }
+    // Plan the later restore with a dummy backup, only to get its errors.
     let file = BackupFile { digest: "0".repeat(64), ..BackupFile::default() };
     restore(desired, &stopped, &file, true)?.refuse_troubles(desired.inventory, facts)?;
     let mut plan = stop(desired.inventory, &holders, facts, Quorum::MayBeLost, false)?;
     for (host, planned) in holders.into_iter().zip(&mut plan.hosts) {
         let found = &stopped[&host.id];
-        let Some(identity) = found.identity().filter(|_| is_installed(host, found).is_err()) else {
+        let Some(identity) = found.identity().filter(|_| check_installed(host, found).is_err())
+        else {
             continue;
         };
         let cluster = Cluster { uuid: &identity.cluster_uuid, is_running: false };
@@ -163,6 +165,7 @@ pub fn interrupted_restore(facts: &AllFacts) -> Option<&str> {
     names.first().copied().filter(|_| names.len() == 1)
 }
 
+/// Returns the hosts whose disks `recover` reads. Fails if a recovery is needless or unsafe.
 fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'a Host>> {
     const DOING: &str = "cannot recover the cluster";
     let mut statuses = facts::statuses(facts);

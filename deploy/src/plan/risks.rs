@@ -77,18 +77,18 @@ impl Plan {
         let mut risks = Vec::from_iter(self.undone.iter().map(change_of_another_operator));
         if matches!(self.goal, Goal::Inventory | Goal::Reloaded) {
             for host in &self.hosts {
-                risks.extend(of_installation(inventory, host, facts));
+                risks.extend(installation_risks(inventory, host, facts));
             }
         } else {
             let changed = self.hosts.iter().filter(|host| !host.steps.is_empty());
-            risks.extend(changed.filter_map(|host| of_foreign_node(inventory, host, facts)));
+            risks.extend(changed.filter_map(|host| foreign_node_risk(inventory, host, facts)));
         }
         if self.hosts.iter().any(|host| host.steps.contains(&Step::StopBackups)) {
             let remedy = "to keep them, write [backup] into the inventory again";
             risks.push(RiskKind::NoBackups.risk("switches the backups off", remedy));
         }
         for host in &self.hosts {
-            risks.extend(of_storage(inventory, host, facts));
+            risks.extend(storage_risks(inventory, host, facts));
         }
         // `start` has no other purpose, and a `member` command names its node.
         if matches!(self.goal, Goal::Inventory | Goal::Restarted) && self.change.is_none() {
@@ -131,12 +131,13 @@ fn change_of_another_operator(Undone { author, changes }: &Undone) -> Risk {
 
 /// A copied inventory may still list a host of its original. This is only a question, because a hostile
 /// host must not be able to prevent a `stop`.
-fn of_foreign_node(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> Option<Risk> {
+fn foreign_node_risk(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> Option<Risk> {
     let own = facts.get(&host.id).filter(|own| own.process.is_some())?;
     let running = facts.values().filter(|found| found.process.is_some());
     let uuids = Vec::from_iter(running.filter_map(|found| Some(&found.identity()?.cluster_uuid)));
-    let is_rare = |uuid: &&String| 2 * uuids.iter().filter(|it| *it == uuid).count() <= uuids.len();
-    let other_uuid = own.identity().map(|it| &it.cluster_uuid).filter(is_rare);
+    let lacks_majority =
+        |uuid: &&String| 2 * uuids.iter().filter(|it| *it == uuid).count() <= uuids.len();
+    let other_uuid = own.identity().map(|it| &it.cluster_uuid).filter(lacks_majority);
     let other_name = own.values.setting("cluster").filter(|name| *name != inventory.cluster.name);
     let other = other_name.or(other_uuid.map(String::as_str))?;
     Some(RiskKind::OtherCluster.risk(
@@ -147,7 +148,7 @@ fn of_foreign_node(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> 
 
 /// Returns a risk for each volatile folder that the plan begins to use, or whose host it reboots. A node
 /// that uses such a folder already can be updated, stopped and started without a question.
-fn of_storage(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Vec<Risk> {
+fn storage_risks(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Vec<Risk> {
     let (Some(host), Some(found)) = (plan.host(inventory), facts.get(&plan.id)) else {
         return Vec::new();
     };
@@ -166,7 +167,7 @@ fn of_storage(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Vec<R
 }
 
 /// Returns the risks of the release and the settings that the plan gives to one host.
-fn of_installation(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> Vec<Risk> {
+fn installation_risks(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> Vec<Risk> {
     let installs = |step: &Step| matches!(step, Step::Deploy { .. } | Step::WriteAccess { .. });
     if !host.steps.iter().any(installs) {
         return Vec::new();
@@ -183,13 +184,13 @@ fn of_installation(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> 
         models = vec![&host.id];
     }
     if has_served(host.id, facts) || host.host(inventory).is_some_and(|it| !it.is_node()) {
-        risks.extend(of_client_port(&own.values, &wanted));
-        risks.extend(of_opened_ports(&own.values, &wanted));
+        risks.extend(client_port_risks(&own.values, &wanted));
+        risks.extend(opened_ports_risk(&own.values, &wanted));
     }
     for id in models {
-        risks.extend(of_tls(inventory, &facts[id], host));
-        risks.extend(of_name(&facts[id].values, &inventory.cluster.name));
-        risks.extend(of_security(&facts[id].values, &wanted));
+        risks.extend(tls_risks(inventory, &facts[id], host));
+        risks.extend(rename_risk(&facts[id].values, &inventory.cluster.name));
+        risks.extend(security_risks(&facts[id].values, &wanted));
     }
     risks
 }
@@ -244,7 +245,7 @@ fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<R
 
 const CORRECT_SETTINGS: &str = "first write the former settings into your files";
 
-fn of_tls(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk> {
+fn tls_risks(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk> {
     let mut risks = Vec::new();
     let served_plain = model.tls.as_ref().is_none_or(|tls| tls.allow_plain);
     let Some(wanted) = &inventory.tls else {
@@ -286,7 +287,7 @@ fn of_tls(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk> {
     risks
 }
 
-fn of_name(present: &Values, new: &str) -> Option<Risk> {
+fn rename_risk(present: &Values, new: &str) -> Option<Risk> {
     let old = present.setting("cluster").filter(|old| *old != new)?;
     Some(RiskKind::Lockout.risk(
         format!("renames cluster {old} to {new}, and locks out Sentinel clients with the old name"),
@@ -294,7 +295,7 @@ fn of_name(present: &Values, new: &str) -> Option<Risk> {
     ))
 }
 
-fn of_security(present: &Values, wanted: &Values) -> Vec<Risk> {
+fn security_risks(present: &Values, wanted: &Values) -> Vec<Risk> {
     let mut risks = Vec::new();
     let changes = [
         ("clients", "auth", RiskKind::LessSecurity, "lets clients in without a password"),
@@ -311,7 +312,7 @@ fn of_security(present: &Values, wanted: &Values) -> Vec<Risk> {
     risks
 }
 
-fn of_client_port(present: &Values, wanted: &Values) -> Vec<Risk> {
+fn client_port_risks(present: &Values, wanted: &Values) -> Vec<Risk> {
     let address = |values: &Values| values.setting("listen.client")?.parse::<SocketAddr>().ok();
     let (Some(old), Some(new)) = (address(present), address(wanted)) else { return Vec::new() };
     let mut risks = Vec::new();
@@ -330,7 +331,7 @@ fn of_client_port(present: &Values, wanted: &Values) -> Vec<Risk> {
 
 const CORRECT_LISTEN: &str = "to keep the address, correct `listen` in the inventory";
 
-fn of_opened_ports(present: &Values, wanted: &Values) -> Option<Risk> {
+fn opened_ports_risk(present: &Values, wanted: &Values) -> Option<Risk> {
     let ip = |values: &Values| {
         let listen = values.setting("listen.client").or(values.setting("listen.prometheus"))?;
         Some(listen.parse::<SocketAddr>().ok()?.ip())

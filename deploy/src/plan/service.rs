@@ -3,7 +3,9 @@
 use api::messages::message;
 use hosts::{Host, Inventory, Role};
 
-use super::installed::{is_installed, is_under_way, restart_steps, rollback_steps, way_back};
+use super::installed::{
+    check_installed, is_rollback_on_trial, restart_steps, rollback_steps, rollback_target,
+};
 use super::{
     Goal, HostPlan, Operation, Plan, Quorum, Request, Risk, RiskKind, Step, Transition, needs_stop,
     operators, up,
@@ -18,7 +20,7 @@ use crate::{digest, layout, role};
 pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result<Plan> {
     let (inventory, facts) = (request.desired.inventory, &all[&host.id]);
     let is_claimed = check_deploy_dir(inventory, host, facts)?;
-    let mut own = HostPlan::untouched(host, facts, false);
+    let mut own = HostPlan::untouched(host, facts);
     let goal = match request.operation {
         Operation::Up { .. } => {
             if let Some(trouble) = facts.troubles.first() {
@@ -109,17 +111,17 @@ fn start_step(host: &Host, facts: &Facts) -> Result<Option<Step>> {
     if facts.process.is_some() {
         return Ok(None);
     }
-    is_installed(host, facts)?;
+    check_installed(host, facts)?;
     Ok(Some(Step::Start))
 }
 
 fn roll_back(own: &mut HostPlan, all: &AllFacts) -> Result<()> {
     let facts = &all[&own.id];
-    if is_under_way(facts) {
+    if is_rollback_on_trial(facts) {
         own.steps.push(Step::Confirm);
         return Ok(());
     }
-    let former = way_back(facts).ok_or_else(|| {
+    let former = rollback_target(facts).ok_or_else(|| {
         Error::new(Kind::Guard, "cannot return to the former release")
             .because("this host has no former release or settings to return to")
     })?;

@@ -159,7 +159,8 @@ impl Risk {
 impl Change {
     fn summary(&self, is_empty: bool) -> String {
         let after = self.after.len();
-        let headroom = after - (after / 2 + 1).min(after);
+        let quorum = after / 2 + 1;
+        let headroom = after.saturating_sub(quorum);
         if self.before == self.after {
             let voters = self.after.join(", ");
             return match is_empty {

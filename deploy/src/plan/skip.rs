@@ -23,7 +23,7 @@ pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Re
         members.extract_if(.., |host| facts.get(&host.id).is_none_or(|it| it.crashes.is_none()));
     let absent: Vec<&Host> = absent.collect();
     let mut plan = installed::plan(inventory, &members, facts, Goal::Started, |host, found| {
-        installed::is_installed(host, found)?;
+        installed::check_installed(host, found)?;
         Ok(match crashes::stage(host.id, position, facts) {
             Stage::Skipped if found.process.is_some() => Vec::new(),
             Stage::Skipped => vec![Step::Start],

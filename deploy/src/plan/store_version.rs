@@ -36,7 +36,7 @@ pub fn finish(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
             steps.push(Step::AwaitSnapshots { store_version: to });
         }
         let host = desired.inventory.host_by_id(member.id).expect("only hosts have facts");
-        plan.hosts.push(HostPlan { steps, ..HostPlan::untouched(host, &facts[&host.id], false) });
+        plan.hosts.push(HostPlan { steps, ..HostPlan::untouched(host, &facts[&host.id]) });
     }
     if let Some(offered) = offered(desired).filter(|offered| *offered > to) {
         plan.notes.push(message!(

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use api::messages::message;
 use api::status::NodeStatus;
 use hosts::{Host, Inventory};
-use paxos_host::protocol::Deployment;
+use paxos_host::protocol::{Deployment, Process};
 
 use super::{
     Activation, DesiredState, Goal, HostPlan, Membership, Plan, Step, addresses, backups, drift,
     membership_of, newest_configuration, operators, preconditions, store_version,
 };
+use crate::artifacts::release::Release;
 use crate::artifacts::{certificates, render};
 use crate::error::{Error, Result};
 use crate::learn::certificate_findings;
@@ -49,7 +50,7 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     for host in &inventory.hosts {
         let Some(found) = facts.get(&host.id) else { continue };
         if !is_member(host) {
-            plan.hosts.push(HostPlan::untouched(host, found, true));
+            plan.hosts.push(HostPlan { stays_out: true, ..HostPlan::untouched(host, found) });
             continue;
         }
         let cluster = Cluster { uuid: &plan.cluster_uuid, is_running: live.is_some() };
@@ -96,18 +97,7 @@ pub(super) fn host_plan(
     facts: &Facts,
     cluster: Option<Cluster<'_>>,
 ) -> Result<HostPlan> {
-    let is_node = host.is_node();
-    let release = desired.releases.get(&facts.arch).ok_or_else(|| {
-        let have: Vec<&str> = desired.releases.keys().map(String::as_str).collect();
-        Error::usage("there is no paxos-node program for this host")
-            .on(&*host.name)
-            .because(format!(
-                "the host has the architecture {}, but the program is built for {} only",
-                facts.arch,
-                have.join(", ")
-            ))
-            .hint(crate::artifacts::release::FOR_BOTH_PROCESSORS)
-    })?;
+    let release = release_for(desired, host, facts)?;
     let uuid = cluster.map(|it| it.uuid);
     let node_toml = role::settings_toml(desired.inventory, host, facts.tls.as_ref(), uuid)?;
     let (settings, access) = config::split_node_toml(&node_toml);
@@ -123,19 +113,77 @@ pub(super) fn host_plan(
     if !facts.releases.iter().any(|there| there == name) {
         steps.push(Step::Upload { release: name.to_owned(), bytes: release.bytes });
     }
-    // A trial needs the present files, to return to them. If they are lost, plan `Stop` and `Start`.
-    let has_lost_files =
-        facts.process.is_some() && (!facts.has_settings() || !is_node && facts.data == Data::Blank);
-    // If the former IPv4 addresses are gone, the nodes find each other only after all of them listen
-    // on IPv6. Restarts one by one would never find a leader.
-    let is_alone = |status: &NodeStatus| status.leader.is_none() || status.alone.is_some();
-    let is_cut_off =
-        addresses::needs_ipv6(host, facts) && facts.status.as_ref().is_some_and(is_alone);
-    let stops = has_lost_files || is_cut_off;
+    let is_cut_off = is_cut_off(host, facts);
+    let stops = is_cut_off || runs_with_lost_files(host, facts);
     if stops {
         steps.push(Step::Stop);
     }
-    if preconditions::needs_setup(desired.inventory, host, facts)? {
+    steps.extend(preparation_steps(desired.inventory, host, facts, cluster)?);
+    let running = facts.process.as_ref().filter(|_| !stops);
+    let activation = if is_deployed(facts, running, &deployment) {
+        None
+    } else if running.is_some() || (!stops && can_return(host, facts, &node_toml)) {
+        Some(Activation::OnTrial)
+    } else {
+        Some(Activation::AtOnce)
+    };
+    if let Some(activation) = activation {
+        let from = facts.current.as_ref().map(|current| current.release.clone());
+        steps.push(Step::Deploy { from, to: name.to_owned(), activation });
+    }
+    steps.extend(match running {
+        Some(process) => steps_if_running(facts, process, &deployment, access),
+        None => steps_if_down(facts, activation, access),
+    });
+    if host.is_node() {
+        steps.extend(backups::step(desired.inventory, facts)?);
+        steps.extend(lacks_copy(desired.inventory, facts)?.then_some(Step::CopyInventory));
+    }
+    Ok(HostPlan {
+        steps,
+        release: Some(release.clone()),
+        deployment: Some(deployment),
+        node_toml,
+        is_cut_off,
+        ..HostPlan::untouched(host, facts)
+    })
+}
+
+fn release_for<'a>(desired: &DesiredState<'a>, host: &Host, facts: &Facts) -> Result<&'a Release> {
+    desired.releases.get(&facts.arch).ok_or_else(|| {
+        let have: Vec<&str> = desired.releases.keys().map(String::as_str).collect();
+        Error::usage("there is no paxos-node program for this host")
+            .on(&*host.name)
+            .because(format!(
+                "the host has the architecture {}, but the program is built for {} only",
+                facts.arch,
+                have.join(", ")
+            ))
+            .hint(crate::artifacts::release::FOR_BOTH_PROCESSORS)
+    })
+}
+
+/// Such a process needs `Stop` and `Start`, because a trial needs the present files to return to them.
+fn runs_with_lost_files(host: &Host, facts: &Facts) -> bool {
+    let is_service_without_data = !host.is_node() && facts.data == Data::Blank;
+    facts.process.is_some() && (!facts.has_settings() || is_service_without_data)
+}
+
+/// If the former IPv4 addresses are gone, the nodes find each other only after all of them listen
+/// on IPv6. They need `Stop` and `Start`, because restarts one by one would never find a leader.
+fn is_cut_off(host: &Host, facts: &Facts) -> bool {
+    let is_alone = |status: &NodeStatus| status.leader.is_none() || status.alone.is_some();
+    addresses::needs_ipv6(host, facts) && facts.status.as_ref().is_some_and(is_alone)
+}
+
+fn preparation_steps(
+    inventory: &Inventory,
+    host: &Host,
+    facts: &Facts,
+    cluster: Option<Cluster<'_>>,
+) -> Result<Vec<Step>> {
+    let mut steps = Vec::new();
+    if preconditions::needs_setup(inventory, host, facts)? {
         steps.push(Step::SetUpSupervisor { boot: facts.supervisor.offered });
     }
     if facts.data == Data::Blank {
@@ -146,66 +194,80 @@ pub(super) fn host_plan(
     {
         steps.push(if is_running { Step::WriteCurrentMembers } else { Step::WriteInitialMembers });
     }
-    let running = facts.process.as_ref().filter(|_| !stops);
-    let is_deployed = facts.current.as_ref() == Some(&deployment)
+    Ok(steps)
+}
+
+/// Returns whether the host has selected `deployment`, and a running process uses it too.
+fn is_deployed(facts: &Facts, running: Option<&Process>, deployment: &Deployment) -> bool {
+    facts.current.as_ref() == Some(deployment)
         && facts.files.contains_key(SETTINGS)
         && !facts.has_changed_settings()
-        && running.is_none_or(|process| process.deployment == deployment);
-    let is_tried =
-        !is_deployed && (running.is_some() || !stops && can_return(host, facts, &node_toml));
-    if !is_deployed {
-        let from = facts.current.as_ref().map(|current| current.release.clone());
-        let activation = if is_tried { Activation::OnTrial } else { Activation::AtOnce };
-        steps.push(Step::Deploy { from, to: name.to_owned(), activation });
+        && running.is_none_or(|process| process.deployment == *deployment)
+}
+
+/// Returns the steps that start a process with the access settings `access`.
+fn steps_if_down(facts: &Facts, activation: Option<Activation>, access: &str) -> Vec<Step> {
+    let mut steps = Vec::new();
+    if lacks_access_settings(facts, access) {
+        steps.push(Step::WriteAccess { reloads: false });
     }
-    let mut because = Vec::new();
-    if let Some(process) = running {
-        if process.release != name || process.deployment.release != name {
-            because.push(format!("replace release {} with {name}", process.release));
-        }
-        if process.deployment.settings != deployment.settings || facts.has_changed_settings() {
-            because.push("its settings changed".to_owned());
-        }
-        if process.deployment.watcher != deployment.watcher {
-            because.push("a new paxos-host".to_owned());
-        }
-        if process.deployment.setup != deployment.setup {
-            because.push("its service changed".to_owned());
-        }
-        if !is_deployed && because.is_empty() {
-            because.push("its host would start another release or other settings".to_owned());
-        }
-    }
-    if facts.refuses_settings
-        || facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes()))
-    {
-        // A node that does not answer cannot reload, but reads the file at its restart.
-        let answers = facts.status.is_some() || facts.service_status.is_some();
-        let reloads = running.is_some() && (answers || because.is_empty());
-        steps.push(Step::WriteAccess { reloads });
-    }
-    // An interrupted run may have restarted the node on trial.
-    let is_on_trial = running.is_some() && is_deployed && facts.supervisor.trial.is_some();
-    if is_on_trial || running.is_none() && is_tried {
+    if activation == Some(Activation::OnTrial) {
+        // `Plan::schedule` puts this step after the start.
         steps.push(Step::Confirm);
     }
-    if running.is_none() {
-        steps.push(Step::Start);
-    } else if !because.is_empty() {
+    steps.push(Step::Start);
+    steps
+}
+
+/// Returns the steps after which a running process uses `deployment` and the access settings `access`.
+fn steps_if_running(
+    facts: &Facts,
+    process: &Process,
+    deployment: &Deployment,
+    access: &str,
+) -> Vec<Step> {
+    let mut steps = Vec::new();
+    let because = reasons_to_restart(facts, process, deployment);
+    let restarts = !because.is_empty();
+    if lacks_access_settings(facts, access) {
+        // A node that does not answer cannot reload, but reads the file at its restart.
+        let answers = facts.status.is_some() || facts.service_status.is_some();
+        steps.push(Step::WriteAccess { reloads: answers || !restarts });
+    }
+    // An interrupted run may have restarted the node on trial.
+    if facts.supervisor.trial.is_some() && is_deployed(facts, Some(process), deployment) {
+        steps.push(Step::Confirm);
+    }
+    if restarts {
         steps.push(Step::Restart { because });
     }
-    if is_node {
-        steps.extend(backups::step(desired.inventory, facts)?);
-        steps.extend(lacks_copy(desired.inventory, facts)?.then_some(Step::CopyInventory));
+    steps
+}
+
+fn reasons_to_restart(facts: &Facts, process: &Process, deployment: &Deployment) -> Vec<String> {
+    let name = deployment.release.as_str();
+    let mut because = Vec::new();
+    if process.release != name || process.deployment.release != name {
+        because.push(format!("replace release {} with {name}", process.release));
     }
-    Ok(HostPlan {
-        steps,
-        release: Some(release.clone()),
-        deployment: Some(deployment),
-        node_toml,
-        is_cut_off,
-        ..HostPlan::untouched(host, facts, false)
-    })
+    if process.deployment.settings != deployment.settings || facts.has_changed_settings() {
+        because.push("its settings changed".to_owned());
+    }
+    if process.deployment.watcher != deployment.watcher {
+        because.push("a new paxos-host".to_owned());
+    }
+    if process.deployment.setup != deployment.setup {
+        because.push("its service changed".to_owned());
+    }
+    if !is_deployed(facts, Some(process), deployment) && because.is_empty() {
+        because.push("its host would start another release or other settings".to_owned());
+    }
+    because
+}
+
+fn lacks_access_settings(facts: &Facts, access: &str) -> bool {
+    facts.refuses_settings
+        || facts.files.get(layout::ACCESS) != Some(&digest::of_bytes(access.as_bytes()))
 }
 
 /// Returns whether a node that is down could run with its present release and settings, if the
@@ -221,6 +283,7 @@ fn can_return(host: &Host, facts: &Facts, node_toml: &str) -> bool {
         && preconditions::has_data_dir_of(host, facts)
 }
 
+/// Returns whether the host lacks a current copy of the inventory or of its preset.
 pub(super) fn lacks_copy(inventory: &Inventory, facts: &Facts) -> Result<bool> {
     let copy = digest::of_bytes(inventory.text.as_bytes());
     let preset = render::preset_file(inventory)?.map(|text| digest::of_bytes(text.as_bytes()));
@@ -228,6 +291,7 @@ pub(super) fn lacks_copy(inventory: &Inventory, facts: &Facts) -> Result<bool> {
         || facts.files.get("preset.toml") != preset.as_ref())
 }
 
+/// Returns digests of the inputs of a plan. See [`Plan::pins`].
 fn pins(desired: &DesiredState<'_>, facts: &AllFacts) -> BTreeMap<String, String> {
     let mut pins = BTreeMap::new();
     pins.insert("inventory".to_owned(), digest::of_bytes(desired.inventory.text.as_bytes()));

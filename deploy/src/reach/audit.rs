@@ -88,6 +88,7 @@ pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
     Ok(entries.split_off(entries.len().saturating_sub(count)))
 }
 
+/// Returns `USER@MACHINE` for the person who runs this command.
 pub fn operator() -> String {
     let named = |name: &str| std::env::var(name).ok().filter(|user| !user.is_empty());
     let user = named("SUDO_USER")

@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use crate::error::{Error, Kind, Result};
 use crate::reach::ssh::{Destination, Session, excerpt};
 
+/// A connected host of a [`Fleet`]. It may be a gateway or a monitor, and so no member of the cluster.
 #[derive(Clone, Debug)]
 pub struct Member {
     pub host: Arc<hosts::Host>,
@@ -72,7 +73,7 @@ pub async fn connect(
         let session = Session::connect(&destination(host)).await?;
         Ok(Member { host: Arc::new(host.clone()), session })
     };
-    let (members, unasked) = divide(in_parallel(hosts.to_vec(), parallel, connect).await);
+    let (members, unasked) = split_errors(in_parallel(hosts.to_vec(), parallel, connect).await);
     Fleet { members, unasked, parallel }
 }
 
@@ -124,11 +125,11 @@ impl Fleet {
         work: impl AsyncFn(Member) -> Result<T>,
     ) -> (Vec<(Member, T)>, Vec<Error>) {
         let outcomes = self.each(which, work).await.into_iter();
-        divide(outcomes.map(|(member, outcome)| Ok((member, outcome?))))
+        split_errors(outcomes.map(|(member, outcome)| Ok((member, outcome?))))
     }
 }
 
-fn divide<T>(outcomes: impl IntoIterator<Item = Result<T>>) -> (Vec<T>, Vec<Error>) {
+fn split_errors<T>(outcomes: impl IntoIterator<Item = Result<T>>) -> (Vec<T>, Vec<Error>) {
     let (mut done, mut errors) = (Vec::new(), Vec::new());
     for outcome in outcomes {
         match outcome {

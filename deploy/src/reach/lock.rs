@@ -57,6 +57,12 @@ pub async fn take(
         }
     }
     let may_lose = fleet.members.len() - needed;
+    Ok(spawn_renewals(fleet, may_lose, progress))
+}
+
+/// Renews the lock on each host. Stops the run if a host reports that the lock is lost, or if the
+/// renewal fails on more than `may_lose` hosts.
+fn spawn_renewals(fleet: &Fleet, may_lose: usize, progress: &Progress) -> JoinSet<()> {
     let (lost, mut losses) = tokio::sync::mpsc::unbounded_channel();
     let mut tasks = JoinSet::new();
     for member in fleet.members.clone() {
@@ -77,7 +83,7 @@ pub async fn take(
             }
         }
     });
-    Ok(tasks)
+    tasks
 }
 
 /// Renews the lock on one host. Returns the error with which it was lost.
@@ -138,7 +144,8 @@ pub async fn await_last_requests(fleet: &Fleet, progress: &Progress) {
         let poll = Poll::within(LAST_REQUEST_WITHIN, LOOK_EVERY);
         let mut has_told = false;
         while look(&member).await?.is_some_and(|held| held.is_ending) && poll.next_try().await {
-            if !std::mem::replace(&mut has_told, true) {
+            if !has_told {
+                has_told = true;
                 progress
                     .step(&member.host.name, "waiting for the last request of an earlier command");
             }

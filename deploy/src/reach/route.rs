@@ -93,7 +93,8 @@ impl Routes {
     }
 }
 
-/// Returns an IP address, because a node shows its pages under no name that it does not know.
+/// Returns `None` if the host has no public address that differs from `advertise`.
+/// The result is an IP address, because a node shows its pages under no name that it does not know.
 async fn public_address(inventory: &Inventory, host: &Host, port: Port) -> Option<SocketAddr> {
     if host.address == host.advertise && host.address.parse::<IpAddr>().is_ok() {
         return None;
@@ -105,6 +106,7 @@ async fn public_address(inventory: &Inventory, host: &Host, port: Port) -> Optio
     let found = timeout(ANSWER_WITHIN, lookup_host((name, port.number(host)))).await.ok()?.ok()?;
     // At a loopback address, ssh uses a forwarded port. The other ports there belong to this machine.
     let remote = found.filter(|address| !address.ip().is_loopback());
+    // Prefer the IP version on which the node listens.
     remote.min_by_key(|address| address.is_ipv4() != host.listen.is_ipv4())
 }
 
@@ -124,6 +126,7 @@ async fn keep_public(pairs: Vec<(String, String)>) -> BTreeMap<String, String> {
     kept
 }
 
+/// Returns the way that accepts a connection first, or else the way with the better answer.
 async fn try_both(advertised: &str, public: &str) -> (Answer, Way) {
     let try_after = async |delay, address: &str, way| {
         sleep(delay).await;

@@ -54,6 +54,7 @@ pub fn monitor_settings(inventory: &Inventory, host: &Host, monitor: &Monitor) -
     }
 }
 
+/// Returns the content of `access.toml`: the addresses that the service connects to.
 /// Fails if the file of the CA cannot be read, or if the URL of an Alertmanager is invalid.
 pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
     let target = |host: &Host| scrape_target(host, host.http_endpoint());
@@ -155,7 +156,8 @@ fn without_secret(url: &Setting) -> String {
     }
 }
 
-/// The file may have the key of the CA too.
+/// Returns only the certificates in the file `tls.ca`, because it may have the key of the CA too.
+/// Returns `None` if the inventory names no CA.
 fn read_ca(inventory: &Inventory) -> Result<Option<String>> {
     let Some(path) = inventory.tls.as_ref().and_then(|tls| tls.certificates.ca()) else {
         return Ok(None);

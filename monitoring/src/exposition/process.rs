@@ -7,6 +7,8 @@ use super::metric_value;
 
 /// Unit of the CPU times in `/proc`. It is the same on every architecture that we support.
 const TICKS_PER_SECOND: f64 = 100.0;
+const USER_TIME_FIELD: usize = 14;
+const SYSTEM_TIME_FIELD: usize = 15;
 
 /// What this process uses now. A value is 0 if it cannot be read.
 pub struct ProcessUsage {
@@ -23,8 +25,8 @@ impl ProcessUsage {
         let seconds = |field| stat_field(&stat, field).unwrap_or_default() / TICKS_PER_SECOND;
         let bytes = |name| metric_value(&status, name).unwrap_or_default() as u64 * 1024;
         ProcessUsage {
-            user_seconds: seconds(14),
-            system_seconds: seconds(15),
+            user_seconds: seconds(USER_TIME_FIELD),
+            system_seconds: seconds(SYSTEM_TIME_FIELD),
             resident_bytes: bytes("VmRSS:"),
             resident_peak_bytes: bytes("VmHWM:"),
         }

@@ -63,6 +63,13 @@ const USED_PERCENT_MAX: u64 = 90;
 const SLOW_SYNC_US: u64 = 100_000;
 /// If the leader's syncs take less time than this, do not recommend a follower with a faster disk.
 const SLOW_LEADER_US: u64 = 40_000;
+/// A follower is recommended only if its syncs are this many times as fast as the leader's.
+const SLOWER_DISK_FACTOR: u64 = 4;
+/// A slow leader waits for a processor, and works, for at least these shares of the time.
+const SLOW_WAITING_MIN: f64 = 0.5;
+const SLOW_WORKING_MIN: f64 = 0.01;
+/// A follower that could lead instead waits for at most this share of the time.
+const FREE_WAITING_MAX: f64 = 0.1;
 /// Fewer restarts than this are no finding (PaxosNodeRestarting).
 const RESTARTS_MIN: usize = 3;
 /// A series of crashes is over at the latest when the node has run for this time.
@@ -71,8 +78,8 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Returns the findings about one member.
 pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
-    let all = [lost_data, damage, stuck, restarts, disk, slow_sync, certificate];
-    all.into_iter().filter_map(|of| of(status))
+    let checks = [lost_data, damage, stuck, restarts, disk, slow_sync, certificate];
+    checks.into_iter().filter_map(|check| check(status))
 }
 
 /// Returns the first finding because of which this node adds no redundancy.
@@ -83,12 +90,12 @@ pub(super) fn unreliable(status: &NodeStatus) -> Option<Finding> {
 /// `followers` are the healthy voters that could replace the leader.
 pub(super) fn slow_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Option<Finding> {
     let has_space = |status: &&NodeStatus| disk(status).is_none();
-    let choice: Vec<&NodeStatus> = followers.iter().copied().filter(has_space).collect();
+    let candidates: Vec<&NodeStatus> = followers.iter().copied().filter(has_space).collect();
     // Recommend only one new leader.
-    slow_processor(leader, &choice).or_else(|| slower_disk(leader, &choice))
+    slow_processor(leader, &candidates).or_else(|| slower_disk(leader, &candidates))
 }
 
-/// PaxosDataFolderLost.
+/// Reports a running node whose data folder is gone (PaxosDataFolderLost).
 fn lost_data(status: &NodeStatus) -> Option<Finding> {
     let name = &status.name;
     status.has_lost_data.then(|| Finding {
@@ -103,7 +110,7 @@ fn lost_data(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
-/// PaxosDiskDamaged.
+/// Reports lost slots, damaged files, or a repair in the last week (PaxosDiskDamaged).
 fn damage(status: &NodeStatus) -> Option<Finding> {
     let (name, scrub) = (&status.name, status.scrub.filter(|_| !status.has_lost_data)?);
     if let Some(slots) = status.lost_slots() {
@@ -190,7 +197,9 @@ fn disk(status: &NodeStatus) -> Option<Finding> {
     let bytes = used_percent(status.disk_free_bytes, status.disk_total_bytes).unwrap_or(0);
     let inodes = used_percent(status.disk_free_inodes, status.disk_total_inodes).unwrap_or(0);
     let percent = bytes.max(inodes);
-    let (state, delete, df) = match (inodes > bytes, percent == 100 || status.disk_is_full) {
+    let inodes_are_scarcer = inodes > bytes;
+    let is_full = percent == 100 || status.disk_is_full;
+    let (state, file_size, df_option) = match (inodes_are_scarcer, is_full) {
         (true, true) if inodes == 100 => ("has no inodes left".to_owned(), "small", "-i"),
         (true, false) => (format!("has used {inodes}% of its inodes"), "small", "-i"),
         (_, true) => ("is full".to_owned(), "large", "-h"),
@@ -211,14 +220,14 @@ fn disk(status: &NodeStatus) -> Option<Finding> {
         what: message!("the disk of {name} {state}, {effect}"),
         needs_up: false,
         next_step: message!(
-            "delete {delete} files on it, but in the data folder only `replaced-*`. ",
-            Verb::Exec.on(name).with(format!("df {df}")),
+            "delete {file_size} files on it, but in the data folder only `replaced-*`. ",
+            Verb::Exec.on(name).with(format!("df {df_option}")),
             " shows the disks"
         ),
     })
 }
 
-/// PaxosReadOnly.
+/// Reports why the leader refuses writes that add data (PaxosReadOnly).
 pub(super) fn read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<Finding> {
     let has_full_disk = members.iter().any(|status| status.disk_is_full);
     let (cause, next_step) = if !has_full_disk && members.iter().any(|it| it.has_lost_data) {
@@ -241,7 +250,8 @@ pub(super) fn read_only(leader: &NodeStatus, members: &[&NodeStatus]) -> Option<
     })
 }
 
-/// PaxosStoreFull. `refused_ago_ms` is the time since the limit of this node has refused a write.
+/// Reports data near or at the memory limit (PaxosStoreFull).
+/// `refused_ago_ms` is the time since the limit of this node has refused a write.
 pub(super) fn memory(status: &NodeStatus, refused_ago_ms: Option<u64>) -> Option<Finding> {
     let (name, bytes, limit) = (&status.name, status.store_bytes, status.store_limit_bytes);
     let percent = used_percent(limit.saturating_sub(bytes), limit)?;
@@ -281,7 +291,7 @@ fn slow_sync(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
-/// PaxosCertificateExpiresSoon.
+/// Reports a certificate that has expired or expires soon (PaxosCertificateExpiresSoon).
 fn certificate(status: &NodeStatus) -> Option<Finding> {
     let name = &status.name;
     let left_ms = status.certificate_expires_ms?.saturating_sub(status.time_ms);
@@ -304,11 +314,11 @@ fn certificate(status: &NodeStatus) -> Option<Finding> {
 
 /// PaxosLeaderSlow: the leader has work, but waits for a processor most of the time, and a follower
 /// does not. If all nodes wait, for example on one busy machine, another leader would not help.
-fn slow_processor(leader: &NodeStatus, choice: &[&NodeStatus]) -> Option<Finding> {
+fn slow_processor(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
     let own = leader.loop_load?;
-    let waits = own.waiting >= 0.5 && own.working >= 0.01;
-    let loads = choice.iter().filter_map(|status| Some((status, status.loop_load?)));
-    let free = loads.filter(|(_, load)| load.waiting <= load.working.min(0.1));
+    let waits = own.waiting >= SLOW_WAITING_MIN && own.working >= SLOW_WORKING_MIN;
+    let loads = candidates.iter().filter_map(|status| Some((status, status.loop_load?)));
+    let free = loads.filter(|(_, load)| load.waiting <= load.working.min(FREE_WAITING_MAX));
     let (other, _) = free.min_by(|(_, a), (_, b)| a.waiting.total_cmp(&b.waiting))?;
     let (name, other, percent) = (&leader.name, &other.name, own.waiting * 100.0);
     waits.then(|| Finding {
@@ -325,12 +335,13 @@ fn slow_processor(leader: &NodeStatus, choice: &[&NodeStatus]) -> Option<Finding
     })
 }
 
-fn slower_disk(leader: &NodeStatus, choice: &[&NodeStatus]) -> Option<Finding> {
+/// Recommends the candidate with the fastest disk, if the disk of the leader is much slower.
+fn slower_disk(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
     let own_us = leader.sync_p99_us?;
-    let times = choice.iter().filter_map(|status| Some((status.sync_p99_us?, &status.name)));
+    let times = candidates.iter().filter_map(|status| Some((status.sync_p99_us?, &status.name)));
     let (other_us, other) = times.min()?;
     let (name, took, other_took) = (&leader.name, millis(own_us), millis(other_us));
-    (own_us >= SLOW_LEADER_US.max(other_us.saturating_mul(4))).then(|| Finding {
+    (own_us >= SLOW_LEADER_US.max(other_us.saturating_mul(SLOWER_DISK_FACTOR))).then(|| Finding {
         severity: Severity::Advice,
         what: message!(
             "the disk of the leader {name} is slower than that of {other} (a sync takes {took}, on \

@@ -217,7 +217,10 @@ impl View<'_> {
         let others = others
             .filter_map(|row| Some(format!("{} runs version {}", row.node, row.version.as_ref()?)));
         let others = others.collect::<Vec<_>>().join(", ");
-        let version = self.version.as_ref().filter(|_| !others.is_empty())?;
+        if others.is_empty() {
+            return None;
+        }
+        let version = self.version.as_ref()?;
         Some(Hint::with_up_or_start(
             format!("{others}, but most nodes run {version}"),
             "`paxosctl up --dry-run` shows what is left to do",
@@ -303,7 +306,7 @@ impl View<'_> {
     }
 }
 
-/// PaxosNodeFenced.
+/// Describes a node that runs on an older copy of its data (PaxosNodeFenced).
 fn older_copy_hint(name: &str) -> Hint {
     Hint::with_up_or_start(
         message!(

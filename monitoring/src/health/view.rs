@@ -41,9 +41,10 @@ impl<'a> View<'a> {
             healthy: BTreeSet::new(),
             older_copies: status::older_copies(statuses.iter().copied()),
             quorum: 0,
-            lag_slots_max: Some(expect.max_lag_slots)
-                .filter(|slots| *slots > 0)
-                .unwrap_or(LAG_SLOTS_MAX),
+            lag_slots_max: match expect.max_lag_slots {
+                0 => LAG_SLOTS_MAX,
+                slots => slots,
+            },
             version: most_common(statuses.iter().map(|status| status.version_and_build())),
             statuses,
         };
@@ -125,10 +126,11 @@ impl<'a> View<'a> {
         let followed = self.healthy.contains(&leader.id) && self.healthy.len() >= self.quorum;
         let connected = |peer: &&Peer| peer.connected && self.configuration.is_voter(peer.id);
         let reached = 1 + leader.peers.iter().filter(connected).count();
-        let says_so = leader.serves(self.lag_slots_max) && reached >= self.quorum;
-        (followed || says_so).then(|| self.describe(leader.id, leader))
+        let reports_quorum = leader.serves(self.lag_slots_max) && reached >= self.quorum;
+        (followed || reports_quorum).then(|| self.describe_leader(leader.id, leader))
     }
 
+    /// Returns a leader whose status was not read, if it forms a quorum with its healthy followers.
     fn unread_leader(&self) -> Option<Leader> {
         let mut followers: BTreeMap<u32, Vec<&NodeStatus>> = BTreeMap::new();
         for status in self.statuses.iter().filter(|status| self.healthy.contains(&status.id)) {
@@ -137,7 +139,7 @@ impl<'a> View<'a> {
         let (id, followers) = followers.into_iter().max_by_key(|(_, followers)| followers.len())?;
         let read = self.statuses.iter().any(|status| status.id == id);
         let follower = followers.iter().max_by_key(|status| status.ballot)?;
-        (!read && followers.len() + 1 >= self.quorum).then(|| self.describe(id, follower))
+        (!read && followers.len() + 1 >= self.quorum).then(|| self.describe_leader(id, follower))
     }
 
     /// Returns true if the nodes whose status could not be read may form a quorum that serves
@@ -194,15 +196,15 @@ impl<'a> View<'a> {
     fn lag(&self, status: &NodeStatus) -> Option<(u64, u64)> {
         let leader = self.leader.filter(|leader| leader.id != status.id)?;
         let sampled = leader.chosen_slot.saturating_sub(status.chosen_slot);
-        let booked = self.booked(status.id);
-        let current = booked.filter(|peer| peer.connected);
+        let reported = self.reported_by_leader(status.id);
+        let current = reported.filter(|peer| peer.connected);
         let lag_slots = current.map_or(sampled, |peer| sampled.min(peer.lag_slots));
-        let lag_ms = if lag_slots == 0 { 0 } else { booked.map_or(0, |peer| peer.lag_ms) };
+        let lag_ms = if lag_slots == 0 { 0 } else { reported.map_or(0, |peer| peer.lag_ms) };
         Some((lag_slots, lag_ms))
     }
 
     /// Returns what the leader reports about this node, if the leader knows its lag.
-    fn booked(&self, id: u32) -> Option<&Peer> {
+    fn reported_by_leader(&self, id: u32) -> Option<&Peer> {
         self.leader?.peers.iter().find(|peer| peer.id == id && !peer.lag_is_unknown)
     }
 
@@ -236,12 +238,12 @@ impl<'a> View<'a> {
                     Failure::Unreachable(_) => State::Unreachable,
                     Failure::Refused(_) => State::Down,
                 };
-                let booked = self.booked(*id);
+                let reported = self.reported_by_leader(*id);
                 Row {
                     state,
                     reason: Some(failure.to_string()),
-                    lag_slots: booked.map(|peer| peer.lag_slots),
-                    lag_ms: booked.map(|peer| peer.lag_ms),
+                    lag_slots: reported.map(|peer| peer.lag_slots),
+                    lag_ms: reported.map(|peer| peer.lag_ms),
                     ..empty
                 }
             }
@@ -273,8 +275,10 @@ impl<'a> View<'a> {
     /// Returns the open connection from the leader to this node. If the leader was not read,
     /// returns the open connection from any node.
     fn link_to(&self, id: u32) -> Option<&Peer> {
-        let by = |status: &&'a NodeStatus| self.leader.is_none_or(|leader| leader.id == status.id);
-        let mut links = self.statuses.iter().filter(|status| by(status)).flat_map(|s| &s.peers);
+        let is_witness =
+            |status: &&'a NodeStatus| self.leader.is_none_or(|leader| leader.id == status.id);
+        let mut links =
+            self.statuses.iter().filter(|status| is_witness(status)).flat_map(|s| &s.peers);
         links.find(|peer| peer.id == id && peer.connected)
     }
 
@@ -302,7 +306,7 @@ impl<'a> View<'a> {
         }
     }
 
-    fn describe(&self, id: u32, told_by: &NodeStatus) -> Leader {
+    fn describe_leader(&self, id: u32, told_by: &NodeStatus) -> Leader {
         Leader {
             id,
             name: self.configuration.name_of(id),

@@ -27,6 +27,7 @@ pub struct Request {
 }
 
 impl Request {
+    /// Returns `None` if the headers `Host` and `Origin` are invalid.
     fn of(request: hyper::Request<Incoming>) -> Option<Request> {
         let mut hosts = Vec::new();
         for host in request.headers().get_all(HOST) {

@@ -5,10 +5,12 @@ use proof::routes::{Incident, Route, Routes, Trouble};
 
 use super::report::{Compared, Problem};
 
+/// Each row has two counts: for the direct clients, and for those behind the gateway.
 pub fn rows(routes: &Routes, record: &Record) -> Vec<Compared> {
-    let (tallies, records) =
-        (Route::ALL.map(|it| routes.tally(it)), Route::ALL.map(|it| record.of(it)));
-    let (tallies, records) = (tallies.each_ref(), records.each_ref());
+    let tallies = Route::ALL.map(|route| routes.tally(route));
+    let tallies = tallies.each_ref();
+    let records = Route::ALL.map(|route| record.of(route));
+    let records = records.each_ref();
     let row = |title, counts| Compared { title, counts, is_bad: false };
     let mut rows = vec![
         row("answered requests", tallies.map(|tally| tally.answered_count)),
@@ -16,7 +18,8 @@ pub fn rows(routes: &Routes, record: &Record) -> Vec<Compared> {
         row("messages received", records.map(Record::message_count)),
     ];
     for trouble in Trouble::ALL {
-        let counts @ [_, behind_gateway] = tallies.map(|tally| tally.count(trouble));
+        let counts = tallies.map(|tally| tally.count(trouble));
+        let [_direct, behind_gateway] = counts;
         rows.push(Compared { title: trouble.title(), counts, is_bad: behind_gateway > 0 });
     }
     let excused = tallies.map(|tally| tally.excused_count);
@@ -26,6 +29,7 @@ pub fn rows(routes: &Routes, record: &Record) -> Vec<Compared> {
     rows
 }
 
+/// Describes the first failures that clients behind the gateway have seen, if there are any.
 pub fn problem(routes: &Routes) -> Option<Problem> {
     let incidents = routes.tally(Route::Gateway).incidents;
     let tell = |it: &Incident| (format!("{:.3} s", it.time_ns.end as f64 / 1e9), it.to_string());

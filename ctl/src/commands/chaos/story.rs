@@ -69,6 +69,7 @@ fn contradiction(operations: &[Operation]) -> Problem {
     }
 }
 
+/// Names the likely fault behind operations whose answers contradict each other.
 fn conclusion(operations: &[Operation]) -> &'static str {
     let answers: Vec<&Outcome> = operations.iter().map(|operation| &operation.outcome).collect();
     let all = |action: &Action| operations.iter().all(|operation| operation.action == *action);
@@ -92,6 +93,7 @@ fn conclusion(operations: &[Operation]) -> &'static str {
     }
 }
 
+/// Says what a client has asked in this operation, and which answer it got.
 fn sentence(operation: &Operation) -> String {
     let who = match operation.client {
         READER => "The final check".to_owned(),

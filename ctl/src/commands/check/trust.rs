@@ -140,7 +140,9 @@ impl NodeKey {
         // The key of a jump host is saved once for each node behind it.
         let has_line = new.split(|byte| *byte == b'\n').any(|it| it == self.found.line.as_bytes());
         if file == self.known_hosts && !has_line {
-            new.extend(new.last().is_some_and(|last| *last != b'\n').then_some(b'\n'));
+            if new.last().is_some_and(|last| *last != b'\n') {
+                new.push(b'\n');
+            }
             new.extend(format!("{}\n", self.found.line).bytes());
         }
         new
@@ -176,6 +178,7 @@ fn fingerprint(line: &str) -> Option<String> {
     String::from_utf8_lossy(&output.stdout).split_whitespace().nth(1).map(str::to_owned)
 }
 
+/// Writes the key into its known_hosts file, and removes the keys that it replaces from all files.
 fn save(key: &NodeKey) -> Result<()> {
     // Keep a line that names several hosts. Otherwise their changed keys would look like new ones.
     let is_shared = |line| mark(line).is_empty() && address(line).contains([',', '*', '?']);

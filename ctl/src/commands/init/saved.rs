@@ -54,7 +54,9 @@ pub(super) async fn print(places: &[String], key: Option<&Path>, context: &Conte
             let written = created.and_then(|mut file| file.write_all(preset.as_bytes()));
             written.map_err(file_error("create", Path::new(PRESET)))?;
         }
-        table(&mut inventory, "cluster").map(|it| it.insert("config".into(), PRESET.into()));
+        if let Some(cluster) = table(&mut inventory, "cluster") {
+            cluster.insert("config".into(), PRESET.into());
+        }
         context.ui.say(format!("wrote {PRESET}: keep it in the folder of the inventory"));
     }
     context.ui.data(inventory.to_string());
@@ -75,17 +77,26 @@ pub(super) async fn print(places: &[String], key: Option<&Path>, context: &Conte
 /// Writes the options of ssh that the operator has typed into the inventory. Those of the first of the
 /// `named` hosts also apply to all hosts that the operator has not named.
 fn add_logins(inventory: &mut Table, named: &[Destination]) {
-    let options = |Ssh { user, port, identity_file, .. }: &Ssh| {
-        let key = identity_file.as_ref().map(|key| key.display().to_string().into());
-        let values = [user.clone().map(Value::from), port.map(|port| i64::from(port).into()), key];
-        let options = ["user", "port", "identity_file"].into_iter().zip(values);
-        Value::Table(options.filter_map(|(name, value)| Some((name.into(), value?))).collect())
-    };
     for host in tables_with_ssh(inventory).filter(|table| table.contains_key("address")) {
         let address = host.get("address").and_then(Value::as_str);
         let typed = named.iter().find(|it| Some(&*it.address) == address).unwrap_or(&named[0]);
-        host.insert("ssh".into(), options(&typed.ssh));
+        host.insert("ssh".into(), Value::Table(ssh_table(&typed.ssh)));
     }
+}
+
+/// Returns the table `ssh` of a host in the inventory.
+fn ssh_table(ssh: &Ssh) -> Table {
+    let mut table = Table::new();
+    if let Some(user) = &ssh.user {
+        table.insert("user".into(), user.clone().into());
+    }
+    if let Some(port) = ssh.port {
+        table.insert("port".into(), i64::from(port).into());
+    }
+    if let Some(file) = &ssh.identity_file {
+        table.insert("identity_file".into(), file.display().to_string().into());
+    }
+    table
 }
 
 /// Returns `[defaults]`, and the tables of all kinds of hosts.
@@ -123,13 +134,14 @@ async fn fetch(host: &Destination) -> Result<Saved> {
     let doing = "read the inventory that `up` saved on the host";
     let inventory = session.ask(doing, ReadFile(TextFile::Inventory)).await?;
     let preset = session.ask(doing, ReadFile(TextFile::Preset)).await?;
-    let missing = || format!("there is no file {}/inventory.toml", host.deploy_dir.display());
-    inventory.ok_or_else(missing).and_then(|text| clean(&text, preset.as_deref())).map_err(
-        |cause| {
-            let cause = harmless_text(&cause);
-            Error::new(Kind::Remote, format!("cannot {doing}")).on(&*host.name).because(cause)
-        },
-    )
+    let cleaned = match inventory {
+        Some(text) => clean(&text, preset.as_deref()),
+        None => Err(format!("there is no file {}/inventory.toml", host.deploy_dir.display())),
+    };
+    cleaned.map_err(|cause| {
+        let cause = harmless_text(&cause);
+        Error::new(Kind::Remote, format!("cannot {doing}")).on(&*host.name).because(cause)
+    })
 }
 
 /// Removes the comments and the settings about this machine, and checks the rest.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use deploy::protocol::LogGap;
 use deploy::tail::{Selection, Tail};
 
-use super::{Args, show, time_line};
+use super::{Args, line_with_time, show};
 use crate::common::{Context, file_error};
 use crate::error::Result;
 use crate::local::LocalNode;
@@ -35,12 +35,16 @@ pub(super) async fn run(args: &Args, nodes: Vec<LocalNode>, context: &Context) -
             let mut texts = texts.map_err(file_error("read", &node.log_path()))?;
             if texts.len() > selection.count {
                 texts.pop_front();
-                warnings.extend(args.since.map(|_| args.warning(&node.name, LogGap::OverLimit)));
+                if args.since.is_some() {
+                    warnings.push(args.warning(&node.name, LogGap::OverLimit));
+                }
             }
-            lines.extend(texts.iter().map(|text| time_line(&node.name, text, time)));
+            lines.extend(texts.iter().map(|text| line_with_time(&node.name, text, time)));
         }
         lines.sort_by(|one, other| one.time.cmp(&other.time));
-        lines.iter().for_each(|line| show(context, line));
+        for line in &lines {
+            show(context, line);
+        }
         for warning in warnings {
             context.ui.warn(warning);
         }

@@ -87,6 +87,7 @@ fn voter(name: &str, inventory: &Inventory, status: &NodeStatus) -> Result<u32> 
         .hint(format!("the voters are {}", voters.join(", "))))
 }
 
+/// Prints the result. `audit_id` is `None` if the node was the leader already.
 fn report(context: &Context, transfer: &Transfer, audit_id: Option<&str>) {
     let Transfer { from, to, took_ms } = transfer;
     if audit_id.is_some() && !context.json() {

@@ -19,6 +19,7 @@ pub(super) struct Edit {
 }
 
 /// Returns the inventory in which the host `name` has the id of its new node.
+/// The edit is `None` if the file has this id already.
 pub(super) async fn with_new_id(
     context: &Context,
     mut inventory: Inventory,
@@ -47,11 +48,12 @@ pub(super) async fn with_new_id(
 }
 
 impl Edit {
+    /// Writes the inventory with the new id, unless the user has edited the file meanwhile.
     pub(super) fn save(&self, run: &Run<'_>, name: &str) -> Result<()> {
         let Edit { path, former_text, id } = self;
-        if !hosts::load(path)
-            .is_ok_and(|now| [former_text, &run.inventory.text].contains(&&now.text))
-        {
+        let has_expected_text = hosts::load(path)
+            .is_ok_and(|file| file.text == *former_text || file.text == run.inventory.text);
+        if !has_expected_text {
             let doing = format!("{} was changed while this command ran", path.display());
             return Err(
                 Error::new(Kind::Guard, doing).hint("nothing was done; run the command again")

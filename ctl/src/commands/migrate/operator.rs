@@ -69,16 +69,22 @@ impl<'a> Terminal<'a> {
         self.undo_hints.take().into_iter().fold(error, Error::and_hint)
     }
 
-    fn log(&self, is_urgent: bool, text: &str) {
-        let is_due = is_urgent || self.last_line_at.get().elapsed() >= LINE_EVERY;
-        if is_due && !self.context.ui.stderr_is_live {
+    fn log_if_due(&self, text: &str) {
+        if self.last_line_at.get().elapsed() >= LINE_EVERY {
+            self.log(text);
+        }
+    }
+
+    /// Prints a line of progress, unless a terminal shows the progress live.
+    fn log(&self, text: &str) {
+        if !self.context.ui.stderr_is_live {
             self.last_line_at.set(Instant::now());
             self.context.ui.step(self.verb, text);
         }
     }
 }
 
-fn pause(expected: Duration) -> String {
+fn describe_pause(expected: Duration) -> String {
     format!("expected pause {:.1} s", expected.as_secs_f64())
 }
 
@@ -89,22 +95,27 @@ impl Operator for Terminal<'_> {
             Event::Progress { doing, done, total } => {
                 self.has_written.set(!self.context.global.dry_run);
                 ui.bar(self.verb, doing, done as u64, total as u64, Unit::Keys);
-                self.log(done == 0, &format!("{doing}: {done} of {}", counted(total, "key")));
+                let text = format!("{doing}: {done} of {}", counted(total, "key"));
+                if done == 0 {
+                    self.log(&text);
+                } else {
+                    self.log_if_due(&text);
+                }
             }
             Event::Following { changed_keys, expected_pause } => {
                 let text = format!(
                     "following: {}, {}",
                     counted(changed_keys, "busy key"),
-                    pause(expected_pause)
+                    describe_pause(expected_pause)
                 );
                 ui.tick(self.verb, &text);
-                self.log(false, &text);
+                self.log_if_due(&text);
             }
             Event::StopPrograms { expected_pause } => {
                 self.enter.replace(Some(ui.next_line()));
                 ui.say_wrapped(format!(
                     "==> ready ({}). When it suits you, stop your programs, and then press Enter",
-                    pause(expected_pause)
+                    describe_pause(expected_pause)
                 ));
             }
             Event::Blocked { address, undo } => {
@@ -117,7 +128,7 @@ impl Operator for Terminal<'_> {
                     self.undo_hints.borrow_mut().push(hint);
                 }
             }
-            Event::LastCheck => self.log(true, "checking that no program writes"),
+            Event::LastCheck => self.log("checking that no program writes"),
             Event::StartPrograms { skipped } => {
                 self.switched_at.set(Some(Instant::now()));
                 let verdict = match skipped {
@@ -158,6 +169,7 @@ impl Operator for Terminal<'_> {
         self.refusal.borrow().is_none()
     }
 
+    /// If only a part of the keys moves, the user is not asked, and only `--block-source` decides.
     fn wants_source_blocked(&self, is_partial: bool) -> bool {
         if is_partial {
             if self.blocks_source {
@@ -172,6 +184,7 @@ impl Operator for Terminal<'_> {
         self.blocks_source || self.context.ui.offer(question)
     }
 
+    /// Returns whether the user has pressed Enter, or `None` if no answer can come from stdin.
     fn has_stopped_programs(&self) -> Option<bool> {
         match self.enter.borrow().as_ref()?.try_recv() {
             Ok(()) => {

@@ -63,12 +63,11 @@ impl Url {
             None if text.starts_with('/') => ("unix".to_owned(), text),
             None => return Err(form.to_owned()),
         };
-        let (uses_tls, is_socket) = match scheme.as_str() {
-            "redis" | "valkey" => (false, false),
-            "rediss" | "valkeys" => (true, false),
-            "unix" => (false, true),
-            _ => return Err(form.to_owned()),
-        };
+        if !matches!(scheme.as_str(), "redis" | "valkey" | "rediss" | "valkeys" | "unix") {
+            return Err(form.to_owned());
+        }
+        let uses_tls = matches!(scheme.as_str(), "rediss" | "valkeys");
+        let is_socket = scheme == "unix";
         let (login, place) = match rest.rsplit_once('@') {
             Some(parts) if !rest.starts_with('/') => parts,
             _ => ("", rest),

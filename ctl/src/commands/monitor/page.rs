@@ -86,6 +86,7 @@ pub async fn run_tunnel(context: &Context, inventory: &Inventory, program: &str)
     Err(Error::new(Kind::Ssh, "the tunnel has ended").on(&*host.name).because(status))
 }
 
+/// Tries the status page of a node. A refusal begins with the IP address of this machine.
 async fn access(address: &str) -> Access {
     match http::get(address, "/status", ANSWER_WITHIN).await {
         Ok(answer) if answer.code == 403 => {

@@ -25,6 +25,7 @@ impl Detached {
         marks::folders(&mark_name(name), name).into_iter()
     }
 
+    /// Returns the program `name` if it runs for `dir`. Then it holds its mark, a file with its pid.
     pub(super) fn find(dir: &Path, name: &str) -> Option<Detached> {
         let mark = dir.join(mark_name(name));
         let pid = io::read_to_string(marks::open_held(&mark)?).ok()?;

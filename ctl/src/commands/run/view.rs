@@ -61,6 +61,7 @@ impl Places {
         format!("connect Redis clients to the gateway: {}", self.gateway)
     }
 
+    /// Returns commands to try in another terminal. They need -i while a cluster of `make ssh_up` runs.
     fn commands(&self) -> String {
         let paxosctl = match loopback::sshd() {
             Some(Sshd::Running) => format!("{} -i {}", program(), quote(&self.dir)),

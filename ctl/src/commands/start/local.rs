@@ -35,7 +35,9 @@ pub(super) async fn run(
         }
         let outcome = until_started(&down, within, context).await;
         // `run --chaos` starts its nodes by itself, and leaves the requests.
-        down.iter().for_each(|node| drop(fs::remove_file(node.start_request_path())));
+        for node in &down {
+            let _ = fs::remove_file(node.start_request_path());
+        }
         outcome?;
     }
     let text = match names.join(", ") {
@@ -57,8 +59,8 @@ async fn until_started(nodes: &[LocalNode], within: Duration, context: &Context)
                 return Err(Error::new(Kind::Interrupted, "stopped waiting for the node"));
             }
             if !poll.next_try().await {
-                let (name, doing) =
-                    (&node.name, format!("the node did not start within {within:?}"));
+                let name = &node.name;
+                let doing = format!("the node did not start within {within:?}");
                 let error = Error::new(Kind::Remote, doing).on(&**name);
                 return Err(error.hint(message!(Verb::Logs.on(name), " shows why")));
             }

@@ -97,8 +97,8 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
         process,
         up.into(),
         release,
-        data(&facts.data),
-        or_dash(facts.data_disk.as_ref().map(|disk| bytes(disk.free_bytes))).into(),
+        data_cell(&facts.data),
+        or_dash(facts.data_disk.as_ref().map(|disk| size_with_unit(disk.free_bytes))).into(),
         Cell::new(boot.to_string(), warn_if(boot == Boot::None)),
         (&facts.arch).into(),
         host.deploy_dir.display().to_string().into(),
@@ -106,7 +106,7 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
     ]
 }
 
-fn data(data: &Data) -> Cell {
+fn data_cell(data: &Data) -> Cell {
     match data {
         Data::Blank => "none".into(),
         Data::Identity(Identity { id, cluster_uuid, .. }) => {
@@ -118,10 +118,13 @@ fn data(data: &Data) -> Cell {
     }
 }
 
-fn bytes(bytes: u64) -> String {
+fn size_with_unit(bytes: u64) -> String {
+    const KIB: u64 = 1 << 10;
+    const MIB: u64 = 1 << 20;
+    const GIB: u64 = 1 << 30;
     match bytes {
-        0..0x100000 => format!("{} KiB", bytes >> 10),
-        0x100000..0x40000000 => format!("{} MiB", bytes >> 20),
-        _ => format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)),
+        0..MIB => format!("{} KiB", bytes / KIB),
+        MIB..GIB => format!("{} MiB", bytes / MIB),
+        _ => format!("{:.1} GiB", bytes as f64 / GIB as f64),
     }
 }

@@ -126,6 +126,7 @@ impl Services {
         let mut groups: BTreeMap<_, Vec<&Reading>> = BTreeMap::new();
         for (index, gateway) in gateways.into_iter().enumerate() {
             let release = gateway.status().map(|status| &status.release);
+            // Gateways with equal keys share a row. The index makes each key different.
             let key = (lists_all.then_some(index), gateway.state(), release, &gateway.node);
             groups.entry(key).or_default().push(gateway);
         }
@@ -141,6 +142,7 @@ impl Services {
     }
 }
 
+/// Returns one row for gateways in the same state, with the sum of their clients.
 fn row(group: &[&Reading]) -> Vec<Cell> {
     let first = group[0];
     let name =

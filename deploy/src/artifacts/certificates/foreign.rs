@@ -255,6 +255,7 @@ impl Signed {
                 }
                 let times =
                     parts.next().read_sequence(|it| Ok((time(it.next())?, time(it.next())?)))?;
+                // Skip the other fields, because the parser refuses unread data.
                 while parts.read_optional(|other| other.read_der())?.is_some() {}
                 Ok(times)
             })

@@ -41,7 +41,8 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Resu
         stop_node(run, member).await?;
     }
     let doing = "record the removal on the disk of the node";
-    let text = match member.ask(doing, Retire { id: plan.id, configuration }).await? {
+    let has_tombstone = member.ask(doing, Retire { id: plan.id, configuration }).await?;
+    let text = match has_tombstone {
         true if has_stopped_itself => "has stopped permanently",
         true => "has stopped; a mark on its disk prevents another start",
         false => "has no data on this host",
@@ -61,7 +62,8 @@ async fn known_by_a_quorum(run: &Run<'_>, leaving: &str) -> Result<u32> {
             return Err(now.no_leader(doing));
         };
         let unaware = unaware(newest, now.statuses());
-        if unaware.len() <= (newest.voters().count() - 1) / 2 {
+        let largest_minority = (newest.voters().count() - 1) / 2;
+        if unaware.len() <= largest_minority {
             return Ok(newest.number);
         }
         if !poll.next_try().await {

@@ -13,7 +13,7 @@ pub(crate) async fn run(run: &Run<'_>, member: &Member, store_version: u32) -> R
     let name = &member.host.name;
     let poll = cluster_state::poll(run.catch_up_within);
     loop {
-        run.pause(&Step::AwaitSnapshots { store_version }.words(run.plan.role).title)?;
+        run.fail_if_stopped(&Step::AwaitSnapshots { store_version }.words(run.plan.role).title)?;
         let report = cluster_state::read_one(member.clone()).await?;
         let state = match report.status() {
             Some(status) if status.store_version_on_disk >= store_version => break,

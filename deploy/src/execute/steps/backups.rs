@@ -74,11 +74,12 @@ fn sandbox_hint(run: &Run<'_>, member: &Member) -> Message {
     )
 }
 
+/// Waits for the report of the backup `test_id`. Gives up if no job runs for `STARTS_WITHIN`.
 async fn await_end(run: &Run<'_>, member: &Member, test_id: &str) -> Result<Report> {
     let poll = Poll::within(ENDS_WITHIN, ASK_EVERY);
     let mut seen_running = Instant::now();
     while seen_running.elapsed() < STARTS_WITHIN && poll.next_try().await {
-        run.pause("the end of the backup, which the host continues")?;
+        run.fail_if_stopped("the end of the backup, which the host continues")?;
         let node = cluster_state::read_one(member.clone()).await?;
         match node.status().and_then(|status| status.backup.as_ref()) {
             Some(report) if report.test_id.as_deref() == Some(test_id) => return Ok(report.clone()),

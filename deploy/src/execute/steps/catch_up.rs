@@ -20,12 +20,15 @@ const DOWN_MAX: Duration = Duration::from_millis(250);
 const UNREAD_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
-    let (began, mut said_at) = (Instant::now(), Instant::now());
-    let (mut goal, mut stopped_at) = (None, None);
+    let began = Instant::now();
+    let mut said_at = Instant::now();
+    // The highest chosen slot of the previous reading.
+    let mut goal = None;
+    let mut stopped_at = None;
     let mut unread_since = None;
     let poll = cluster_state::poll(run.catch_up_within);
     loop {
-        run.pause(&Step::CatchUp.words(run.plan.role).title)?;
+        run.fail_if_stopped(&Step::CatchUp.words(run.plan.role).title)?;
         let now = cluster_state::read(run.fleet).await;
         let chosen = now.chosen_slot().unwrap_or(0);
         let own = now.hosts.iter().find(|(member, _)| member.host.id == plan.id);

@@ -1,6 +1,6 @@
 //! Changes the membership, the cluster settings and the addresses of members in the log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::status::{Configuration, NodeStatus};
 
@@ -104,9 +104,13 @@ pub(crate) async fn change_addresses(
     if !plan.moves_now() {
         return Ok(());
     }
-    let moving = run.plan.hosts.iter().filter(|plan| plan.moves_now());
-    let moved = moving.filter_map(|plan| Some((plan.id, plan.new_addresses()?.0.peer.clone())));
-    connect_members::announce_addresses(run, &moved.collect()).await?;
+    let mut moved = BTreeMap::new();
+    for host in run.plan.hosts.iter().filter(|host| host.moves_now()) {
+        if let Some((until_restart, _)) = host.new_addresses() {
+            moved.insert(host.id, until_restart.peer.clone());
+        }
+    }
+    connect_members::announce_addresses(run, &moved).await?;
     set_addresses(run, plan, now).await
 }
 

@@ -63,7 +63,7 @@ pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, Stri
     let poll = cluster_state::poll(run.healthy_within);
     let mut told = BTreeSet::new();
     loop {
-        run.pause("tell the nodes the new addresses")?;
+        run.fail_if_stopped("tell the nodes the new addresses")?;
         let now = cluster_state::read(run.fleet).await;
         if now.leader().is_some() {
             return Ok(());

@@ -42,7 +42,8 @@ pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
         let member = run.fleet.member(plan.id).expect("a plan has only connected hosts");
         let holder = lock::look(member).await?.unwrap_or_default().holder;
         let machine = facts::read(member).await?.machine;
-        rebooted.push(Rebooted { member, machine, holder, gets_order: rebooted.is_empty() });
+        let is_first = rebooted.is_empty();
+        rebooted.push(Rebooted { member, machine, holder, gets_order: is_first });
     }
     let ids = BTreeSet::from_iter(hosts.iter().map(|host| host.id));
     let work = async {
@@ -76,24 +77,26 @@ async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result
     Error::merge(join_all(waits).await.into_iter().filter_map(Result::err).collect())
 }
 
+/// Repeats the login until the host has booted. Then the run uses the new connection.
 async fn await_boot(
     run: &Run<'_>,
     host: &Rebooted<'_>,
     absence: Absence<'_>,
     began: Instant,
 ) -> Result<()> {
-    let (name, mut pause) = (&host.member.host.name, PAUSE_MIN);
+    let name = &host.member.host.name;
+    let mut pause = PAUSE_MIN;
     loop {
         tokio::time::sleep(pause).await;
         pause = (2 * pause).min(PAUSE_MAX);
-        run.pause("wait until the host has booted")?;
+        run.fail_if_stopped("wait until the host has booted")?;
         let cause = match log_in(host, &absence).await {
-            Ok(Some(member)) => {
+            Ok(Login::Booted(member)) => {
                 absence.end(member.session).await;
                 run.progress.step(name, format!("back after {} s", began.elapsed().as_secs()));
                 return Ok(());
             }
-            Ok(None) => {
+            Ok(Login::OrderWasLost) => {
                 return Err(Error::new(Kind::Ssh, "the host has not rebooted")
                     .on(&**name)
                     .because("the connection was lost, but the node still runs")
@@ -111,16 +114,23 @@ async fn await_boot(
     }
 }
 
-/// Returns a connection that holds the lock, or `None` if the order to reboot was lost.
-async fn log_in(host: &Rebooted<'_>, absence: &Absence<'_>) -> Result<Option<Member>> {
+enum Login {
+    /// The new connection holds the operator lock.
+    Booted(Box<Member>),
+    /// The node still runs, so the host never got the order to reboot.
+    OrderWasLost,
+}
+
+/// An error means that the host is not back yet.
+async fn log_in(host: &Rebooted<'_>, absence: &Absence<'_>) -> Result<Login> {
     let member = Member { host: host.member.host.clone(), session: absence.connect().await? };
     // A host holds the former lock as long as it works on the order.
     member.ask("take the operator lock again", TakeLock(host.holder.clone())).await?;
     let found = facts::read(&member).await?;
     if machine::has_booted(&host.machine, &found.machine) {
-        Ok(Some(member))
+        Ok(Login::Booted(Box::new(member)))
     } else if host.gets_order && found.process.is_some() {
-        Ok(None)
+        Ok(Login::OrderWasLost)
     } else {
         Err(Error::new(Kind::Remote, "it answers, but has not booted"))
     }
@@ -130,7 +140,7 @@ async fn log_in(host: &Rebooted<'_>, absence: &Absence<'_>) -> Result<Option<Mem
 async fn await_node(run: &Run<'_>, member: &Member, began: Instant) -> Result<()> {
     let poll = Poll::until(began + run.boots_within, LOOK_EVERY);
     while member.ask("read the status of the node", ReadStatus).await? == Page::Stopped {
-        run.pause("wait until the host has started its node")?;
+        run.fail_if_stopped("wait until the host has started its node")?;
         if !poll.next_try().await {
             let doing = "the host has booted, but has not started its node".to_owned();
             return Err(Error { doing, ..exited(member).await });
@@ -139,6 +149,7 @@ async fn await_node(run: &Run<'_>, member: &Member, began: Instant) -> Result<()
     Ok(())
 }
 
+/// Adds a hint that names the host `failed` and all hosts that would reboot after it.
 fn with_hosts_left(run: &Run<'_>, failed: &HostPlan, error: Error) -> Error {
     let mut reboots = run.plan.schedule();
     reboots.retain(|it| matches!(it.step, Step::Reboot { .. }));

@@ -30,6 +30,8 @@ use crate::plan::{HostPlan, Step};
 use crate::reach::fleet::Member;
 use crate::reach::ssh::excerpt;
 
+const LAST_LINES_OF_CAUSE: usize = 13;
+
 pub(crate) async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     if member.host.is_node() {
         crate::execute::scrub::before_stop(run, member).await?;
@@ -42,32 +44,36 @@ pub(crate) async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> 
         start_stop::start(run, member, plan).await?;
         return wait_healthy::wait_for_all(run, Duration::ZERO).await.map(drop);
     };
-    let (failed, error) = match begin_trial(run, member, plan).await {
-        None => {
-            let still_open = |error: Error| error.because(wait_healthy::open_trial(run, plan));
+    let (failed_trial, restart_error) = match restart_on_trial_and_wait(run, member, plan).await {
+        Ok(()) => {
+            let still_open =
+                |error: Error| error.because(wait_healthy::describe_open_trial(run, plan));
             (confirm(member, trial).await.map_err(still_open)?, None)
         }
-        Some((state, error)) => {
-            let (failed, error) = end_trial(run, member, plan, trial, state, error).await?;
-            (failed, Some(error))
+        Err(FailedRestart { node, error }) => {
+            let (failed_trial, error) = end_trial(run, member, plan, trial, node, error).await?;
+            (failed_trial, Some(error))
         }
     };
-    match (failed, error) {
-        (None, None) => Ok(()),
-        (None, Some(error)) => {
-            let which = if plan.goes_back() { "former" } else { "new" };
-            Err(error.because(format!(
-                "{} is healthy after its restart, and keeps the {which} release and settings",
-                plan.name
-            )))
-        }
-        (Some(failed), cause) => {
-            let mut error = returned(run, plan, &failed);
-            let still_moved = restore_addresses(run, plan).await.err();
-            error.others.extend(cause.into_iter().chain(still_moved));
-            Err(error)
-        }
+    if let Some(failed_trial) = failed_trial {
+        let mut error = report_failed_trial(run, plan, &failed_trial);
+        error.others.extend(restart_error);
+        error.others.extend(restore_addresses(run, plan).await.err());
+        return Err(error);
     }
+    if let Some(error) = restart_error {
+        let which = if plan.goes_back() { "former" } else { "new" };
+        return Err(error.because(format!(
+            "{} is healthy after its restart, and keeps the {which} release and settings",
+            plan.name
+        )));
+    }
+    Ok(())
+}
+
+struct FailedRestart {
+    node: Restarted,
+    error: Error,
 }
 
 /// The state of the restarted node, if the restart has failed.
@@ -88,36 +94,44 @@ impl Restarted {
     }
 }
 
-/// Restarts the node on trial, and waits until the cluster is healthy. Returns `None` on success.
-/// Otherwise returns the error and the state of the restarted node.
-async fn begin_trial(
+/// Restarts the node on trial, and waits until the cluster is healthy. The trial stays open.
+async fn restart_on_trial_and_wait(
     run: &Run<'_>,
     member: &Member,
     plan: &HostPlan,
-) -> Option<(Restarted, Error)> {
+) -> Result<(), FailedRestart> {
     let before = cluster_state::read_some(run.fleet, |host| host.id == plan.id).await;
     let lacked_memory = before.statuses().any(NodeStatus::lacks_memory);
     if let Err(error) = start_stop::start(run, member, plan).await {
-        return Some((Restarted::after(&error), error));
+        return Err(FailedRestart { node: Restarted::after(&error), error });
     }
     let deadline = Instant::now() + run.healthy_within;
-    let (statuses, error) = match wait_healthy::wait_for_all(run, TRIAL_WATCHED_FOR).await {
+    let (statuses, cluster_error) = match wait_healthy::wait_for_all(run, TRIAL_WATCHED_FOR).await {
         Ok(statuses) => (statuses, None),
         Err(error) => {
-            match wait_healthy::wait(run, deadline, TRIAL_WATCHED_FOR, |host| host.id == plan.id)
-                .await
-            {
-                Ok(own) => (own, Some(error)),
-                Err(own) => return Some((Restarted::after(&own), error)),
+            // Another node may be the cause, so check the restarted node alone.
+            let is_restarted = |host: &hosts::Host| host.id == plan.id;
+            match wait_healthy::wait(run, deadline, TRIAL_WATCHED_FOR, is_restarted).await {
+                Ok(statuses) => (statuses, Some(error)),
+                Err(own_error) => {
+                    return Err(FailedRestart { node: Restarted::after(&own_error), error });
+                }
             }
         }
     };
     // A node that was full before must not fail its trial, or no update would work in a full cluster.
-    match statuses.iter().find(|status| status.id == plan.id) {
-        Some(own) if own.lacks_memory() && !lacked_memory => {
-            Some((Restarted::NotHealthy, without_memory(plan, own)))
-        }
-        _ => error.map(|error| (Restarted::Healthy, error)),
+    if let Some(own) = statuses.iter().find(|status| status.id == plan.id)
+        && own.lacks_memory()
+        && !lacked_memory
+    {
+        return Err(FailedRestart {
+            node: Restarted::NotHealthy,
+            error: without_memory(plan, own),
+        });
+    }
+    match cluster_error {
+        Some(error) => Err(FailedRestart { node: Restarted::Healthy, error }),
+        None => Ok(()),
     }
 }
 
@@ -152,7 +166,7 @@ async fn end_trial(
     error: Error,
 ) -> Result<(Option<FailedTrial>, Error)> {
     if state == Restarted::Unknown || run.progress.stopped_because().is_some() {
-        return Err(error.because(wait_healthy::open_trial(run, plan)));
+        return Err(error.because(wait_healthy::describe_open_trial(run, plan)));
     }
     if state == Restarted::Healthy {
         return match confirm(member, trial).await {
@@ -183,9 +197,9 @@ pub(crate) async fn await_started(run: &Run<'_>) -> Result<()> {
             && let Some(member) = run.fleet.member(plan.id)
             && let Ok(Some(failed)) = undo(member, trial_to_confirm(plan)).await
         {
-            error = error.and(returned(run, plan, &failed));
+            error = error.and(report_failed_trial(run, plan, &failed));
         } else {
-            error = error.because(wait_healthy::open_trial(run, plan));
+            error = error.because(wait_healthy::describe_open_trial(run, plan));
         }
     }
     Err(error)
@@ -210,31 +224,33 @@ pub(crate) async fn confirm_trial(run: &Run<'_>, member: &Member, plan: &HostPla
     {
         let error = without_memory(plan, own);
         return Err(match undo(member, trial).await? {
-            Some(failed) => returned(run, plan, &failed).and(error),
+            Some(failed) => report_failed_trial(run, plan, &failed).and(error),
             None => error,
         });
     }
     match confirm(member, trial).await? {
-        Some(failed) => Err(returned(run, plan, &failed)),
+        Some(failed) => Err(report_failed_trial(run, plan, &failed)),
         None => Ok(()),
     }
 }
 
+/// Returns `Some` if it is too late, because the trial has failed already.
 async fn confirm(member: &Member, trial: Trial) -> Result<Option<FailedTrial>> {
     member.ask("keep the new release and settings", Confirm(trial)).await
 }
 
+/// Lets the trial fail. Returns `None` if the trial has not begun.
 async fn undo(member: &Member, trial: Trial) -> Result<Option<FailedTrial>> {
     member.ask("return to the former release and settings", Undo(trial)).await
 }
 
-fn returned(run: &Run<'_>, plan: &HostPlan, failed: &FailedTrial) -> Error {
+fn report_failed_trial(run: &Run<'_>, plan: &HostPlan, failed: &FailedTrial) -> Error {
     let (name, former) = (&plan.name, &failed.returned_to.release);
     run.progress.step(name, format!("went back to release {former} and its former settings"));
     let role = run.plan.role;
     Error::new(Kind::Remote, format!("the {role} does not work with its new release and settings"))
         .on(&**name)
-        .because(excerpt(&failed.why, 13))
+        .because(excerpt(&failed.why, LAST_LINES_OF_CAUSE))
         .because(format!("{name} runs release {former} and its former settings again"))
         .hint(format!(
             "correct this release or its settings, then run the command again. If the {role} only needs \

@@ -45,7 +45,7 @@ pub(super) async fn wait(
     let failed = || Error::new(Kind::Remote, format!("the {role} does not work")).on(&**name);
     let mut healthy_since = None;
     loop {
-        run.pause(&format!("wait until the {role} works"))?;
+        run.fail_if_stopped(&format!("wait until the {role} works"))?;
         let problem = match report::read_through_ssh(member).await? {
             Report::Stopped => return Err(exited(member).await),
             Report::Silent => Some("it does not answer".to_owned()),

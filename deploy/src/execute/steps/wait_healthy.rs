@@ -21,7 +21,7 @@ const CONNECT_EVERY: Duration = Duration::from_secs(2);
 const SAY_EVERY: Duration = Duration::from_millis(500);
 
 /// Says what happens to a trial that this run leaves behind.
-pub(crate) fn open_trial(run: &Run<'_>, plan: &HostPlan) -> String {
+pub(crate) fn describe_open_trial(run: &Run<'_>, plan: &HostPlan) -> String {
     let (name, seconds) = (&plan.name, run.trial_seconds());
     match plan.new_trial().or_else(|| plan.trial.clone()).is_some_and(|trial| trial.is_rollback) {
         true => format!(
@@ -50,10 +50,14 @@ pub(crate) async fn wait(
     if let Some(member) = run.fleet.service() {
         return super::service::wait(run, member, deadline, steady_for).await.map(|()| Vec::new());
     }
-    let (mut goal, mut healthy_since) = (None, None);
-    let (mut said, mut said_at, mut connected) = (String::new(), Instant::now(), Instant::now());
+    // The highest chosen slot of the previous reading.
+    let mut goal = None;
+    let mut healthy_since = None;
+    let mut said = String::new();
+    let mut said_at = Instant::now();
+    let mut connected_at = Instant::now();
     loop {
-        run.pause(&Step::WaitHealthy.words(run.plan.role).title)?;
+        run.fail_if_stopped(&Step::WaitHealthy.words(run.plan.role).title)?;
         let readings = read(run, &which).await?;
         let statuses = || readings.iter().filter_map(|(_, report)| report.status());
         let unmet = unmet_conditions(&readings, goal.unwrap_or(0)).join("; ");
@@ -77,13 +81,14 @@ pub(crate) async fn wait(
                     .because(format!("after {within:?}: {unmet}"))
                     .hint("`paxosctl status` and `paxosctl logs` show the reason"));
             }
-            if connected.elapsed() > CONNECT_EVERY {
-                connected = Instant::now();
+            if connected_at.elapsed() > CONNECT_EVERY {
+                connected_at = Instant::now();
                 connect_members::connect_lost(run, &readings).await?;
             }
             if unmet != said && said_at.elapsed() > SAY_EVERY {
                 run.progress.step("cluster", format!("waiting: {unmet}"));
-                (said, said_at) = (unmet, Instant::now());
+                said = unmet;
+                said_at = Instant::now();
             }
         }
         // Under load, a healthy node needs a moment to apply the slots of the last reading. Frequent
@@ -94,6 +99,7 @@ pub(crate) async fn wait(
     }
 }
 
+/// Fails if one of the nodes cannot be asked, or has exited.
 async fn read(
     run: &Run<'_>,
     which: impl Fn(&hosts::Host) -> bool,

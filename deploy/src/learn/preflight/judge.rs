@@ -56,17 +56,19 @@ pub(super) fn host(
         ("disk", vec![disk(host, facts)]),
         ("disk", deploy_disk(host, probe)),
         ("storage", storage(host, examined, allows_volatile)),
-        ("fsync", syncs(host, facts, probe)),
+        ("fsync", sync_latency(host, facts, probe)),
         ("nofile", vec![nofile(host, facts, probe)]),
         ("clock", vec![clock(examined)]),
         ("logind", logind(host, facts, probe)),
         ("boot", vec![boot(host, facts, probe)]),
     ];
-    let finding = |check, (result, message)| Finding::new(&host.name, check, result, message);
-    let of_check = |(check, judgements): (&'static str, Vec<Judgement>)| {
-        judgements.into_iter().map(move |judgement| finding(check, judgement))
-    };
-    checks.into_iter().flat_map(of_check).collect()
+    let mut findings = Vec::new();
+    for (check, judgements) in checks {
+        for (result, message) in judgements {
+            findings.push(Finding::new(&host.name, check, result, message));
+        }
+    }
+    findings
 }
 
 fn arch(architectures: &[String], arch: &str) -> Judgement {
@@ -89,6 +91,7 @@ fn login(host: &Host, facts: &Facts) -> Judgement {
     }
 }
 
+/// Judges the limit of open files: that of a new login, and that of the running process.
 fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     let role = host.role();
     let wanted = host.limits.nofile.unwrap_or(NOFILE_WARN);
@@ -107,8 +110,8 @@ fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
              restart the host"
         ));
     }
-    let is_short = host.limits.nofile.is_some() || limit < NOFILE_FAIL;
-    let judge = if is_short { fail } else { warn };
+    let is_fatal = host.limits.nofile.is_some() || limit < NOFILE_FAIL;
+    let judge = if is_fatal { fail } else { warn };
     judge(format!(
         "the limit of open files is {limit}, but the {role} needs {wanted}: raise the limit in \
          /etc/security/limits.conf"
@@ -141,6 +144,7 @@ fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
 }
 
 fn folders(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
+    // An honest host names at most one trouble for each of its two folders.
     let troubles = facts.troubles.iter().chain(probe.troubles.iter().take(2));
     let diagnoses = troubles.map(|trouble| diagnosis::of(host, trouble));
     let troubles = Vec::from_iter(diagnoses.map(|it| fail(message!(it.cause, ": ", it.remedy))));
@@ -151,6 +155,7 @@ fn folders(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     troubles
 }
 
+/// Reports folders that can lose their files, or that are on an unsuitable file system.
 fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judgement> {
     let role = host.role();
     let remedy = diagnosis::CHOOSE_A_DISK;
@@ -188,6 +193,7 @@ fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judge
     found
 }
 
+/// Judges whether the process starts by itself after a reboot.
 fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     let role = host.role();
     let is_wanted = host.supervisor != hosts::Supervisor::None;
@@ -220,37 +226,37 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
 
 pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
     let role = host.role();
-    let (mut held, mut fine) = (Vec::new(), Vec::new());
+    let (mut failures, mut usable) = (Vec::new(), Vec::new());
     if probe.lacks_listen_address {
-        held.push(fail(format!(
+        failures.push(fail(format!(
             "the host has no address {}: correct or remove `listen` in the inventory",
             host.listen
         )));
     }
     for ((key, port), (_, found)) in host.ports().into_iter().zip(&probe.ports) {
         if port < probe.lowest_port {
-            held.push(fail(format!(
+            failures.push(fail(format!(
                 "only root may listen on port {port}: choose a {key} from {} in the inventory",
                 probe.lowest_port
             )));
         }
         let holder = match found {
             PortUse::Free => {
-                fine.push(format!("{port} is free"));
+                usable.push(format!("{port} is free"));
                 continue;
             }
             PortUse::Own => {
-                fine.push(format!("{port} is used by this {role}"));
+                usable.push(format!("{port} is used by this {role}"));
                 continue;
             }
             PortUse::Process { pid, name } => format!("{:.20} (pid {pid})", harmless_text(name)),
             PortUse::Unknown => "a process of another user".to_owned(),
         };
-        held.push(fail(format!(
+        failures.push(fail(format!(
             "port {port} is used by {holder}: stop that program, or choose another {key} in the inventory"
         )));
     }
-    if held.is_empty() { vec![pass(fine.join(", "))] } else { held }
+    if failures.is_empty() { vec![pass(usable.join(", "))] } else { failures }
 }
 
 fn disk(host: &Host, facts: &Facts) -> Judgement {
@@ -281,27 +287,34 @@ fn deploy_disk(host: &Host, probe: &Probe) -> Vec<Judgement> {
     ))]
 }
 
-fn syncs(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
+/// Returns the 99th percentile of the fastest part of the measurements. A slow disk is slow in every
+/// part, but a busy machine with a fast disk is slow only in some parts.
+fn best_p99(times: &[f64]) -> f64 {
+    let p99 = |part: &[f64]| sorted(part)[(part.len() - 1) * 99 / 100];
+    times.chunks(SYNCS / SAMPLES).map(p99).min_by(f64::total_cmp).unwrap_or_default()
+}
+
+fn sorted(times: &[f64]) -> Vec<f64> {
+    let mut times = times.to_vec();
+    times.sort_by(f64::total_cmp);
+    times
+}
+
+/// Judges how long the data disk needs for a sync. Returns nothing if no disk was measured.
+fn sync_latency(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     // These syncs reach no disk. The check `storage` reports this.
     if matches!(facts.volatile_data_dir, Some(Volatile::InMemory | Volatile::NeverSynced)) {
         return Vec::new();
     }
-    let mut syncs = Vec::from_iter(probe.syncs_us.iter().map(|us| *us as f64 / 1e6));
     // Nothing was measured if the folder is not writable. The check `folders` reports this already.
-    if syncs.is_empty() {
+    if probe.syncs_us.is_empty() {
         return Vec::new();
     }
-    let p99 = |syncs: &mut [f64]| {
-        syncs.sort_by(f64::total_cmp);
-        syncs[(syncs.len() - 1) * 99 / 100]
-    };
-    // Use the fastest part of the measurements. A slow disk is slow in every part, but a busy
-    // machine with a fast disk is slow only in some parts.
-    let parts = syncs.chunks_mut(SYNCS / SAMPLES).map(p99);
-    let p99_ms = parts.min_by(f64::total_cmp).unwrap_or_default() * 1_000.0;
-    syncs.sort_by(f64::total_cmp);
-    let median_ms = syncs[syncs.len() / 2] * 1_000.0;
-    let numbers = format!("p99 {p99_ms:.2} ms, median {median_ms:.2} ms of {} syncs", syncs.len());
+    let seconds = Vec::from_iter(probe.syncs_us.iter().map(|us| *us as f64 / 1e6));
+    let count = seconds.len();
+    let p99_ms = best_p99(&seconds) * 1_000.0;
+    let median_ms = sorted(&seconds)[count / 2] * 1_000.0;
+    let numbers = format!("p99 {p99_ms:.2} ms, median {median_ms:.2} ms of {count} syncs");
     let data_dir = host.data_dir.display();
     vec![if p99_ms >= SYNC_FAIL_MS {
         fail(format!(
@@ -317,50 +330,62 @@ fn syncs(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
 
 /// Compares the hosts. Reports two hosts that are the same machine, cloned machines, and clocks
 /// that differ.
-pub(super) fn together(probes: &[(Arc<Host>, Examined)]) -> Vec<Finding> {
+pub(super) fn together(hosts: &[(Arc<Host>, Examined)]) -> Vec<Finding> {
+    let mut findings = Vec::from_iter(shared_machine(hosts));
+    findings.extend(cloned_machines(hosts));
+    findings.extend(differing_clocks(hosts));
+    findings
+}
+
+/// Reports the first host that would use a port or a folder of another host on the same machine.
+fn shared_machine(hosts: &[(Arc<Host>, Examined)]) -> Option<Finding> {
+    let machines =
+        Vec::from_iter(hosts.iter().map(|(host, examined)| (&**host, &examined.facts.machine)));
+    let (host, why) = machine::find_conflict(&machines)?;
+    let message = format!("{why}: correct the address of this host in the inventory");
+    Some(Finding::new(&host.name, "machine", Outcome::Fail, message))
+}
+
+/// Warns of each host that has the machine id of an earlier host, but is another machine.
+fn cloned_machines(hosts: &[(Arc<Host>, Examined)]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut say = |host: &Host, check, result, message| {
-        findings.push(Finding::new(&host.name, check, result, message));
-    };
-    let machines = Vec::from_iter(probes.iter().map(|(_, examined)| &examined.facts.machine));
-    let hosts = probes.iter().map(|(host, _)| &**host);
-    if let Some((host, why)) =
-        machine::find_conflict(&hosts.zip(machines.clone()).collect::<Vec<_>>())
-    {
-        let message = format!("{why}: correct the address of this host in the inventory");
-        say(host, "machine", Outcome::Fail, message);
-    }
-    for (position, (host, probe)) in probes.iter().enumerate() {
-        let id = &probe.probe.machine_id;
-        // Cloned machines have the same machine id, but are different machines.
-        let is_clone = |before: &usize| {
-            probes[*before].1.probe.machine_id == *id
-                && !machine::is_same(machines[*before], machines[position])
-        };
-        if let Some(first) = (0..position).find(is_clone).filter(|_| !id.is_empty()) {
+    for (position, (host, examined)) in hosts.iter().enumerate() {
+        let id = &examined.probe.machine_id;
+        if id.is_empty() {
+            continue;
+        }
+        let original = hosts[..position].iter().find(|(_, earlier)| {
+            earlier.probe.machine_id == *id
+                && !machine::is_same(&earlier.facts.machine, &examined.facts.machine)
+        });
+        if let Some((original, _)) = original {
             let message = format!(
                 "this host has the same machine id as {}: one machine is a copy of the other. This \
                  harms no node, but DHCP may give both machines the same address: run \
                  `rm /etc/machine-id; systemd-machine-id-setup` on this host",
-                probes[first].0.name
+                original.name
             );
-            say(host, "machine-id", Outcome::Warn, message);
-        }
-    }
-    let earliest = probes.iter().min_by_key(|(_, probe)| probe.clock_offset_ms);
-    let latest = probes.iter().max_by_key(|(_, probe)| probe.clock_offset_ms);
-    if let (Some((early, a)), Some((late, b))) = (earliest, latest) {
-        let apart = b.clock_offset_ms - a.clock_offset_ms - a.clock_doubt_ms - b.clock_doubt_ms;
-        if apart >= CLOCK_WARN_MS {
-            let message = format!(
-                "the clock is {apart} ms ahead of {}: keys may expire too early or too late after \
-                 a change of leader",
-                early.name
-            );
-            say(late, "clocks", Outcome::Warn, message);
+            findings.push(Finding::new(&host.name, "machine-id", Outcome::Warn, message));
         }
     }
     findings
+}
+
+/// Warns if two clocks are far apart, even after the errors of the measurements are subtracted.
+fn differing_clocks(hosts: &[(Arc<Host>, Examined)]) -> Option<Finding> {
+    let (host_behind, behind) = hosts.iter().min_by_key(|(_, it)| it.clock_offset_ms)?;
+    let (host_ahead, ahead) = hosts.iter().max_by_key(|(_, it)| it.clock_offset_ms)?;
+    let doubt_ms = behind.clock_doubt_ms + ahead.clock_doubt_ms;
+    let apart_ms = ahead.clock_offset_ms - behind.clock_offset_ms - doubt_ms;
+    if apart_ms < CLOCK_WARN_MS {
+        return None;
+    }
+    let message = format!(
+        "the clock is {apart_ms} ms ahead of {}: keys may expire too early or too late after \
+         a change of leader",
+        host_behind.name
+    );
+    Some(Finding::new(&host_ahead.name, "clocks", Outcome::Warn, message))
 }
 
 #[cfg(test)]

@@ -130,6 +130,7 @@ async fn try_from_hosts(targets: &[&Host], fleet: &Fleet) -> Network {
     network
 }
 
+/// Lets one host try all ports of the other `hosts`, and report on which ports it listens.
 async fn try_from(member: &Member, hosts: &[&Host]) -> Result<Network> {
     let own = &member.host;
     let others = || hosts.iter().copied().filter(|other| other.id != own.id);
@@ -155,6 +156,7 @@ async fn try_from(member: &Member, hosts: &[&Host]) -> Result<Network> {
     Ok(network)
 }
 
+/// Tries one port of each host: on the route of this machine, and at `advertise` if that differs.
 async fn try_from_here(inventory: &Inventory, fleet: &Fleet, port: Port) -> Vec<OwnAttempt> {
     let routes = Routes::find(inventory, port).await;
     let attempt = async |host: &Host| {
@@ -211,6 +213,7 @@ fn sources(attempts: &[&Attempt], others: &[&Attempt]) -> String {
 }
 
 impl Network {
+    /// Returns whether no firewall was in the way. A refusal is normal if no program listens.
     fn has_reached(&self, host: &Host, port: u16, answer: Answer) -> bool {
         match answer {
             Answer::Open => true,
@@ -220,7 +223,7 @@ impl Network {
     }
 
     /// Returns the attempts of hosts that have reached this port, and those that were blocked.
-    fn divide(&self, host: &Host, port: u16) -> (Vec<&Attempt>, Vec<&Attempt>) {
+    fn reached_and_blocked(&self, host: &Host, port: u16) -> (Vec<&Attempt>, Vec<&Attempt>) {
         let attempts = self.attempts.iter().filter(|it| it.to == host.id && it.port == port);
         attempts.partition(|attempt| self.has_reached(host, port, attempt.answer))
     }
@@ -229,7 +232,8 @@ impl Network {
     fn round_trips(&self, hosts: &[&Host], is_wan: bool) -> Vec<Finding> {
         let mut trips = Vec::new();
         for host in hosts {
-            for attempt in self.divide(host, host.peer_port).0 {
+            let (reached, _) = self.reached_and_blocked(host, host.peer_port);
+            for attempt in reached {
                 let Some(ms) = attempt.took_ms else { continue };
                 let message = format!("{} answers in {ms:.1} ms", host.name);
                 trips.push((ms, finding(&attempt.from, Outcome::Pass, message)));
@@ -246,8 +250,9 @@ impl Network {
         trips.into_iter().map(|(_, finding)| finding).collect()
     }
 
+    /// Returns a failure if another host cannot reach the peer port of `host`.
     fn peer_port(&self, host: &Host) -> Option<Finding> {
-        let (reached, blocked) = self.divide(host, host.peer_port);
+        let (reached, blocked) = self.reached_and_blocked(host, host.peer_port);
         let message = format!(
             "the peer port {} cannot be reached from {}: open it in the firewall between the hosts",
             host.peer_port,
@@ -272,7 +277,7 @@ impl Network {
         let say =
             |result, text| finding(&host.name, result, format!("the {name} port {port} {text}"));
         if !self.has_reached(host, port, own.answer) {
-            let (reached, blocked) = self.divide(host, port);
+            let (reached, blocked) = self.reached_and_blocked(host, port);
             let hosts = if blocked.is_empty() {
                 String::new()
             } else {

@@ -11,7 +11,7 @@ use crate::reach::fleet::Member;
 use crate::role;
 use crate::role::report::connect;
 
-/// Fails if the host cannot be reached or read.
+/// Runs all checks on the host of a gateway or a monitor. Fails if the host cannot be reached or read.
 pub async fn check_service(
     inventory: &Inventory,
     architectures: &[String],
@@ -20,26 +20,34 @@ pub async fn check_service(
     let fleet = connect(inventory, host).await?;
     let member = &fleet.members[0];
     let examined = examine(member.clone()).await?;
-    let mut findings = judge::host(host, architectures, true, &examined);
-    findings.retain(|finding| match (finding.check, host.monitor()) {
-        ("clock", None) | ("nofile", Some(_)) => false,
-        // The ports of a running monitor belong to its children.
-        ("ports", Some(_)) => examined.facts.process.is_none(),
-        _ => true,
-    });
+    // A service stores no data of the cluster.
+    let allows_volatile = true;
+    let mut findings = judge::host(host, architectures, allows_volatile, &examined);
+    findings.retain(|finding| applies_to_service(finding.check, host, &examined.facts));
     if let Some(monitor) = host.monitor() {
-        findings.extend(packages(inventory, member, monitor).await?);
-        let (result, message) =
-            match way_of_alerts(inventory, member, monitor, &examined.facts).await {
-                Ok(verdict) => verdict,
-                Err(error) => (Outcome::Fail, error.to_string()),
-            };
+        findings.extend(check_packages(inventory, member, monitor).await?);
+        let verdict = check_alerts(inventory, member, monitor, &examined.facts).await;
+        let (result, message) = verdict.unwrap_or_else(|error| (Outcome::Fail, error.to_string()));
         findings.push(Finding::new(&host.name, "alerts", result, message));
     }
-    findings.push(firewalls(inventory, member).await?);
+    findings.push(check_firewalls(inventory, member).await?);
     Ok(findings)
 }
 
+/// Returns whether a check for nodes also matters for this gateway or monitor.
+fn applies_to_service(check: &str, host: &Host, facts: &Facts) -> bool {
+    let is_monitor = host.monitor().is_some();
+    match check {
+        "clock" => is_monitor,
+        "nofile" => !is_monitor,
+        // The ports of a running monitor belong to its children.
+        "ports" if is_monitor => facts.process.is_none(),
+        _ => true,
+    }
+}
+
+/// Fails if the service could not listen on one of its ports.
+///
 /// Call this before a start. The watcher would try again for ever, and take the port when its owner restarts.
 /// The clients of that program would then write to this cluster.
 pub async fn refuse_taken_ports(member: &Member) -> Result<()> {
@@ -55,7 +63,8 @@ pub async fn refuse_taken_ports(member: &Member) -> Result<()> {
     Error::merge(failed.map(error).collect())
 }
 
-async fn packages(
+/// Checks that Prometheus, Grafana and Alertmanager are installed on the host of the monitor.
+async fn check_packages(
     inventory: &Inventory,
     member: &Member,
     monitor: &Monitor,
@@ -90,12 +99,14 @@ fn has_receivers(inventory: &Inventory, monitor: &Monitor) -> bool {
         || !inventory.monitoring.alerts.receivers.integrations().is_empty()
 }
 
-async fn way_of_alerts(
+/// Judges whether alerts can reach a person. Invalid settings or secrets give an error.
+async fn check_alerts(
     inventory: &Inventory,
     member: &Member,
     monitor: &Monitor,
     facts: &Facts,
 ) -> Result<(Outcome, String)> {
+    // Only the errors of these three calls matter.
     role::settings::access(inventory, &member.host)?;
     alerts::secrets_differ(&inventory.monitoring.alerts, facts)?;
     alerts::check_own_config(member, facts).await?;
@@ -115,7 +126,7 @@ async fn way_of_alerts(
 }
 
 /// Before `up`, the ports are closed. Only a missing answer shows a firewall, or a machine that is off.
-async fn firewalls(inventory: &Inventory, member: &Member) -> Result<Finding> {
+async fn check_firewalls(inventory: &Inventory, member: &Member) -> Result<Finding> {
     let nodes = inventory.hosts.iter();
     let addresses: Vec<String> = match member.host.monitor() {
         Some(_) => nodes.chain(inventory.gateways()).map(Host::http_endpoint).collect(),
@@ -123,14 +134,17 @@ async fn firewalls(inventory: &Inventory, member: &Member) -> Result<Finding> {
     };
     let targets = addresses.iter().map(|address| reach::target(address.clone(), 1)).collect();
     let tried = member.ask("try the ports of the other hosts", Connect(targets)).await?;
-    let blocked =
-        addresses.into_iter().zip(tried.connections).filter(|(_, it)| *it == Connection::Blocked);
-    let (result, message) =
-        match Vec::from_iter(blocked.map(|(address, _)| address)).join(", ").as_str() {
-            "" => (Outcome::Pass, "no firewall is in the way".to_owned()),
-            blocked => {
-                (Outcome::Warn, format!("no answer from {blocked}: check the firewalls on the way"))
-            }
-        };
+    let mut blocked = Vec::new();
+    for (address, connection) in addresses.into_iter().zip(tried.connections) {
+        if connection == Connection::Blocked {
+            blocked.push(address);
+        }
+    }
+    let (result, message) = if blocked.is_empty() {
+        (Outcome::Pass, "no firewall is in the way".to_owned())
+    } else {
+        let blocked = blocked.join(", ");
+        (Outcome::Warn, format!("no answer from {blocked}: check the firewalls on the way"))
+    };
     Ok(Finding::new(&member.host.name, "reach", result, message))
 }

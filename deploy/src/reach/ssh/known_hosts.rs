@@ -149,7 +149,8 @@ pub(super) async fn record_new(destination: &Destination) -> Result<()> {
 async fn scan(destination: &Destination) -> Result<Vec<String>> {
     let folder = private_folder()?;
     let file = folder.path().join("known_hosts");
-    let outcome = Connection::open(destination, &only(&file), HostKeys::AcceptNew).await;
+    let outcome =
+        Connection::open(destination, &config_with_only(&file), HostKeys::AcceptNew).await;
     let seen = fs::read_to_string(&file).unwrap_or_default();
     match outcome {
         Err(error) if error.login == Some(LoginFailure::ChangedKey) => {
@@ -168,11 +169,11 @@ async fn accepts(destination: &Destination, lines: &[String]) -> Result<bool> {
     let folder = private_folder()?;
     let file = folder.path().join("known_hosts");
     fs::write(&file, lines.join("\n") + "\n").map_err(no_temporary_file)?;
-    Ok(Connection::open(destination, &only(&file), HostKeys::Strict).await.is_ok())
+    Ok(Connection::open(destination, &config_with_only(&file), HostKeys::Strict).await.is_ok())
 }
 
 /// Returns the lines of the configuration that make ssh read no other known_hosts file than `file`.
-fn only(file: &Path) -> String {
+fn config_with_only(file: &Path) -> String {
     format!("UserKnownHostsFile {}\nGlobalKnownHostsFile /dev/null", file.display())
 }
 
@@ -254,8 +255,8 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
-    let is_in_line = fs::read(path)?.last().is_some_and(|last| *last != b'\n');
-    file.write_all(format!("{}{line}\n", if is_in_line { "\n" } else { "" }).as_bytes())
+    let lacks_line_break = fs::read(path)?.last().is_some_and(|last| *last != b'\n');
+    file.write_all(format!("{}{line}\n", if lacks_line_break { "\n" } else { "" }).as_bytes())
 }
 
 /// Only `ssh-keygen -F` can find hashed names, but it skips a line with an unknown type of key. So it

@@ -127,7 +127,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
             }
         }
         Err(match self.uses_sudo {
-            true => self.no_sudo(),
+            true => self.sudo_error(),
             false => self.error(Kind::Remote).because(&self.said).hint(
                 "the program needs sha256sum, and one folder of /tmp, /var/tmp, /dev/shm and the home \
                  folder that has free space and allows programs",
@@ -172,7 +172,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
     async fn send(&mut self, bytes: &[u8]) -> Result<()> {
         let within = ANSWER_WITHIN + Duration::from_secs(bytes.len() as u64 / BYTES_PER_SECOND_MIN);
         let sent = timeout(within, self.to.write_all(bytes)).await;
-        sent.map(drop).map_err(|_| self.silent(within))
+        sent.map(drop).map_err(|_| self.timeout_error(within))
     }
 
     /// Returns the next line with the mark, without the mark, or the greeting of `paxos-host`.
@@ -180,15 +180,16 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         let deadline = Instant::now() + ANSWER_WITHIN;
         loop {
             let read = timeout_at(deadline, read_line(self.from, LINE_BYTES_MAX)).await;
-            let read = read.map_err(|_| self.silent(ANSWER_WITHIN))?;
+            let read = read.map_err(|_| self.timeout_error(ANSWER_WITHIN))?;
             let line = read.map_err(|cause| self.error(Kind::Ssh).because(cause))?;
-            let Some(line) = line else { return Err(self.ended()) };
+            let Some(line) = line else { return Err(self.closed_error()) };
             if line.starts_with(GREETING) {
                 return Ok(line);
             }
             if let Some((_, answer)) = line.split_once(self.mark) {
                 // Only the text after the first answer comes from our commands.
-                if !std::mem::replace(&mut self.has_answered, true) {
+                if !self.has_answered {
+                    self.has_answered = true;
                     self.said.clear();
                 }
                 return Ok(answer.to_owned());
@@ -201,7 +202,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         Error::new(kind, "cannot start paxos-host on the host").on(&*self.destination.name)
     }
 
-    fn silent(&self, within: Duration) -> Error {
+    fn timeout_error(&self, within: Duration) -> Error {
         let error =
             self.error(Kind::Ssh).because(format!("the host gave no answer within {within:?}"));
         error.hint(match self.has_answered {
@@ -213,7 +214,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         })
     }
 
-    fn ended(&self) -> Error {
+    fn closed_error(&self) -> Error {
         let error = self.error(Kind::Ssh);
         if self.has_answered {
             return error
@@ -227,7 +228,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         )
     }
 
-    fn no_sudo(&mut self) -> Error {
+    fn sudo_error(&mut self) -> Error {
         let refusal = Refusal::of(&self.said);
         if let (Refusal::WrongPassword, Some(turn)) = (&refusal, &mut self.turn) {
             turn.record_refusal();

@@ -69,7 +69,7 @@ fn classify(said: &str) -> LoginFailure {
 
 /// Returns the error for a failed login. `said` is the log of ssh.
 pub(super) fn explain(destination: &Destination, said: &str) -> Error {
-    let said = essence(said);
+    let said = useful_lines(said);
     let name = &destination.name;
     let failure = classify(&said);
     let out = connect_error(destination, failure).because(&said);
@@ -102,7 +102,8 @@ pub(super) fn explain(destination: &Destination, said: &str) -> Error {
     }
 }
 
-fn essence(said: &str) -> String {
+/// Returns the lines of ssh's log that explain the failure.
+fn useful_lines(said: &str) -> String {
     const NOISE: [&str; 3] = ["@@@", "debug", "Warning: Permanently added"];
     const OF_CHANGED_KEY: [&str; 4] =
         [CHANGED_KEY, "SHA256:", "Offending", "Host key verification failed"];

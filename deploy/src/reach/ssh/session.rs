@@ -56,7 +56,9 @@ pub(crate) struct Absence<'a> {
 
 impl Absence<'_> {
     pub(crate) async fn ask<R: Request>(&mut self, doing: &str, request: R) -> Result<R::Answer> {
-        self.session.exchange_on(&mut self.link, doing, request, None, &mut Collector::new(0)).await
+        self.session
+            .exchange_on(&mut self.link, doing, request, None, &mut Collector::refusing_data())
+            .await
     }
 
     /// Opens another session with the same host.
@@ -114,7 +116,7 @@ impl Session {
 
     /// Sends a request and returns its answer. `doing` describes the action in errors.
     pub async fn ask<R: Request>(&self, doing: &str, request: R) -> Result<R::Answer> {
-        self.exchange(doing, request, None, &mut Collector::new(0)).await
+        self.exchange(doing, request, None, &mut Collector::refusing_data()).await
     }
 
     /// Returns the data that the host sends for a request.
@@ -150,7 +152,7 @@ impl Session {
         let bytes = file.metadata().await.map_err(unreadable)?.len();
         let put = Put { place, bytes, digest: digest.to_owned() };
         let payload: Payload<'_> = (&mut file.take(bytes), &|sent| progress(sent, bytes));
-        self.exchange(doing, put, Some(payload), &mut Collector::new(0)).await
+        self.exchange(doing, put, Some(payload), &mut Collector::refusing_data()).await
     }
 
     /// Writes the file that the node's program prints for these arguments to `out`.
@@ -276,6 +278,11 @@ struct Collector {
 }
 
 impl Collector {
+    /// For a request whose answer has no frames with data.
+    fn refusing_data() -> Collector {
+        Collector::new(0)
+    }
+
     fn new(bytes_max: u64) -> Collector {
         Collector { bytes: Vec::new(), bytes_max }
     }

@@ -68,6 +68,7 @@ pub(super) struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
+    /// Waits for the other hosts, and chooses the first password: a known one, or one from the user.
     pub(super) async fn take(destination: &'a Destination) -> Result<Turn<'a>, Refusal> {
         let mut all = PASSWORDS.lock().await;
         if all.refusing.contains(&destination.name) {
@@ -86,12 +87,13 @@ impl<'a> Turn<'a> {
 
     /// Returns the answer to the next question of sudo. A second question means a wrong password.
     pub(super) async fn answer(&mut self) -> Result<String, Refusal> {
-        if std::mem::replace(&mut self.is_sent, true) {
+        if self.is_sent {
             self.record_refusal();
             let question =
                 format!("wrong password; sudo password for {}", self.destination.login());
             self.password = self.all.ask(question).await.ok_or(Refusal::WrongPassword)?;
         }
+        self.is_sent = true;
         Ok(self.password.clone())
     }
 

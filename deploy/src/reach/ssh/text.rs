@@ -37,7 +37,8 @@ pub(super) async fn read_line(
     bytes_max: u64,
 ) -> io::Result<Option<String>> {
     let mut line = Vec::new();
-    if from.take(bytes_max).read_until(b'\n', &mut line).await? as u64 == bytes_max {
+    let length = from.take(bytes_max).read_until(b'\n', &mut line).await?;
+    if length as u64 == bytes_max {
         let text = format!("the host sent a longer answer than {} KiB", bytes_max >> 10);
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }

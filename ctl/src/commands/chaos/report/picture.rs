@@ -68,8 +68,8 @@ impl Report {
         }
     }
 
-    /// One node: when it led, and the faults that hit it.
-    fn lane(&self, node: usize) -> Markup {
+    /// Returns the start and the end of each period in which the node led, in seconds.
+    fn periods_as_leader(&self, node: usize) -> Vec<(f64, f64)> {
         let mut led: Vec<(f64, f64)> = Vec::new();
         let mut before_s = 0.0;
         for sample in &self.samples {
@@ -81,6 +81,12 @@ impl Report {
             }
             before_s = sample.at_s;
         }
+        led
+    }
+
+    /// One node: when it led, and the faults that hit it.
+    fn lane(&self, node: usize) -> Markup {
+        let led = self.periods_as_leader(node);
         let name = &self.nodes[node];
         html! {
             div.lane {
@@ -115,6 +121,7 @@ impl Report {
         }
     }
 
+    /// Returns the SVG path of the area below the curve of `value`. `highest` is at the top edge.
     fn area(&self, samples: &[Sample], highest: f64, value: &dyn Fn(&Sample) -> f64) -> String {
         let point = |sample: &Sample| {
             let y = HEIGHT * (1.0 - value(sample) / highest);
@@ -125,7 +132,7 @@ impl Report {
         format!("M0 100{points}L{} 100Z", self.x(end))
     }
 
-    /// A line with gaps where no request was answered.
+    /// Returns an SVG path with gaps where no request was answered. `M` moves, and `L` draws a line.
     fn latency(&self, samples: &[Sample]) -> String {
         let mut path = String::new();
         let mut verb = 'M';
@@ -150,10 +157,12 @@ impl Report {
         (0..=7).map(move |count| step * f64::from(count)).filter(move |at| *at <= seconds)
     }
 
+    /// Converts a time to a horizontal distance in an image.
     fn x(&self, seconds: f64) -> String {
         format!("{:.1}", WIDTH * seconds / self.seconds)
     }
 
+    /// Returns the CSS that puts a label at this time.
     fn left(&self, seconds: f64) -> String {
         format!("left:{:.2}%", 100.0 * seconds / self.seconds)
     }
