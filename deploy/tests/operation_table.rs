@@ -292,6 +292,14 @@ fn older_inventory_shows_the_receiver_that_it_would_remove() {
 }
 
 #[test]
+fn removal_of_the_last_receiver_is_a_risk_without_a_history() {
+    let mut case = Case::new(Role::Monitor);
+    case.provoke(RiskKind::UndoOthers);
+    case.facts().history = Default::default();
+    assert_eq!(case.plan(UP).unwrap().unwrap().risks[0].kind, RiskKind::UndoOthers);
+}
+
+#[test]
 fn postponed_gateway_only_gets_the_file_of_its_release() {
     let mut case = Case::new(Role::Gateway);
     case.provoke(RiskKind::Disconnect);

@@ -9,6 +9,7 @@ use super::{HostPlan, Plan, Step};
 use crate::learn::differences::{Difference, Key, Text, Values};
 use crate::learn::facts::AllFacts;
 use crate::learn::history::Author;
+use crate::role::settings::RECEIVERS;
 
 /// The values of a node before and after a plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,6 +36,11 @@ pub struct Undone {
 impl Transition {
     pub fn differences(&self) -> BTreeSet<Difference> {
         self.present.differences_to(&self.wanted)
+    }
+
+    pub(super) fn removes_last_receiver(&self) -> bool {
+        let has_one = |values: &Values| RECEIVERS.iter().any(|name| values.setting(name).is_some());
+        has_one(&self.present) && !has_one(&self.wanted)
     }
 }
 

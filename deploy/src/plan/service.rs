@@ -186,6 +186,13 @@ pub(super) fn risks(
             "stop the programs of a machine first, and select its gateway with `-n`",
         ));
     }
+    // The history does not name a receiver that the first `up` has set, or release 0.2.
+    if !matches!(request.operation, Operation::RollBack) && own.transition.removes_last_receiver() {
+        risks.push(RiskKind::UndoOthers.risk(
+            "removes the last receiver, so that alerts go to nobody",
+            "your inventory is probably outdated: get the newest one, for example with `git pull`",
+        ));
+    }
     if !own.steps.is_empty() && works_for_other_nodes(request, facts) {
         risks.push(RiskKind::OtherCluster.risk(
             "acts on gateways or a monitor that work for other nodes than those of the inventory",

@@ -93,6 +93,10 @@ pub(crate) fn nodes_in(access_toml: &str) -> Vec<String> {
     seeds.into_iter().chain(nodes.into_iter().map(|target| target.address)).collect()
 }
 
+/// The names in [`named_values`] that let alerts reach a person.
+pub(crate) const RECEIVERS: [&str; 5] =
+    ["alertmanager_config", "alertmanagers", "alerts.webhook", "alerts.slack", "alerts.mail"];
+
 /// Returns what an operator has chosen in a text of [`settings_toml`], for plans and the history. Leaves out
 /// the members and their CA, which follow the cluster. Returns `None` for the settings of a node.
 pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
