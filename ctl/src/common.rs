@@ -367,7 +367,7 @@ pub fn skipped_json(skipped: &[Error]) -> Value {
 /// Returns an error if hosts were skipped. `errors` holds the reason for each of them.
 pub fn except_on(errors: Vec<Error>) -> Result<()> {
     let doing = format!("done, except on {}", host_names(&errors).join(", "));
-    let hint = "run the command again when these hosts work";
+    let hint = "solve the problems of these hosts, and run the command again";
     Error::merge(errors).map_err(|error| Error::new(Kind::Partly, doing).hint(hint).and(error))
 }
 

@@ -73,11 +73,9 @@ impl Services {
             let all = counted(gateways.len(), "gateway");
             return Some(format!("{broken_count} of {all} cannot serve"));
         }
-        if let Some(late) = gateways.iter().find(|it| it.is_late) {
-            return Some(format!("{} was not read in time", late.host.name));
-        }
         // One machine that is off runs no programs. All machines are hardly off on purpose.
-        let is_off = |it: &&Reading| matches!(it.report, Err(Failure::Unreachable(_)));
+        let is_off =
+            |it: &&Reading| it.is_late || matches!(it.report, Err(Failure::Unreachable(_)));
         if gateways.len() > 1 && gateways.iter().all(is_off) {
             return Some("no gateway answers".to_owned());
         }
@@ -264,7 +262,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn gateway_that_is_not_read_in_time_degrades_the_cluster() {
+    async fn gateway_that_is_not_read_in_time_counts_like_a_machine_that_is_off() {
         let text = "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"app\"\nid = 1\n\
                     address = \"10.0.0.1\"\n";
         let mut inventory = hosts::parse(text, "demo.toml", std::path::Path::new("/")).unwrap();
@@ -272,8 +270,10 @@ mod tests {
         let mut host = inventory.hosts[0].clone();
         host.address = "127.0.0.1".to_owned();
         host.http_port = silent.local_addr().unwrap().port();
-        inventory.services.push(host);
-        let services = Services::read(&inventory, false, Duration::ZERO).await;
-        assert_eq!(services.harm().unwrap(), "app was not read in time");
+        for harm in [None, Some("no gateway answers")] {
+            inventory.services.push(host.clone());
+            let services = Services::read(&inventory, false, Duration::ZERO).await;
+            assert_eq!(services.harm().as_deref(), harm);
+        }
     }
 }
