@@ -7,22 +7,22 @@ use api::node_texts;
 use api::status::NodeStatus;
 
 /// Checks that each ballot had at most one leader, and that the ballot contains the id of this
-/// leader. `said` holds the complete output of each node. Returns the number of ballots that had a
+/// leader. `outputs` holds the complete output of each node. Returns the number of ballots that had a
 /// leader.
-pub fn ballots_led(said: &BTreeMap<u32, String>) -> Result<usize, String> {
-    let mut led = BTreeSet::new();
-    for (id, text) in said {
+pub fn ballots_led(outputs: &BTreeMap<u32, String>) -> Result<usize, String> {
+    let mut led_ballots = BTreeSet::new();
+    for (id, text) in outputs {
         for ballot in node_texts::won_ballots(text) {
             let ballot = ballot.ok_or_else(|| format!("n{id} leads in no ballot"))?;
             if !ballot.ends_with(&format!(".{id}")) {
                 return Err(format!("n{id} leads in another node's ballot: {ballot}"));
             }
-            if !led.insert(ballot.to_owned()) {
+            if !led_ballots.insert(ballot.to_owned()) {
                 return Err(format!("n{id} leads a second time in {ballot}"));
             }
         }
     }
-    Ok(led.len())
+    Ok(led_ballots.len())
 }
 
 /// Compares the state hashes that all nodes have published. Returns the number of slots for which
@@ -39,8 +39,8 @@ pub fn compare_states(statuses: &[Option<NodeStatus>]) -> Result<usize, String> 
     for status in statuses.iter().flatten() {
         let name = status.name.as_str();
         for state in &status.state_hashes {
-            let new = Seen { first_node: name, hash: state.hash.as_str(), node_count: 0 };
-            let seen = by_slot.entry(state.slot).or_insert(new);
+            let first_seen = Seen { first_node: name, hash: state.hash.as_str(), node_count: 0 };
+            let seen = by_slot.entry(state.slot).or_insert(first_seen);
             if seen.hash != state.hash {
                 return Err(format!("slot {}: {} and {name} differ", state.slot, seen.first_node));
             }

@@ -58,6 +58,7 @@ pub trait Change {
     fn record_nodes(&self, _context: &Context) {}
 }
 
+/// Describes `operation` on the `selected` hosts for the planner, with the user's global options.
 pub fn request<'a>(
     context: &'a Context,
     operation: Operation<'a>,
@@ -110,7 +111,8 @@ pub async fn apply<'a>(
     Ok(applied)
 }
 
-/// Returns the inventory without the hosts that the nodes do not name as members.
+/// Returns the inventory from which services are configured. It lacks the hosts that the nodes do not
+/// name as members. If they name none of its hosts, all hosts stay.
 async fn inventory_for_services(request: &Request<'_>, nodes: &Fleet) -> Inventory {
     let mut inventory = request.desired.inventory.clone();
     if request.operation.sends_members()
@@ -170,7 +172,7 @@ impl<'a, C: Change> Driver<'a, C> {
             }
             plans.retain(|it| !it.plan.is_empty());
             let answers = dialog::ask_about_risks(self.context, plans, self.request.has_selection);
-            let plans = self.keep_allowed(answers, applied)?;
+            let plans = self.plans_to_execute(answers, applied)?;
             if let Err(error) = self.confirm(&plans) {
                 return plans.iter().try_for_each(|it| applied.fail(it.group, error.clone()));
             }
@@ -212,7 +214,8 @@ impl<'a, C: Change> Driver<'a, C> {
         Ok(plans)
     }
 
-    /// While another command changes the hosts, a plan would soon be outdated. So this waits for it first.
+    /// Makes the plan that the user will see. With `--lock-wait`, first waits for the command that
+    /// holds the operator lock, because its changes would make the plan outdated.
     async fn plan_without_lock(&self, group: Group<'a>) -> Result<Planned<'a>> {
         let Driver { context, lock_wait, .. } = self;
         let fleet = self.connect(group).await?;
@@ -259,40 +262,43 @@ impl<'a, C: Change> Driver<'a, C> {
         Ok(Planned { group, plan, facts, unasked, is_postponed: false })
     }
 
-    /// Returns those parts of the plans that may run, and notes the other parts in `applied`.
-    fn keep_allowed(
+    /// Returns the plans to execute, given the user's answer to the risks of each. Without consent, a
+    /// plan loses its start or restart, or is dropped. Notes refusals and postponements in `applied`.
+    fn plans_to_execute(
         &self,
         answers: Vec<(Planned<'a>, Consent)>,
         applied: &mut Applied<'_>,
     ) -> Result<Vec<Planned<'a>>> {
-        let (mut allowed, mut warnings) = (Vec::new(), Vec::new());
+        let (mut runnable, mut warnings) = (Vec::new(), Vec::new());
         for (mut planned, consent) in answers {
             match consent {
                 Consent::Given => {}
                 Consent::Refused(refusal) => {
                     applied.fail(planned.group, refusal)?;
+                    // Keep a refused plan only if it may still reload the running process.
                     if !planned.plan.may_reload_despite_risks() {
                         continue;
                     }
                     planned.postpone_start();
                 }
-                Consent::Postponed(kind) => {
+                Consent::Postponed(risk) => {
                     planned.postpone_start();
                     let name = &planned.plan.hosts[0].name;
-                    if let Some(why) = kind.postponement() {
+                    if let Some(why) = risk.postponement() {
                         warnings.push(message!("{name}: {why}").about(name));
                     }
-                    applied.postponed.entry(kind).or_default().push(name.clone());
+                    applied.postponed.entry(risk).or_default().push(name.clone());
                 }
             }
             if !planned.plan.is_empty() {
-                allowed.push(planned);
+                runnable.push(planned);
             }
         }
         self.context.ui.warn_all(warnings);
-        Ok(allowed)
+        Ok(runnable)
     }
 
+    /// Asks the user whether to execute `plans`: either the one for the nodes, or those of services.
     fn confirm(&self, plans: &[Planned<'_>]) -> Result<()> {
         match plans {
             [] => Ok(()),
@@ -304,22 +310,24 @@ impl<'a, C: Change> Driver<'a, C> {
         }
     }
 
-    /// Restarts come one by one, so that a bad release hits the programs of one machine only. So does the work
-    /// on one machine, whose accounts and crontabs allow one change at a time.
+    /// Executes the plans of different machines in parallel, except restarts. These follow one by
+    /// one, so that a bad release hits only one machine. The plans of one machine run in order,
+    /// because its accounts and crontabs allow one change at a time.
     async fn execute_all(&self, plans: &[Planned<'a>]) -> Vec<(Group<'a>, Executed<'a>)> {
-        let mut of_machine: BTreeMap<&str, Vec<&Planned<'a>>> = BTreeMap::new();
+        let mut queue_of_machine: BTreeMap<&str, Vec<&Planned<'a>>> = BTreeMap::new();
         let mut one_by_one = Vec::new();
         for planned in plans {
             match planned.group {
                 Group::Service(host) if planned.plan.restarts() == 0 => {
-                    of_machine.entry(&host.address).or_default().push(planned);
+                    queue_of_machine.entry(&host.address).or_default().push(planned);
                 }
                 _ => one_by_one.push(planned),
             }
         }
-        let queues = Vec::from_iter(of_machine.into_values());
+        let queues = Vec::from_iter(queue_of_machine.into_values());
         let results =
-            in_parallel(queues, self.parallel(), async |it| self.execute_in_order(it).await).await;
+            in_parallel(queues, self.parallel(), async |queue| self.execute_in_order(queue).await)
+                .await;
         let mut results = Vec::from_iter(results.into_iter().flatten());
         results.extend(self.execute_in_order(one_by_one).await);
         self.context.ui.finish_progress();
@@ -348,20 +356,22 @@ impl<'a, C: Change> Driver<'a, C> {
         results
     }
 
-    /// Takes the lock, and plans again, because the hosts may have changed while the user answered.
+    /// Takes the lock, plans again, and executes the fresh plan. Fails if this plan does more than
+    /// the `shown` one, because the hosts have changed while the user answered.
     async fn execute(&self, shown: &Planned<'a>) -> Executed<'a> {
         let (group, inventory) = (shown.group, self.request.desired.inventory);
         let progress = self.progress(group);
         let work = async |fleet: &Fleet| {
-            let mut now = self.plan(group, fleet).await?;
+            let mut fresh = self.plan(group, fleet).await?;
             if shown.is_postponed {
-                now.postpone_start();
+                fresh.postpone_start();
             }
-            if now.plan.exceeds(&shown.plan) {
+            if fresh.plan.exceeds(&shown.plan) {
                 return Err(plan::outdated());
             }
-            let mut run = Run::new(inventory, &now.plan, fleet, &progress);
-            run.healthy_within = role::healthy_within(now.plan.role, self.change.healthy_within());
+            let mut run = Run::new(inventory, &fresh.plan, fleet, &progress);
+            run.healthy_within =
+                role::healthy_within(fresh.plan.role, self.change.healthy_within());
             match group {
                 Group::Nodes => self.change.execute(run).await?,
                 Group::Service(host) => {
@@ -371,7 +381,7 @@ impl<'a, C: Change> Driver<'a, C> {
                         .step(&host.name, if shown.is_postponed { "prepared" } else { "done" });
                 }
             }
-            Ok(now)
+            Ok(fresh)
         };
         let fleet = self.connect(group).await?;
         self.lock_wait.hold(self.context, inventory, &fleet, self.command, &progress, work).await
@@ -387,7 +397,8 @@ impl<'a, C: Change> Driver<'a, C> {
         role::report::connect(self.request.desired.inventory, host).await
     }
 
-    /// Many services work at once, so each of them gets only one line.
+    /// Returns the progress display of `group`. A service gets only one line, because many work at
+    /// once.
     fn progress(&self, group: Group<'_>) -> Progress {
         if let Group::Nodes = group {
             return common::progress(self.context);

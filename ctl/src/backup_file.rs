@@ -69,7 +69,8 @@ fn is_in_series(file_name: &str, series: &str) -> bool {
     stamp.len() == STAMP_LEN && stamp.bytes().all(|b| b.is_ascii_digit() || b"T.Z".contains(&b))
 }
 
-/// Deletes the [`surplus`] of a series, and returns the number of these files.
+/// Deletes the oldest backups of `series` beside the backup `new`, until `keep` are left. Returns the
+/// number of deleted files.
 pub fn prune(new: &Path, series: &str, keep: usize) -> Result<usize> {
     // Without the lock, two commands could delete each other's new backup. Some network file
     // systems cannot lock a folder.
@@ -87,9 +88,9 @@ pub fn prune(new: &Path, series: &str, keep: usize) -> Result<usize> {
 /// because the clock of this machine may have been set back.
 fn surplus(new: &Path, series: &str, keep: usize) -> Result<Vec<PathBuf>> {
     let mut old = list(local_file::folder_of(new), series)?;
-    let count = old.len().saturating_sub(keep);
+    let surplus_count = old.len().saturating_sub(keep);
     old.retain(|path| path.file_name() != new.file_name());
-    old.truncate(count);
+    old.truncate(surplus_count);
     Ok(old)
 }
 
@@ -106,8 +107,8 @@ pub async fn finish(
     drop(file);
     let found = check(releases, partial.path()).await?;
     // The host may run another release, which reports other facts about the same file.
-    let content = |it: &BackupFacts| (it.cluster_uuid.clone(), it.below, it.state_hash.clone());
-    if found.as_ref().is_some_and(|found| content(&found.facts) != content(expected)) {
+    let fingerprint = |it: &BackupFacts| (it.cluster_uuid.clone(), it.below, it.state_hash.clone());
+    if found.as_ref().is_some_and(|found| fingerprint(&found.facts) != fingerprint(expected)) {
         let doing = format!("the backup {} is damaged", path.display());
         return Err(Error::new(Kind::Internal, doing)
             .because("its state hash differs from that of the snapshot on the host")
@@ -136,6 +137,7 @@ pub async fn check_for_restore(
     Ok(Some(found))
 }
 
+/// Returns an error with a hint if the file begins like an RDB dump of Redis or Valkey.
 fn refuse_rdb(path: &Path) -> Result<()> {
     let mut magic = [0; 6];
     // The check of the backup reports a file that cannot be read.
@@ -153,22 +155,22 @@ fn refuse_rdb(path: &Path) -> Result<()> {
 async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Option<CheckedBackup>> {
     let Some(release) = releases.get(std::env::consts::ARCH) else { return Ok(None) };
     let mut program = tokio::process::Command::new(&release.path);
-    let limit = || {
-        let only = |bytes| Rlimit { current: Some(bytes), maximum: Some(bytes) };
+    let set_limits = || {
+        let limit_of = |bytes| Rlimit { current: Some(bytes), maximum: Some(bytes) };
         // If a limit is lower already, it stays.
-        let _ = setrlimit(Resource::Data, only(CHECK_BYTES_MAX));
-        Ok(setrlimit(Resource::Core, only(0))?)
+        let _ = setrlimit(Resource::Data, limit_of(CHECK_BYTES_MAX));
+        Ok(setrlimit(Resource::Core, limit_of(0))?)
     };
-    // SAFETY: `limit` only makes system calls.
-    unsafe { program.pre_exec(limit) };
+    // SAFETY: `set_limits` only makes system calls.
+    unsafe { program.pre_exec(set_limits) };
     program.args(["backup", "check"]).arg(path).stdin(Stdio::null()).kill_on_drop(true);
     let doing = format!("read the backup {}", path.display());
     let output = program.output().await.map_err(internal(&doing))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         return Err(Error::usage(format!("cannot {doing}"))
             .because("the file is damaged or incomplete, or is not a backup")
-            .because(said.trim().trim_start_matches("error: "))
+            .because(stderr.trim().trim_start_matches("error: "))
             .hint("use another backup"));
     }
     serde_json::from_slice(&output.stdout).map(Some).map_err(internal(&doing))

@@ -75,11 +75,11 @@ impl Context {
         self.print_json(json)
     }
 
-    /// Reports the end of `command`. `audit_id` is `None` if nothing was changed. `own` has the
+    /// Reports the end of `command`. `audit_id` is `None` if nothing was changed. `extra_json` has the
     /// JSON fields of this command. Returns true if the caller should print what to do next.
-    pub fn report(&self, command: &str, audit_id: Option<&str>, own: Value) -> bool {
+    pub fn report(&self, command: &str, audit_id: Option<&str>, extra_json: Value) -> bool {
         let json = json!({ "result": "ok", "changed": audit_id.is_some(), "audit_id": audit_id });
-        if self.print_result(merge(json, own)) {
+        if self.print_result(merge(json, extra_json)) {
             return false;
         }
         if let Some(id) = audit_id {
@@ -149,6 +149,7 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
                  {COMMANDS_FOR_RUN} also find a running `paxosctl run`",
             )));
     }
+    // The path has the form `ssh://HOST`.
     if path.starts_with("ssh:") {
         return Err(Error::usage("cannot use an inventory on a host")
             .because("an attacker who controls this host would control all other hosts")
@@ -191,9 +192,9 @@ pub fn check_owner(path: &Path) -> Result<()> {
     let folder_mode = folder.metadata().map_err(file_error("check", folder))?.mode();
     let user = rustix::process::geteuid().as_raw();
     let user_before_sudo = std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok());
-    let is_own =
+    let is_trusted_owner =
         owner == user || owner == ROOT || (user == ROOT && user_before_sudo == Some(owner));
-    let why = if !is_own {
+    let why = if !is_trusted_owner {
         format!("it belongs to another account (uid {owner})")
     } else if folder_mode & WORLD_WRITABLE != 0 {
         format!("every account can write to {}", folder.display())
@@ -234,13 +235,13 @@ pub fn folder_error(dir: &Path) -> impl Fn(io::Error) -> Error {
         // Suggest `chown` only for our own folders, and never for the files of a colleague.
         let is_ours =
             |folder: &&Path| [".run", ".monitor"].iter().any(|name| folder.ends_with(name));
-        let Some(top) = dir.ancestors().find(is_ours) else { return error };
-        if !is_denied || !top.exists() {
+        let Some(our_folder) = dir.ancestors().find(is_ours) else { return error };
+        if !is_denied || !our_folder.exists() {
             return error;
         }
-        let (user, top) = (rustix::process::geteuid().as_raw(), quote_path(top));
+        let (user, our_folder) = (rustix::process::geteuid().as_raw(), quote_path(our_folder));
         error.and_hint(format!(
-            "if root has worked in this folder, `sudo chown -R --from=root {user} {top}` gives its \
+            "if root has worked in this folder, `sudo chown -R --from=root {user} {our_folder}` gives its \
              files to you"
         ))
     }
@@ -342,12 +343,12 @@ pub fn of_selected(selected: &[&Host], errors: impl IntoIterator<Item = Error>) 
     errors.into_iter().filter(is_selected).collect()
 }
 
-/// Returns the errors of the selected hosts in `unasked`, unless `may_skip` is true.
-pub fn refuse_skipped(selected: &[&Host], unasked: &[Error], may_skip: bool) -> Result<()> {
+/// Fails if one of `host_errors` is about a selected host, unless `may_skip` is true.
+pub fn refuse_skipped(selected: &[&Host], host_errors: &[Error], may_skip: bool) -> Result<()> {
     if may_skip {
         return Ok(());
     }
-    Error::merge(of_selected(selected, unasked.to_vec())).map_err(|error| {
+    Error::merge(of_selected(selected, host_errors.to_vec())).map_err(|error| {
         error.and_hint("`--skip-unreachable` skips this host and continues with the others")
     })
 }

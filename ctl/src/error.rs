@@ -45,19 +45,22 @@ pub fn exit(kind: Kind) -> ! {
 /// missing options to the commands in the hints.
 pub fn describe(error: &Error, hosts: &[Host], complete: impl Fn(&str) -> String) -> String {
     let errors = with_others(error);
-    let content = |it: &Error| message!(word(it.kind), &*it.doing, Message::join(&it.causes, "\n"));
+    let comparable_text =
+        |it: &Error| message!(word(it.kind), &*it.doing, Message::join(&it.causes, "\n"));
     let mut text = String::new();
-    for group in repeats::group(hosts, errors.iter().map(|it| (it.host.as_deref(), content(it)))) {
+    for group in
+        repeats::group(hosts, errors.iter().map(|it| (it.host.as_deref(), comparable_text(it))))
+    {
         let error = errors[group.first];
         let head = format!("error[{}] {}", code_and_word(error.kind).1, group.names.join(", "));
         // Indent all further lines, so that a quoted text cannot pass for an error or a hint.
         let doing = group.for_all(&*error.doing).replace('\n', "\n  ");
         let _ = writeln!(text, "{}: {doing}", head.trim_end());
         for cause in repeats::sentences(hosts, &error.causes) {
-            let mut lead = "  caused by: ";
+            let mut prefix = "  caused by: ";
             for line in group.for_all(cause).lines().filter(|line| !line.trim().is_empty()) {
-                let _ = writeln!(text, "{lead}{line}");
-                lead = "             ";
+                let _ = writeln!(text, "{prefix}{line}");
+                prefix = "             ";
             }
         }
     }

@@ -108,14 +108,16 @@ pub fn links(nodes: &[u32], apart: impl Fn(usize, usize) -> bool) -> Links {
     links
 }
 
-/// Returns the links that a fault interrupts. In `all`, the leader comes first, and the others
+/// Returns the links that a fault interrupts. In `nodes`, the leader comes first, and the others
 /// follow in random order.
-pub fn topology(fault: Fault, all: &[u32]) -> Links {
-    let count = all.len();
+pub fn topology(fault: Fault, nodes: &[u32]) -> Links {
+    let count = nodes.len();
     let minority = (count - 1) / 2;
     match fault {
-        Fault::LeaderInMinority => links(all, |a, b| a < minority && b >= minority),
-        Fault::LeaderInMajority => links(all, |a, b| a < count - minority && b >= count - minority),
+        Fault::LeaderInMinority => links(nodes, |a, b| a < minority && b >= minority),
+        Fault::LeaderInMajority => {
+            links(nodes, |a, b| a < count - minority && b >= count - minority)
+        }
         // The nodes are divided into two halves. If their number is odd, the last node is isolated.
         Fault::Halves => {
             let part = |place: usize| match place {
@@ -123,21 +125,21 @@ pub fn topology(fault: Fault, all: &[u32]) -> Links {
                 place if place < count / 2 * 2 => 1,
                 _ => 2,
             };
-            links(all, |a, b| part(a) != part(b))
+            links(nodes, |a, b| part(a) != part(b))
         }
         // Each node reaches only its two neighbours.
-        Fault::Ring => links(all, |a, b| {
+        Fault::Ring => links(nodes, |a, b| {
             let distance = a.abs_diff(b);
             distance != 1 && distance != count - 1
         }),
         // The nodes are divided into two halves that cannot reach each other. Only the last node
         // reaches both halves.
         Fault::Bridge => {
-            let left = (count - 1) / 2;
-            links(all, |a, b| a < left && b >= left && b < count - 1)
+            let first_half_len = (count - 1) / 2;
+            links(nodes, |a, b| a < first_half_len && b >= first_half_len && b < count - 1)
         }
-        Fault::LeaderDeaf => all[1..].iter().map(|from| (*from, all[0])).collect(),
-        Fault::LeaderMute => all[1..].iter().map(|to| (all[0], *to)).collect(),
+        Fault::LeaderDeaf => nodes[1..].iter().map(|from| (*from, nodes[0])).collect(),
+        Fault::LeaderMute => nodes[1..].iter().map(|to| (nodes[0], *to)).collect(),
         other => unreachable!("{other:?} is no partition"),
     }
 }

@@ -39,11 +39,11 @@ fn lines<Group: Subcommand>() -> Vec<(String, String)> {
         [only] => (format!("{} ", only.get_name()), only),
         _ => (String::new(), &group),
     };
-    let line = |command: &Command| {
+    let name_and_summary = |command: &Command| {
         let about = command.get_about().expect("each command has a doc comment");
         (format!("{prefix}{}", command.get_name()), about.to_string())
     };
-    parent.get_subcommands().map(line).collect()
+    parent.get_subcommands().map(name_and_summary).collect()
 }
 
 #[cfg(test)]

@@ -91,18 +91,18 @@ async fn supervise(job: Job<'_>, name: &str, context: &Context) -> Result<ExitCo
     let timeout = global.timeout.unwrap_or(Duration::MAX);
     // A dry run has no step that it must finish.
     let changes_in_steps = ctrl_c == CtrlC::AfterStep && !global.dry_run;
-    let finishes_its_step = changes_in_steps || ctrl_c == CtrlC::ByItself;
+    let stops_by_itself = changes_in_steps || ctrl_c == CtrlC::ByItself;
     ui::watch_ctrl_c(interrupt.clone(), ui.clone(), changes_in_steps);
     tokio::select! {
         outcome = &mut work => return outcome,
-        () = interrupt.requested(), if !finishes_its_step => {
+        () = interrupt.requested(), if !stops_by_itself => {
             return Err(Error::new(Kind::Interrupted, "stopped by Ctrl-C"));
         }
         () = tokio::time::sleep(timeout) => {}
     }
-    // Let the current step finish, so that the command releases its locks and reports its result.
+    // The time is up. Let the current step finish, so that the command releases its locks and reports.
     interrupt.request();
-    if finishes_its_step && let Ok(outcome) = tokio::time::timeout(LAST_STEP_WITHIN, work).await {
+    if stops_by_itself && let Ok(outcome) = tokio::time::timeout(LAST_STEP_WITHIN, work).await {
         return outcome;
     }
     Err(Error::new(Kind::Unknown, format!("the command did not end within --timeout {timeout:?}"))

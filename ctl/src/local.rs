@@ -193,10 +193,10 @@ impl LocalCluster {
 
     /// Returns the current status of every node, or `None` for a node that does not answer.
     pub async fn statuses(&self) -> Vec<Option<NodeStatus>> {
-        let asked: Vec<_> =
+        let requests: Vec<_> =
             self.nodes.iter().map(|node| tokio::spawn(node::status(node.listen.http))).collect();
         let mut statuses = Vec::new();
-        for status in asked {
+        for status in requests {
             statuses.push(status.await.expect("no request panics"));
         }
         statuses
@@ -237,17 +237,18 @@ impl LocalCluster {
         .await
     }
 
-    /// Does the work of `up --finish`. Returns the new store version, or `None` if nothing was to do.
+    /// Raises the store version to the newest one, as `up --finish` does, and waits until all nodes
+    /// have it on disk. Returns this version, or `None` if nothing was to do.
     pub async fn finish_update(&mut self, within: Duration) -> Result<Option<u32>> {
         let is_finished = |it: &NodeStatus| it.store_version_on_disk >= it.store_version_newest;
         let unfinished = self.statuses().await.into_iter().flatten().find(|it| !is_finished(it));
         let Some(version) = unfinished.map(|it| it.store_version_newest) else { return Ok(None) };
-        let raise = format!("admin member settings --store-version {version}");
+        let raise_version = format!("admin member settings --store-version {version}");
         self.wait(within, "the update was not finished", |seen| {
             let Observation { nodes, leader, statuses, .. } = seen;
             if statuses.iter().flatten().all(|it| it.configuration.store_version < version) {
                 // The leader refuses this request until all members have connected.
-                let _ = nodes[leader as usize - 1].command(&raise);
+                let _ = nodes[leader as usize - 1].command(&raise_version);
             }
             statuses.iter().all(|status| status.as_ref().is_some_and(is_finished))
         })
@@ -307,6 +308,7 @@ impl LocalCluster {
         killed
     }
 
+    /// Returns one line for each node with its role and progress, for an error message.
     fn describe(&self, statuses: &[Option<NodeStatus>]) -> String {
         let lines = self.nodes.iter().zip(statuses).map(|(node, status)| match status {
             None => format!("  {}: no answer at {}", node.name, node.listen.http),
@@ -340,15 +342,18 @@ fn write_node_toml(spec: &Spec, node: &LocalNode, uuid: &str) -> Result<()> {
     write(&node.config_path(), &file.to_string())
 }
 
+/// Asks the node program for the incarnation and the public key of the node with this `config`.
 pub fn identity(program: &Path, config: &Path) -> Result<Identity> {
-    let said = run_node_program(program, "identity", config)?;
-    serde_json::from_str(&said).map_err(|cause| {
-        let doing =
-            format!("`paxos-node identity` printed {said:?}, which is not the identity of a node");
+    let output = run_node_program(program, "identity", config)?;
+    serde_json::from_str(&output).map_err(|cause| {
+        let doing = format!(
+            "`paxos-node identity` printed {output:?}, which is not the identity of a node"
+        );
         Error::new(Kind::Internal, doing).because(cause)
     })
 }
 
+/// Returns the entry of `node` for `members.toml`, as a voter.
 fn member_of(node: &LocalNode) -> Result<MemberConfig> {
     let identity = identity(&node.binary, &node.config_path())?;
     Ok(MemberConfig {
@@ -408,6 +413,6 @@ pub fn run_node_program(program: &Path, words: &str, config: &Path) -> Result<St
     }
     let (program, config, status) = (program.display(), config.display(), output.status);
     let doing = format!("`{program} --config {config} {words}` failed ({status})");
-    let said = [output.stdout, output.stderr].concat();
-    Err(Error::new(Kind::Internal, doing).because(String::from_utf8_lossy(&said)))
+    let all_output = [output.stdout, output.stderr].concat();
+    Err(Error::new(Kind::Internal, doing).because(String::from_utf8_lossy(&all_output)))
 }

@@ -52,6 +52,7 @@ pub fn check_base_port(base_port: u16, servers: u32) -> Result<()> {
     )))
 }
 
+/// Warns of a single server, and of an even number of servers.
 pub fn warn_of_size(servers: u32, ui: &Ui) {
     if servers == 1 {
         ui.warn("a cluster of 1 server survives no failure; 3 servers survive the failure of one");
@@ -68,8 +69,9 @@ pub fn warn_of_size(servers: u32, ui: &Ui) {
 /// Warns if the system also uses the ports of this cluster for outgoing connections. Then a node may
 /// find its port in use.
 pub fn warn_of_ports(spec: &Spec, ui: &Ui) {
-    let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
-    let first = range.split_whitespace().next().and_then(|port| port.parse::<u16>().ok());
+    let outgoing_ports =
+        fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
+    let first = outgoing_ports.split_whitespace().next().and_then(|port| port.parse::<u16>().ok());
     let Some(first) = first else { return };
     if spec.addresses().iter().any(|address| address.port() >= first) {
         ui.warn(format!(

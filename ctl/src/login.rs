@@ -106,20 +106,20 @@ pub fn explain(lost: &Lost) -> String {
     })
 }
 
-/// Returns the error for a command that the node has answered with the error reply `said`. Such a
+/// Returns the error for a command that the node has answered with the error reply `reply`. Such a
 /// command was not executed.
-pub fn refused(command: &str, said: &str) -> Error {
+pub fn refused(command: &str, reply: &str) -> Error {
     let doing = format!("cannot execute {}", command.to_uppercase());
-    let word = said.split(' ').next().unwrap_or_default();
-    match word {
+    let error_code = reply.split(' ').next().unwrap_or_default();
+    match error_code {
         "TRYAGAIN" => Error::new(Kind::Unavailable, doing)
-            .because(said)
+            .because(reply)
             .hint("the command was not executed; `paxosctl status` shows the state of the cluster"),
-        "NOAUTH" | "WRONGPASS" => login_refused(&doing, said),
-        "NOPERM" => Error::new(Kind::Remote, doing).because(said).hint(
+        "NOAUTH" | "WRONGPASS" => login_refused(&doing, reply),
+        "NOPERM" => Error::new(Kind::Remote, doing).because(reply).hint(
             "`paxosctl user list` shows the rules of the users; choose another one with `--user`",
         ),
-        _ => Error::new(Kind::Remote, doing).because(said),
+        _ => Error::new(Kind::Remote, doing).because(reply),
     }
 }
 

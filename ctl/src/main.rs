@@ -26,6 +26,7 @@ fn main() -> ExitCode {
     ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
+/// Parses the command line, selects the cluster, and runs the command.
 fn parse_and_run() -> ExitCode {
     let parsed = help::command()
         .try_get_matches()
@@ -34,7 +35,7 @@ fn parse_and_run() -> ExitCode {
         Ok(parsed) => parsed,
         Err(error) => return cli::show_parse_error(&error),
     };
-    let name = words(&matches).join(" ");
+    let command_name = command_words(&matches).join(" ");
     cli.global.source = match matches.value_source("inventory") {
         Some(ValueSource::DefaultValue) => Source::Default,
         Some(ValueSource::EnvVariable) => Source::Variable,
@@ -47,11 +48,11 @@ fn parse_and_run() -> ExitCode {
         ui.show_error(&error);
         return error::exit_code(error.kind);
     }
-    job::execute(&name, cli.global, |context| cli.verb.job(context))
+    job::execute(&command_name, cli.global, |context| cli.verb.job(context))
 }
 
 /// Returns the names of the command and its subcommands.
-fn words(mut matches: &ArgMatches) -> Vec<&str> {
+fn command_words(mut matches: &ArgMatches) -> Vec<&str> {
     let mut words = Vec::new();
     while let Some((name, inner)) = matches.subcommand() {
         words.push(name);

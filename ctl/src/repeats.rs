@@ -19,7 +19,8 @@ pub struct Group<'a> {
     hosts: Vec<&'a Host>,
 }
 
-/// Groups messages, each with the name of its host. The groups keep the order of the messages.
+/// Groups the messages that are equal except for their host. Each message comes with the name of its
+/// host, if it has one. The groups keep the order of the messages.
 pub fn group<'a>(
     hosts: &'a [Host],
     messages: impl IntoIterator<Item = (Option<&'a str>, Message)>,
@@ -62,7 +63,8 @@ impl Group<'_> {
     }
 }
 
-/// Merges messages that are shown without the names of their hosts beside them, such as hints.
+/// Merges the messages that are equal except for their host. The merged message names the other hosts
+/// itself: in its commands, or with "(the same for …)".
 pub fn sentences(hosts: &[Host], messages: &[Message]) -> Vec<Message> {
     let mut merged = Vec::new();
     for group in group(hosts, messages.iter().map(|it| (shown_subject(it), it.clone()))) {
@@ -108,6 +110,7 @@ fn retarget_commands(mut message: Message, subject: &str, names: &[&str]) -> Mes
     message
 }
 
+/// Applies `change` to each text of `message`, and to each argument of its commands.
 fn map_texts(mut message: Message, change: impl Fn(&str) -> String) -> Message {
     for part in &mut message.parts {
         match part {

@@ -43,10 +43,10 @@ pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
         return Ok(());
     }
     let here = std::env::current_dir().unwrap_or_default();
-    let mut folders = Vec::new();
+    let mut trusted_folders = Vec::new();
     for dir in marks::folders(MARK, RUN_ARGUMENT) {
         match common::check_owner(&dir) {
-            Ok(()) => folders.push(dir),
+            Ok(()) => trusted_folders.push(dir),
             Err(error) if dir.starts_with(&here) => {
                 let (why, dir) = (Message::join(&error.causes, ": "), quote_path(&dir));
                 ui.warn(format!(
@@ -57,7 +57,7 @@ pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
             Err(_) => {}
         }
     }
-    if let Some(dir) = choose_folder(&folders, &here)? {
+    if let Some(dir) = choose_folder(&trusted_folders, &here)? {
         global.inventory = dir.to_owned();
         global.source = Source::Run;
     }
@@ -107,20 +107,25 @@ pub fn load(
 }
 
 impl RunCluster {
+    /// Derives the size and the ports of the cluster in `dir` from its `members.toml`.
     fn read(dir: &Path) -> Result<RunCluster> {
         let path = dir.join("members.toml");
         let members = Members::load(&path).map_err(file_error("read", &path))?.members;
         let servers = members.len() as u32;
-        let first = members.first().and_then(|member| member.client.parse::<SocketAddr>().ok());
-        let first = first
-            .filter(|first| servers <= SERVERS_MAX && first.port() <= highest_base_port(servers))
+        let first_client =
+            members.first().and_then(|member| member.client.parse::<SocketAddr>().ok());
+        let first_client = first_client
+            .filter(|first_client| {
+                servers <= SERVERS_MAX && first_client.port() <= highest_base_port(servers)
+            })
             .ok_or_else(|| file_error("use", &path)("`paxosctl run` has not written this file"))?;
         let dir = fs::canonicalize(dir).map_err(file_error("find", dir))?;
         // This process starts no node, so it needs no program.
         let spec = Spec::new(servers, &dir, PathBuf::new());
-        Ok(RunCluster { spec: Spec { base_port: first.port(), ..spec } })
+        Ok(RunCluster { spec: Spec { base_port: first_client.port(), ..spec } })
     }
 
+    /// Makes up an inventory of the local nodes, so that commands can treat them like hosts.
     fn inventory(&self) -> Result<Inventory> {
         let mut text = "schema = 1\ncluster.name = \"local\"\n\
                         security = { peers = \"plain\", clients = \"open\" }\n"

@@ -159,6 +159,7 @@ impl Ui {
         self.write_with(|out| write!(out, "{text}{end}"));
     }
 
+    /// Lets `write` write to stdout, above the live output. Ends the program if this fails.
     fn write_with(&self, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) {
         live::suspend(|| {
             let mut stdout = io::BufWriter::new(io::stdout().lock());
@@ -279,14 +280,16 @@ impl Ui {
         Err(Error::usage(format!("you typed `{answer}`, not `{phrase}`, so nothing was changed")))
     }
 
+    /// Shows `prompt` on stderr, and returns the line that the user types.
     fn ask(&self, prompt: &str) -> Result<String, Error> {
         self.finish_progress();
         let _ = io::stderr().write_all(wrapped(prompt, &Term::stderr()).as_bytes());
         let mut line = String::new();
         self.is_asking.store(true, Ordering::Relaxed);
-        let read = io::stdin().read_line(&mut line);
+        let read_result = io::stdin().read_line(&mut line);
         self.is_asking.store(false, Ordering::Relaxed);
-        read.map_err(|error| Error::new(Kind::Internal, "cannot read the answer").because(error))?;
+        read_result
+            .map_err(|error| Error::new(Kind::Internal, "cannot read the answer").because(error))?;
         Ok(line.trim().to_owned())
     }
 
@@ -434,16 +437,17 @@ pub fn ask_sudo_password(question: &str) -> Option<String> {
     }
     live::finish();
     // Ctrl-C ends the line instead of the program, so that the terminal is restored first.
-    let before = termios::tcgetattr(io::stdin()).ok()?;
-    let mut hidden = before.clone();
-    hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
-    hidden.special_codes[SpecialCodeIndex::VEOL] = CTRL_C;
-    termios::tcsetattr(io::stdin(), OptionalActions::Now, &hidden).ok()?;
+    let normal_mode = termios::tcgetattr(io::stdin()).ok()?;
+    let mut hidden_mode = normal_mode.clone();
+    hidden_mode.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
+    hidden_mode.special_codes[SpecialCodeIndex::VEOL] = CTRL_C;
+    termios::tcsetattr(io::stdin(), OptionalActions::Now, &hidden_mode).ok()?;
     let _ = write!(io::stderr(), "{question}: ");
     let mut typed = [0; 1024];
     let length = rustix::io::read(io::stdin(), &mut typed).unwrap_or(0);
-    let _ = termios::tcsetattr(io::stdin(), OptionalActions::Now, &before);
+    let _ = termios::tcsetattr(io::stdin(), OptionalActions::Now, &normal_mode);
     let _ = writeln!(io::stderr());
+    // The terminal is restored, so now send the signal that Ctrl-C would have sent.
     if typed[..length].ends_with(&[CTRL_C]) {
         let _ =
             rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::INT);

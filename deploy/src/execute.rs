@@ -53,8 +53,8 @@ pub async fn under_lock<T>(
         what: what.to_owned(),
         since: entry.time.clone(),
     };
-    let host_count = if fleet.service().is_some() { 1 } else { inventory.hosts.len() };
-    let renewal = lock::take(fleet, host_count, &holder, progress).await?;
+    let lockable_host_count = if fleet.service().is_some() { 1 } else { inventory.hosts.len() };
+    let renewal = lock::take(fleet, lockable_host_count, &holder, progress).await?;
     audit::append(fleet, &entry).await;
     let outcome = work(fleet).await;
     entry.end(&outcome, began.elapsed());
@@ -71,13 +71,13 @@ impl Run<'_> {
     /// the kind [`Kind::Partly`].
     pub async fn execute(&self) -> Result<()> {
         let schedule = self.plan.schedule();
-        let mut shown = None;
+        let mut shown_title = None;
         for (position, scheduled) in schedule.iter().enumerate() {
             let title = scheduled.step.words(self.plan.role).title;
             let mut outcome = self.fail_if_stopped(&title);
             if outcome.is_ok() {
-                if shown.as_ref() != Some(&title) {
-                    shown = Some(title.clone());
+                if shown_title.as_ref() != Some(&title) {
+                    shown_title = Some(title.clone());
                     self.progress.phase(title);
                 }
                 outcome = self.step(scheduled).await;
@@ -97,7 +97,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// The future is boxed, so that the compiler does not combine all steps into one large future.
+    /// Returns the work of one step. It is boxed, so that all steps do not become one large future.
     fn step<'a>(
         &'a self,
         Scheduled { step, hosts }: &'a Scheduled<'_>,
@@ -194,8 +194,8 @@ impl Run<'_> {
     /// If a wait for nodes has failed, adds the blocked peer ports that `paxosctl check` would report.
     /// This happens after the step, so that it takes no time from the trial of a release.
     async fn with_blocked_ports(&self, error: Error) -> Error {
-        let is_wait = |error: &Error| error.kind == Kind::Unavailable;
-        if !is_wait(&error) && !error.others.iter().any(is_wait) {
+        let is_failed_wait = |error: &Error| error.kind == Kind::Unavailable;
+        if !is_failed_wait(&error) && !error.others.iter().any(is_failed_wait) {
             return error;
         }
         self.progress.step("cluster", "checking whether the hosts reach each other");
@@ -206,9 +206,10 @@ impl Run<'_> {
     }
 
     /// Adds to the error how many steps were completed, and how the operator can continue.
+    /// `left` has the failed step and all later ones.
     fn with_progress(&self, mut error: Error, left: &[Scheduled<'_>]) -> Error {
         let resume = self.resume.clone();
-        let before = match self.steps_done() {
+        let completed = match self.steps_done() {
             0 if error.kind == Kind::Stopped && error.hints.is_empty() => {
                 return error.hint(message!("run ", resume, " again to continue"));
             }
@@ -217,24 +218,25 @@ impl Run<'_> {
             done => format!("{done} steps were completed before"),
         };
         // The hint of the failed step may ask for a second run already. So do not ask again.
-        let next = match error.hints.first() {
+        let how_to_continue = match error.hints.first() {
             _ if self.plan.hosts.iter().any(HostPlan::reboots) => {
                 message!(resume, " begins again with the first host")
             }
             Some(_) => message!(resume, " continues after them"),
             None => message!("run ", resume, " again to continue"),
         };
-        let doing = format!("stopped at: {} ({before})", left[0].step.words(self.plan.role).title);
-        let mut out =
+        let doing =
+            format!("stopped at: {} ({completed})", left[0].step.words(self.plan.role).title);
+        let mut summary =
             Error { hints: std::mem::take(&mut error.hints), ..Error::new(Kind::Partly, doing) }
-                .and_hint(message!("the completed steps stay in effect; ", next));
+                .and_hint(message!("the completed steps stay in effect; ", how_to_continue));
         if self.plan.change.is_some() {
             let left: Vec<String> =
                 left.iter().map(|it| it.step.words(self.plan.role).title).collect();
-            out = out.because(format!("left to do: {}", left.join(", ")));
+            summary = summary.because(format!("left to do: {}", left.join(", ")));
         }
-        out.others = std::mem::take(&mut error.others);
-        out.others.insert(0, error);
-        out
+        summary.others = std::mem::take(&mut error.others);
+        summary.others.insert(0, error);
+        summary
     }
 }

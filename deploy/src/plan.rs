@@ -212,12 +212,12 @@ pub fn stop(
         if needs_stop(found) {
             steps.push(Step::Stop);
         }
-        let leftovers = found.data != Data::Blank
+        let has_anything_to_wipe = found.data != Data::Blank
             || !found.files.is_empty()
             || found.has_orphaned_boot_entry
             || !found.old_data.is_empty()
             || found.backup.as_deref().is_some_and(layout::is_of_restore);
-        if wipe && leftovers {
+        if wipe && has_anything_to_wipe {
             let incarnation = found.identity().map(|identity| identity.incarnation.clone());
             steps.push(Step::BeginWipe);
             steps.push(Step::Wipe { incarnation, old_data: found.old_data.clone() });
@@ -256,8 +256,8 @@ impl Plan {
         stopped.filter_map(|host| inventory.host_by_id(host.id)).collect()
     }
 
-    /// With only one or two voters, the plan may lose the quorum for a while. Otherwise, no voter
-    /// could ever be restarted.
+    /// Returns a plan without hosts. With only one or two voters, it may lose the quorum for a while,
+    /// because otherwise no voter could ever be restarted.
     fn new(inventory: &Inventory, facts: &AllFacts, goal: Goal) -> Plan {
         let live = newest_configuration(facts);
         let voters = live.map_or(inventory.voters().count(), |live| live.voters().count());
@@ -292,12 +292,12 @@ impl Plan {
     /// crashed node whose release and settings stay the same, because its host starts it
     /// anyway.
     pub fn exceeds(&self, shown: &Plan) -> bool {
-        let is_known = |host: &HostPlan, step: &Step| {
-            let known = shown.hosts.iter().find(|known| known.id == host.id);
-            known.is_some_and(|known| known.steps.contains(step))
+        let is_expected = |host: &HostPlan, step: &Step| {
+            let shown_host = shown.hosts.iter().find(|it| it.id == host.id);
+            shown_host.is_some_and(|it| it.steps.contains(step))
                 || host.starts_itself && *step == Step::Start && host.activation().is_none()
         };
-        self.hosts.iter().any(|host| host.steps.iter().any(|step| !is_known(host, step)))
+        self.hosts.iter().any(|host| host.steps.iter().any(|step| !is_expected(host, step)))
             || self.changes_more_than(shown)
             || !self.risks.is_subset(&shown.risks)
     }
@@ -350,8 +350,9 @@ impl Plan {
             let trouble = facts.get(&plan.id)?.troubles.first()?;
             Some(diagnosis::of(plan.host(inventory)?, trouble).refusal())
         };
-        let installs = self.hosts.iter().filter(|host| host.steps.iter().any(Step::installs));
-        Error::merge(installs.filter_map(refusal).collect())
+        let installing_hosts =
+            self.hosts.iter().filter(|host| host.steps.iter().any(Step::installs));
+        Error::merge(installing_hosts.filter_map(refusal).collect())
     }
 
     pub fn is_empty(&self) -> bool {

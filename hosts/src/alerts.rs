@@ -12,6 +12,8 @@ use crate::model::{Alerts, Monitor};
 const USE_A_VARIABLE: &str = "a secret must stay out of the inventory: write \"$NAME\" here, and \
                               NAME='value' into the file that `environment` names";
 
+/// Reads `[monitoring.alerts]`, and checks that it fits the monitor. `resolve` makes a local path
+/// absolute.
 pub(crate) fn read(
     table: &Section<'_>,
     monitor: Option<&Monitor>,
@@ -46,6 +48,7 @@ pub(crate) fn read(
     Alerts { receivers, environment }
 }
 
+/// Reads the table `mail`. `None` if a required key is missing or invalid.
 fn read_mail(table: &Section<'_>) -> Option<Mail> {
     table.require(&["to", "from", "server"]);
     let to = table.parsed("to", mail_address);
@@ -84,7 +87,7 @@ fn variable(text: &str) -> Parsed<Setting> {
     Ok(Setting::Variable(name.to_owned()))
 }
 
-/// A URL with a login or a query usually has a secret.
+/// Parses a URL or `$NAME`. A URL with a login or a query is refused, because it usually has a secret.
 fn url(text: &str) -> Parsed<Setting> {
     if text.contains(['$', '@', '?']) {
         return variable(text);

@@ -19,6 +19,7 @@ pub struct Backup {
     pub environment: Option<PathBuf>,
 }
 
+/// Reads `[backup]`. `None` after a reported error. `resolve` makes a local path absolute.
 pub(crate) fn read(table: &Section<'_>, resolve: impl Fn(&str) -> PathBuf) -> Option<Backup> {
     table.require(&["every", "send"]);
     let every = table.parsed("every", interval);

@@ -69,6 +69,7 @@ fn placed_hosts<'a>(draft: &'a Draft<'a>) -> Vec<PlacedHost<'a>> {
     hosts.map(|(host, table)| PlacedHost { host, table, defaults }).collect()
 }
 
+/// Reports names and node ids that two hosts share.
 fn check_names_and_ids(hosts: &[PlacedHost<'_>], findings: &Findings) {
     let mut names: BTreeMap<&str, &PlacedHost<'_>> = BTreeMap::new();
     let mut ids: BTreeMap<u32, &PlacedHost<'_>> = BTreeMap::new();
@@ -95,11 +96,12 @@ fn check_names_and_ids(hosts: &[PlacedHost<'_>], findings: &Findings) {
     }
 }
 
+/// Reports ports that one host uses twice, or that two hosts share.
 fn check_ports(hosts: &[PlacedHost<'_>], findings: &Findings) {
     for (position, this) in hosts.iter().enumerate() {
-        let own = this.host.ports();
-        for (index, (key, port)) in own.iter().enumerate() {
-            if let Some((other, _)) = own[..index].iter().find(|(_, other)| other == port) {
+        let own_ports = this.host.ports();
+        for (index, (key, port)) in own_ports.iter().enumerate() {
+            if let Some((other, _)) = own_ports[..index].iter().find(|(_, other)| other == port) {
                 let message = format!("host {} uses port {port} twice", this.host.name);
                 let problem = Problem::error(this.place(key), message)
                     .label(format!("as {key}"))
@@ -115,12 +117,12 @@ fn check_ports(hosts: &[PlacedHost<'_>], findings: &Findings) {
 
 /// Reports ports that two hosts would both use at the same address.
 fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findings) {
-    let (host, before) = (this.host, other.host);
-    let is_one_machine = host.shares_machine_with(before) && host.listens_clash(before);
-    if !is_same_address(&host.advertise, &before.advertise) && !is_one_machine {
+    let (host, earlier) = (this.host, other.host);
+    let is_one_machine = host.shares_machine_with(earlier) && host.listens_clash(earlier);
+    if !is_same_address(&host.advertise, &earlier.advertise) && !is_one_machine {
         return;
     }
-    let clashing = host.shared_ports(before);
+    let clashing = host.shared_ports(earlier);
     let Some((key, other_key, port)) = clashing.first() else { return };
     // The message shows the lines of both ports. If both ports come from one line in `[defaults]`,
     // it shows the lines of the addresses.
@@ -131,12 +133,12 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
     let numbers: Vec<String> = clashing.iter().map(|(.., port)| port.to_string()).collect();
     let message = format!(
         "hosts {} and {} would both listen on port {} of {}",
-        before.name,
+        earlier.name,
         host.name,
         numbers.join(", "),
         host.advertise
     );
-    let highest_port = before.ports().into_iter().map(|(_, port)| port).max().unwrap_or_default();
+    let highest_port = earlier.ports().into_iter().map(|(_, port)| port).max().unwrap_or_default();
     let keys = if host.is_node() {
         "client_port, peer_port and http_port".to_owned()
     } else {
@@ -144,7 +146,7 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
     };
     let problem = Problem::error(places[0], message)
         .label(host.name.clone())
-        .conflict(places[1], before.name.clone())
+        .conflict(places[1], earlier.name.clone())
         .hint(format!(
             "use other ports for {} ({keys} above {highest_port}), or another address",
             host.name
@@ -152,6 +154,7 @@ fn port_conflict(this: &PlacedHost<'_>, other: &PlacedHost<'_>, findings: &Findi
     findings.add(problem);
 }
 
+/// Reports folders that overlap, within one host or between the hosts of one machine.
 fn check_folders(hosts: &[PlacedHost<'_>], findings: &Findings) {
     for (position, this) in hosts.iter().enumerate() {
         let host = this.host;
@@ -238,6 +241,7 @@ fn check_loopback(draft: &Draft<'_>, hosts: &[PlacedHost<'_>], findings: &Findin
     }
 }
 
+/// Reports ssh keys that are missing or open to other users. A key in `[defaults]` is reported once.
 fn check_identity_files(hosts: &[PlacedHost<'_>], findings: &Findings) {
     let mut seen: BTreeSet<(&Path, usize)> = BTreeSet::new();
     for this in hosts {
@@ -266,6 +270,7 @@ fn check_identity_files(hosts: &[PlacedHost<'_>], findings: &Findings) {
     }
 }
 
+/// Reports a `cluster.config` that names an unknown preset or a missing file.
 fn check_config(draft: &Draft<'_>, findings: &Findings) {
     let place = draft.root.place("cluster.config");
     match &draft.inventory.cluster.config {
@@ -290,9 +295,10 @@ fn check_scrape_interval(draft: &Draft<'_>, findings: &Findings) {
     }
 }
 
+/// Refuses no voter and too many voters. Warns of a single voter and of an even number.
 fn check_voters(hosts: &[PlacedHost<'_>], findings: &Findings) {
     let count = hosts.iter().filter(|this| this.is_voter()).count();
-    let Some(last) = hosts.iter().rfind(|this| this.is_voter()) else {
+    let Some(last_voter) = hosts.iter().rfind(|this| this.is_voter()) else {
         if let Some(first) = hosts.first() {
             let message = "no host is a voter, but the cluster needs at least one";
             let hint = "write role = \"voter\" for at least one host, or better for three";
@@ -300,7 +306,7 @@ fn check_voters(hosts: &[PlacedHost<'_>], findings: &Findings) {
         }
         return;
     };
-    let place = last.place("name");
+    let place = last_voter.place("name");
     if count > VOTERS_MAX {
         let message = format!("there are {count} voters, but at most {VOTERS_MAX} are supported");
         let hint = "write role = \"learner\" for some hosts; learners copy all data and do not slow down writes";
@@ -326,21 +332,23 @@ fn check_spread(draft: &Draft<'_>, findings: &Findings) {
     let Some(label) = &draft.inventory.guard.spread else { return };
     let place = draft.root.place("guard");
     let voters: Vec<&Host> = draft.inventory.voters().collect();
-    let without = voters.iter().filter(|host| !host.labels.contains_key(label));
-    let without: Vec<&str> = without.map(|host| host.name.as_str()).collect();
-    if !without.is_empty() {
-        let message =
-            format!("spread = \"{label}\", but this label is missing for {}", without.join(", "));
+    let unlabelled = voters.iter().filter(|host| !host.labels.contains_key(label));
+    let unlabelled: Vec<&str> = unlabelled.map(|host| host.name.as_str()).collect();
+    if !unlabelled.is_empty() {
+        let message = format!(
+            "spread = \"{label}\", but this label is missing for {}",
+            unlabelled.join(", ")
+        );
         let hint = format!("write labels = {{ {label} = \"…\" }} for every voter");
         findings.add(Problem::warning(place, message).hint(hint));
         return;
     }
-    let mut members: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut voters_by_value: BTreeMap<&str, usize> = BTreeMap::new();
     for host in &voters {
-        *members.entry(host.labels[label].as_str()).or_default() += 1;
+        *voters_by_value.entry(host.labels[label].as_str()).or_default() += 1;
     }
     let quorum = voters.len() / 2 + 1;
-    let Some((value, size)) = members.iter().max_by_key(|(_, size)| **size) else { return };
+    let Some((value, size)) = voters_by_value.iter().max_by_key(|(_, size)| **size) else { return };
     if voters.len() > 1 && voters.len() - size < quorum {
         let message = if *size == voters.len() {
             format!("all voters have {label} = \"{value}\"")

@@ -3,6 +3,7 @@
 use config::Problem;
 use config::spanned::{Key, Spanned, Value};
 
+/// Parses JSON into a tree that has the position of each value.
 pub(crate) fn parse(text: &str) -> Result<Spanned, Vec<Problem>> {
     // serde_json checks the syntax and limits the nesting depth, because `JsonScan` does not.
     if let Err(error) = serde_json::from_str::<serde_json::Value>(text) {
@@ -37,6 +38,7 @@ impl JsonScan<'_> {
         Spanned { span: start..self.at, value }
     }
 
+    /// Reads an object from its `{` to its `}`, and reports duplicate keys.
     fn table(&mut self) -> Value {
         let mut entries: Vec<(Key, Spanned)> = Vec::new();
         let mut names = std::collections::BTreeSet::new();
@@ -78,6 +80,7 @@ impl JsonScan<'_> {
         closes
     }
 
+    /// Reads a string from its opening quote, and decodes its escapes.
     fn string(&mut self) -> String {
         let start = self.at;
         self.at += 1;
@@ -89,6 +92,7 @@ impl JsonScan<'_> {
             .expect("serde_json has already parsed this text")
     }
 
+    /// Reads a number, a boolean or `null`.
     fn scalar(&mut self) -> Value {
         let start = self.at;
         let rest = &self.text.as_bytes()[start..];

@@ -326,6 +326,7 @@ impl Host {
         }
     }
 
+    /// Returns the ports on which this host listens, each with its key in the inventory.
     pub fn ports(&self) -> Vec<(&'static str, u16)> {
         let (client, http) = (("client_port", self.client_port), ("http_port", self.http_port));
         match &self.role_settings {

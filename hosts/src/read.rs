@@ -35,6 +35,7 @@ const HOSTS_MAX: usize = 100;
 /// A node answers the heartbeats of this many gateways without delay.
 const GATEWAYS_MAX: usize = 250;
 
+/// Reads all tables, and fills in the defaults. Relative paths start at `folder`.
 pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
     root.require(&["schema", "cluster", "host"]);
     root.schema("upgrade paxosctl");
@@ -92,9 +93,11 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
     inventory.backup = root.table("backup", read_backup).flatten();
     let lists = [("host", HOSTS_MAX), ("gateway", GATEWAYS_MAX)];
     for (list, key, count_max) in lists.map(|(key, count_max)| (root.get(key), key, count_max)) {
-        let Some(extra) = list.and_then(|list| list.items().get(count_max)) else { continue };
+        let Some(first_surplus) = list.and_then(|list| list.items().get(count_max)) else {
+            continue;
+        };
         let message = format!("an inventory can have at most {count_max} {key}s");
-        let problem = Problem::error(&extra.span, message);
+        let problem = Problem::error(&first_surplus.span, message);
         root.findings.add(problem.hint("write one inventory for each cluster"));
         return Draft { inventory, root: root.content, tables: Vec::new(), incomplete: true };
     }
@@ -203,6 +206,7 @@ fn read_service(table: &Section<'_>, host: &mut Host) {
     });
 }
 
+/// Overwrites the values in `ssh` that the table sets.
 fn read_ssh(table: &Section<'_>, ssh: &mut Ssh, folder: &Path) {
     let path = |key| table.parsed(key, |text| Ok(local_path(text, folder)));
     set(&mut ssh.user, table.parsed("user", validate::login).map(Some));
@@ -215,6 +219,7 @@ fn read_ssh(table: &Section<'_>, ssh: &mut Ssh, folder: &Path) {
     set(&mut ssh.connect_timeout, table.parsed("connect_timeout", duration));
 }
 
+/// Reads a `[[host]]`. `None` if its name, id or address is missing or invalid.
 fn read_host(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host> {
     table.require(&["name", "id", "address"]);
     let name = table.parsed("name", validate::host_name);
@@ -252,16 +257,17 @@ fn read_gateway_or_monitor(table: &Section<'_>, mut host: Host, folder: &Path) -
     Some(host)
 }
 
+/// Reads a `[[gateway]]`, whose default name is made of its address. `None` without a valid address.
 fn read_gateway(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host> {
     let mut host = defaults.clone();
     set(&mut host.client_port, table.integer("client_port", PORT));
     if let RoleSettings::Gateway { hold, memory_bytes } = &mut host.role_settings {
-        let memory = |text: &str| match size(text)? {
+        let parse_memory = |text: &str| match size(text)? {
             bytes if bytes < 4 << 20 => Err("write at least 4M".to_owned()),
             bytes => Ok(bytes),
         };
         set(hold, table.parsed("hold", duration));
-        set(memory_bytes, table.parsed("memory", memory));
+        set(memory_bytes, table.parsed("memory", parse_memory));
     }
     let mut host = read_gateway_or_monitor(table, host, folder)?;
     if host.name.is_empty() {
@@ -272,9 +278,10 @@ fn read_gateway(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<H
     Some(host)
 }
 
+/// Reads `[monitoring.host]`. `None` without a valid address.
 /// The default ports leave those of a packaged Prometheus, Grafana and Alertmanager free.
 fn read_monitor(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host> {
-    let file = |text: &str| match text.starts_with('/') {
+    let absolute_path = |text: &str| match text.starts_with('/') {
         true => Ok(text.into()),
         false => Err("write the absolute path of a file on this host".to_owned()),
     };
@@ -282,7 +289,7 @@ fn read_monitor(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<H
         prometheus_port: table.integer("prometheus_port", PORT).unwrap_or(7_385),
         grafana_port: table.integer("grafana_port", PORT).unwrap_or(7_386),
         alertmanager_port: table.integer("alertmanager_port", PORT).unwrap_or(7_387),
-        alertmanager_config: table.parsed("alertmanager_config", file),
+        alertmanager_config: table.parsed("alertmanager_config", absolute_path),
         alertmanagers: table.list("alertmanagers", |url| Ok(url.to_owned())).unwrap_or_default(),
     };
     let (name, role_settings) = ("monitor".to_owned(), RoleSettings::Monitor(monitor));
@@ -296,6 +303,7 @@ fn read_monitor(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<H
     Some(host)
 }
 
+/// Reads the `labels` of a host, and reports invalid names and values.
 fn read_labels(table: &Section<'_>) -> BTreeMap<String, String> {
     let label = |(key, value): &(config::spanned::Key, Spanned)| {
         if let Err(why) = word(&key.name) {

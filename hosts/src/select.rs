@@ -24,12 +24,12 @@ pub struct SelectionError {
 impl Selection {
     /// Returns whether the host is selected. The label `kind` also matches its role.
     fn admits(&self, host: &Host) -> bool {
-        let named = self.names.is_empty() || self.names.contains(&host.name);
-        let has = |(key, value): &(String, String)| {
+        let has_name = self.names.is_empty() || self.names.contains(&host.name);
+        let has_label = |(key, value): &(String, String)| {
             host.labels.get(key) == Some(value)
                 || (key == "kind" && *value == host.role().to_string())
         };
-        named && self.labels.iter().all(has)
+        has_name && self.labels.iter().all(has_label)
     }
 }
 
@@ -70,6 +70,7 @@ impl Inventory {
         Ok(hosts)
     }
 
+    /// Returns the error for labels that match no host. Its hint lists the labels that exist.
     fn nothing_selected(&self, selection: &Selection) -> SelectionError {
         let pair = |(key, value): (&String, &String)| format!("{key}={value}");
         let wanted: Vec<String> = selection.labels.iter().map(|(k, v)| pair((k, v))).collect();
@@ -78,14 +79,14 @@ impl Inventory {
         } else {
             format!(" among {}", selection.names.join(", "))
         };
-        let known: BTreeSet<String> =
+        let known_labels: BTreeSet<String> =
             self.all_hosts().flat_map(|host| host.labels.iter().map(pair)).collect();
         SelectionError {
             message: format!("no host has {}{among} in {}", wanted.join(" and "), self.origin),
-            hint: if known.is_empty() {
+            hint: if known_labels.is_empty() {
                 "no host has a label: write labels = { zone = \"a\" } under [[host]]".to_owned()
             } else {
-                format!("the labels are {}", Vec::from_iter(known).join(", "))
+                format!("the labels are {}", Vec::from_iter(known_labels).join(", "))
             },
         }
     }

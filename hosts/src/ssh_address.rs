@@ -13,6 +13,7 @@ pub struct SshAddress<'a> {
 }
 
 impl SshAddress<'_> {
+    /// Parses `[USER@]HOST[:PORT]`.
     /// The caller must check which characters the user and the address contain.
     pub fn parse(text: &str) -> Parsed<SshAddress<'_>> {
         // Split at the last `@`, because the name of the user may contain `@` too.

@@ -42,6 +42,7 @@ impl Certificates {
     }
 }
 
+/// Reads the table `tls`. `None` after a reported error. `resolve` makes a local path absolute.
 pub(crate) fn read(table: &Section<'_>, resolve: impl Fn(&str) -> PathBuf) -> Option<Tls> {
     let allow_plain = table.boolean("allow_plain").unwrap_or(false);
     let names = table.list("names", crate::validate::address).unwrap_or_default();

@@ -29,6 +29,7 @@ enum Family {
 }
 
 impl Family {
+    /// Creates the family that fits the kind of `metric`, and adds it to `registry`.
     fn new(metric: &Metric, registry: &Registry) -> prometheus::Result<Family> {
         let Metric { name, kind, labels, help } = *metric;
         let options = Opts::new(name, help);
@@ -51,8 +52,8 @@ impl Family {
     }
 }
 
-/// Creates the series of a metric without labels, so that the page shows it before its first
-/// change.
+/// Adds `family` to `registry`. For a metric without labels, also creates its only series, so that
+/// the page shows it before its first change.
 fn register<T: MetricVecBuilder + 'static>(
     family: MetricVec<T>,
     metric: &Metric,

@@ -22,7 +22,8 @@ pub struct Point {
 }
 
 impl Point {
-    /// A node without a leader knows nothing about the present, so its point is empty.
+    /// Returns the values that `status` reports. The point is empty if the node is stuck or has no
+    /// leader, because its values are then outdated.
     fn of(status: &NodeStatus) -> Point {
         if status.leader.is_none() || status.is_stuck() {
             return Point::default();
@@ -88,10 +89,11 @@ impl Recorder {
     }
 }
 
-/// Combines the points of several nodes, the newest first. Their clocks need not agree.
-pub fn merge(of_nodes: &[Vec<Point>]) -> Vec<Point> {
+/// Returns the highest values of all nodes for each step, the newest first. Points are matched by
+/// their position, so the clocks need not agree.
+pub fn merge(histories: &[Vec<Point>]) -> Vec<Point> {
     let mut merged: Vec<Point> = Vec::new();
-    for points in of_nodes {
+    for points in histories {
         merged.resize(merged.len().max(points.len().min(POINTS_MAX)), Point::default());
         for (merged, point) in merged.iter_mut().zip(points) {
             *merged = merged.highest(*point);

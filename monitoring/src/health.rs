@@ -186,8 +186,8 @@ impl fmt::Display for Health {
 
 /// Judges the health of the cluster. Returns the rows in the order of `samples`.
 pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
-    // Find these before the pages are compared, so that a hostile host cannot hide them.
-    let changed = samples.iter().filter_map(findings::changed_program);
+    // Do this before foreign nodes are dropped, so that a hostile host cannot hide a changed program.
+    let changed_programs = samples.iter().filter_map(findings::changed_program);
     let samples = without_foreigners(samples, expect);
     let view = View::new(&samples, expect);
     let rows: Vec<Row> = samples.iter().map(|sample| view.row(sample)).collect();
@@ -199,13 +199,14 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
     let voters = view.configuration.voters().count();
     let findings = view.findings();
     let worst = findings.first().map_or(Severity::Advice, |finding| finding.severity);
+    let has_urgent_finding = worst < Severity::Advice;
     let verdict = if !contradictions.is_empty() {
         Health::Divergent
     } else if leader.is_none() && view.unread_nodes_may_serve(&samples) {
         Health::Unknown
     } else if leader.is_none() {
         Health::Unavailable
-    } else if view.healthy.len() < voters || !rows.iter().all(is_fine) || worst < Severity::Advice {
+    } else if view.healthy.len() < voters || !rows.iter().all(is_fine) || has_urgent_finding {
         Health::Degraded
     } else {
         Health::Healthy
@@ -217,7 +218,7 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
     let insecure: BTreeSet<_> = view.statuses.iter().flat_map(|status| &status.insecure).collect();
     let mut hints: Vec<Hint> = contradictions.into_iter().map(Hint::from).collect();
     hints.extend(view.hints(&samples, &rows, verdict, &findings));
-    hints.extend(changed.map(|finding| finding.hint()));
+    hints.extend(changed_programs.map(|finding| finding.hint()));
     // If a host is not a member, count it only if its node answers.
     let is_expected = |sample: &&Sample| sample.outcome.is_ok() || view.is_member(sample.target.id);
     let total = samples.iter().filter(is_expected).count();
@@ -250,13 +251,13 @@ pub fn judge(samples: &[Sample], expect: &Expectations) -> ClusterStatus {
 /// Replaces the status of each node that belongs to another cluster with an error.
 fn without_foreigners(samples: &[Sample], expect: &Expectations) -> Vec<Sample> {
     let readings = samples.iter().filter_map(|sample| sample.outcome.as_ref().ok());
-    let uuid = most_common(readings.map(|reading| &reading.status.cluster_uuid));
+    let our_uuid = most_common(readings.map(|reading| &reading.status.cluster_uuid));
     let mut samples = samples.to_vec();
     for sample in &mut samples {
         let Ok(reading) = &sample.outcome else { continue };
         let NodeStatus { cluster, cluster_uuid, .. } = &reading.status;
         let has_other_name = !expect.cluster.is_empty() && *cluster != expect.cluster;
-        if has_other_name || uuid.as_ref().is_some_and(|uuid| uuid != cluster_uuid) {
+        if has_other_name || our_uuid.as_ref().is_some_and(|our_uuid| our_uuid != cluster_uuid) {
             let text = format!(
                 "{}: answers as a node of cluster {cluster} ({cluster_uuid})",
                 sample.target.http

@@ -45,18 +45,19 @@ pub async fn send<S: AsyncRead + AsyncWrite + Unpin>(
     request: Request<String>,
     within: Duration,
 ) -> io::Result<Answer> {
-    let text = format!("no answer within {} ms", within.as_millis());
+    let timeout_text = format!("no answer within {} ms", within.as_millis());
     let answer = tokio::time::timeout(within, async { exchange(connect.await?, request).await });
-    answer.await.unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, text)))
+    answer.await.unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, timeout_text)))
 }
 
+/// Sends `request` on `stream`, and reads an answer of at most [`ANSWER_BYTES_MAX`].
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<String>,
 ) -> io::Result<Answer> {
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.map_err(describe)?;
-    let read = async {
+    let read_answer = async {
         let mut response = sender.send_request(request).await.map_err(describe)?;
         let mut body = Vec::new();
         while let Some(frame) = response.frame().await {
@@ -69,9 +70,10 @@ async fn exchange(
         let text = String::from_utf8_lossy(&body).into_owned();
         Ok(Answer { code: response.status().as_u16(), text })
     };
+    // hyper transfers data only while its connection is polled.
     tokio::select! {
         biased;
-        answer = read => answer,
+        answer = read_answer => answer,
         Err(error) = drive(connection) => Err(describe(error)),
     }
 }

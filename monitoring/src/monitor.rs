@@ -79,14 +79,15 @@ impl CommandLine {
     }
 }
 
+/// Returns the absolute path of the first of `programs` that exists, searching in PATH.
 pub(crate) fn find_program(programs: &[&str]) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     // cron gives its jobs a PATH without this folder.
     let folders = || std::env::split_paths(&path).chain(["/usr/local/bin".into()]);
     // If `program` is an absolute path, `join` ignores the folder and returns this path.
-    let mut files = programs.iter().flat_map(|it| folders().map(move |dir| dir.join(it)));
+    let mut candidates = programs.iter().flat_map(|it| folders().map(move |dir| dir.join(it)));
     // The program runs in another folder, and PATH may have relative entries.
-    std::path::absolute(files.find(|file| file.is_file())?).ok()
+    std::path::absolute(candidates.find(|file| file.is_file())?).ok()
 }
 
 /// Returns the address at which a machine reaches its own listener.
@@ -186,6 +187,7 @@ pub fn monitor_file(cluster: &str, address: SocketAddr) -> File {
     File { path: MONITOR_TARGET.to_owned(), text: format!("{groups:#}\n") }
 }
 
+/// Formats `targets` for Prometheus' `file_sd_configs`. The label `label_of_name` gets their names.
 fn target_groups_json(cluster: &str, label_of_name: &str, targets: &[ScrapeTarget]) -> String {
     let group = |ScrapeTarget { node, host, zone, address }: &ScrapeTarget| {
         let mut labels = json!({ "cluster": cluster, label_of_name: node, "host": host });
@@ -215,6 +217,7 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
     for folder in ["prometheus/data", grafana::DATA_DIR, "prometheus/targets"] {
         fs::create_dir_all(dir.join(folder))?;
     }
+    // The settings of Prometheus name these three lists. Create the missing ones without entries.
     let gateways = File {
         path: "prometheus/gateways.yml".to_owned(),
         text: include_str!("../prometheus/gateways.yml").to_owned(),
@@ -224,7 +227,7 @@ pub fn write(dir: &Path, files: &[File]) -> io::Result<()> {
     let missing = empty_lists.iter().filter(|list| !dir.join(&list.path).exists());
     for File { path, text } in missing.chain(files) {
         let path = dir.join(path);
-        // A monitor must start on a full disk too, to report it.
+        // Skip an unchanged file, because a monitor must start on a full disk too.
         if fs::read_to_string(&path).is_ok_and(|found| found == *text) {
             continue;
         }

@@ -135,12 +135,12 @@ const MEASURES: [Measure; 6] = [
     },
 ];
 
-/// Judges the cluster as `paxosctl status` does. `own` is the id of the node that has read the
+/// Judges the cluster as `paxosctl status` does. `own_id` is the id of the node that has read the
 /// others. `histories` has the points that each node has recorded.
-pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own: u32) -> Overview {
+pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own_id: u32) -> Overview {
     let statuses: Vec<&NodeStatus> = samples.iter().filter_map(status_of).collect();
     let configuration = newest_configuration(statuses.iter().copied()).cloned().unwrap_or_default();
-    let seen_from = statuses.iter().find(|status| status.id == own);
+    let seen_from = statuses.iter().find(|status| status.id == own_id);
     let expect = Expectations {
         cluster: seen_from.map(|status| status.cluster.clone()).unwrap_or_default(),
         max_lag_slots: 0,
@@ -149,15 +149,15 @@ pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own: u32) -> Overv
     let judged = health::judge(samples, &expect);
     let mut hints: Vec<String> = judged.hints.iter().map(ToString::to_string).collect();
     let mut meaning = judged.verdict.meaning();
-    if let Some(alone) = seen_from.and_then(|status| status.alone.clone()) {
+    if let Some(isolation_hint) = seen_from.and_then(|status| status.alone.clone()) {
         meaning = "This node is isolated: it reaches no other node.";
         // If the other nodes are certainly down, the first step is to start them.
-        let is_first = judged.verdict == Health::Unknown;
-        hints.insert(if is_first { 0 } else { hints.len() }, alone);
+        let is_most_urgent = judged.verdict == Health::Unknown;
+        hints.insert(if is_most_urgent { 0 } else { hints.len() }, isolation_hint);
     }
-    let events = timeline::merge(&statuses, own).into_iter().map(Happened::from).collect();
+    let events = timeline::merge(&statuses, own_id).into_iter().map(Happened::from).collect();
     Overview {
-        seen_from: configuration.name_of(own),
+        seen_from: configuration.name_of(own_id),
         meaning,
         // The first two facts are the cluster and the verdict, which have their own fields.
         facts: judged.facts().split_off(2),
@@ -172,6 +172,7 @@ pub fn overview(samples: &[Sample], histories: &[Vec<Point>], own: u32) -> Overv
     }
 }
 
+/// Returns the three graphs of the page: the present values from `judged`, the past from `points`.
 fn graphs_of(judged: &ClusterStatus, points: &[Point]) -> Vec<Graph> {
     let graph = |name, text, value: fn(&Point) -> Option<u64>| Graph {
         name,
@@ -180,9 +181,9 @@ fn graphs_of(judged: &ClusterStatus, points: &[Point]) -> Vec<Graph> {
         begins_at_zero: false,
     };
     let lags = judged.rows.iter().filter_map(|row| Some((row.lag_slots?, &row.node)));
-    let follows = |row: &&Row| !matches!(row.state, State::Leader | State::NonMember);
-    let lag = match lags.max() {
-        _ if judged.rows.iter().filter(follows).any(|row| row.lag_slots.is_none()) => {
+    let should_follow = |row: &&Row| !matches!(row.state, State::Leader | State::NonMember);
+    let largest_lag_text = match lags.max() {
+        _ if judged.rows.iter().filter(should_follow).any(|row| row.lag_slots.is_none()) => {
             "unknown".to_owned()
         }
         None => "-".to_owned(),
@@ -192,7 +193,10 @@ fn graphs_of(judged: &ClusterStatus, points: &[Point]) -> Vec<Graph> {
     vec![
         graph("leader changes", grouped(judged.leader_changes), |point| point.leader_changes),
         graph("chosen slots", grouped(judged.chosen_slot), |point| point.chosen_slot),
-        Graph { begins_at_zero: true, ..graph("replication lag", lag, |point| point.lag_slots) },
+        Graph {
+            begins_at_zero: true,
+            ..graph("replication lag", largest_lag_text, |point| point.lag_slots)
+        },
     ]
 }
 
@@ -200,10 +204,12 @@ fn status_of(sample: &Sample) -> Option<&NodeStatus> {
     sample.outcome.as_ref().ok().map(|reading| &reading.status)
 }
 
+/// Describes each node for the page, with each of the [`MEASURES`] compared to the other nodes.
 fn nodes(samples: &[Sample], rows: &[Row]) -> Vec<Node> {
-    let unread = NodeStatus::default();
+    let empty_status = NodeStatus::default();
     let values = |measure: &Measure| -> Vec<Option<u64>> {
-        let value = |(sample, row)| (measure.value)(row, status_of(sample).unwrap_or(&unread));
+        let value =
+            |(sample, row)| (measure.value)(row, status_of(sample).unwrap_or(&empty_status));
         samples.iter().zip(rows).map(value).collect()
     };
     let columns = MEASURES.map(|measure| (values(&measure), measure));
@@ -224,14 +230,16 @@ impl Measure {
     fn stat(&self, values: &[Option<u64>], index: usize) -> Stat {
         let value = values[index];
         let others = values.iter().enumerate().filter(|(other, _)| *other != index);
-        let highest = others.filter_map(|(_, value)| *value).max();
-        let is_far_exceeded = |highest: &u64| {
-            value.is_some_and(|value| value >= self.least.max(highest.saturating_mul(self.factor)))
+        let others_max = others.filter_map(|(_, value)| *value).max();
+        let is_far_exceeded = |others_max: &u64| {
+            value.is_some_and(|value| {
+                value >= self.least.max(others_max.saturating_mul(self.factor))
+            })
         };
         Stat {
             name: self.name,
             text: value.map_or("-".to_owned(), self.text),
-            others: highest.filter(is_far_exceeded).map(self.text),
+            others: others_max.filter(is_far_exceeded).map(self.text),
         }
     }
 }

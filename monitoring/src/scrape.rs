@@ -65,8 +65,8 @@ async fn scrape(
     fallback: Option<Fallback>,
 ) -> Sample {
     let address = &target.http;
-    let http_max = if fallback.is_some() { deadlines.http } else { deadlines.http_only };
-    let answer = http::get(address, "/status", http_max).await;
+    let http_timeout = if fallback.is_some() { deadlines.http } else { deadlines.http_only };
+    let answer = http::get(address, "/status", http_timeout).await;
     let by_http = answer
         .map_err(|error| failure(address, &error))
         .and_then(|answer| status_page(address, answer));
@@ -85,17 +85,18 @@ async fn scrape(
     Sample { target, outcome }
 }
 
+/// Classifies the error of an HTTP request to the node at `address`.
 fn failure(address: &str, error: &io::Error) -> Failure {
     let text = error.to_string().to_lowercase();
     // Leave out the error number of the operating system.
     let reason = text.split(" (os error").next().unwrap_or_default();
-    let kind = match error.kind() {
+    let variant = match error.kind() {
         io::ErrorKind::ConnectionRefused => Failure::Refused,
         io::ErrorKind::InvalidData => Failure::Unexpected,
         // The connection was lost, for example because the node has just stopped.
         _ => Failure::Silent,
     };
-    kind(format!("{address}: {reason}"))
+    variant(format!("{address}: {reason}"))
 }
 
 /// Returns the text of the page `/status`, or the reason why the node did not return it.

@@ -27,6 +27,7 @@ impl History {
 
     /// Compares this status with the one before, and records the differences.
     pub fn observe(&mut self, status: NodeStatus) {
+        // The first status is compared with an empty one, but its `can_accept` is no change.
         let former = self.former.take().unwrap_or_else(|| NodeStatus {
             can_accept: status.can_accept,
             ..NodeStatus::default()
@@ -53,13 +54,14 @@ impl History {
         self.former = Some(status);
     }
 
+    /// Records an event if the ballot of the leader differs from the last recorded one.
     fn observe_leader(&mut self, status: &NodeStatus) {
         // A node can promise a higher ballot while it still follows the leader of a lower one.
         let Some(leader) = status.leader.filter(|id| *id == status.ballot.node) else { return };
         let ballot = status.ballot.to_string();
-        let mut known = self.earlier_leader.iter().chain(&self.events);
-        let last = known.rfind(|event| event.kind == EventKind::Leads);
-        if last.is_none_or(|event| event.detail != ballot) {
+        let mut known_events = self.earlier_leader.iter().chain(&self.events);
+        let last_election = known_events.rfind(|event| event.kind == EventKind::Leads);
+        if last_election.is_none_or(|event| event.detail != ballot) {
             let since_ms = status.time_ms.saturating_sub(status.leader_for_ms.unwrap_or(0));
             let name = status.configuration.name_of(leader);
             self.record(since_ms, EventKind::Leads, &name, &ballot);
@@ -71,6 +73,7 @@ impl History {
         self.events.push_back(Event { time_ms, kind, node, detail });
     }
 
+    /// Drops the events that are too old or too many. Remembers the last dropped change of leader.
     fn forget_old_events(&mut self, now_ms: u64) {
         let is_old = |event: &Event| event.time_ms.saturating_add(WINDOW_MS) < now_ms;
         while self.events.len() > EVENTS_MAX || self.events.front().is_some_and(is_old) {
@@ -89,13 +92,13 @@ pub struct PastEvent {
     pub event: Event,
 }
 
-/// Combines the events of all nodes whose status was read, the newest first. `own` is the id of the
+/// Combines the events of all nodes whose status was read, the newest first. `own_id` is the id of the
 /// node that asks.
-pub fn merge(statuses: &[&NodeStatus], own: u32) -> Vec<PastEvent> {
+pub fn merge(statuses: &[&NodeStatus], own_id: u32) -> Vec<PastEvent> {
     // Each node sees its own connections. Show only what the leader has seen, because its
     // connections decide whether a node counts towards the quorum.
-    let witness = leader(statuses.iter().copied()).map_or(own, |leader| leader.id);
-    let mut leaders: BTreeMap<String, PastEvent> = BTreeMap::new();
+    let witness = leader(statuses.iter().copied()).map_or(own_id, |leader| leader.id);
+    let mut election_by_ballot: BTreeMap<String, PastEvent> = BTreeMap::new();
     let mut merged = Vec::new();
     for status in statuses {
         if status.starts > 0 && status.uptime_ms <= WINDOW_MS {
@@ -110,9 +113,11 @@ pub fn merge(statuses: &[&NodeStatus], own: u32) -> Vec<PastEvent> {
             match event.kind {
                 // Several nodes report the same leader. The first of them saw the beginning.
                 EventKind::Leads => {
-                    let first = leaders.entry(event.detail.clone()).or_insert_with(|| past.clone());
-                    if first.ago_ms < ago_ms {
-                        *first = past;
+                    let earliest = election_by_ballot
+                        .entry(event.detail.clone())
+                        .or_insert_with(|| past.clone());
+                    if earliest.ago_ms < ago_ms {
+                        *earliest = past;
                     }
                 }
                 EventKind::NoLeader | EventKind::Disconnected | EventKind::Reconnected
@@ -122,7 +127,7 @@ pub fn merge(statuses: &[&NodeStatus], own: u32) -> Vec<PastEvent> {
             }
         }
     }
-    merged.extend(leaders.into_values());
+    merged.extend(election_by_ballot.into_values());
     merged.sort_by_key(|past| past.ago_ms);
     merged
 }

@@ -90,27 +90,36 @@ impl<'a> Applied<'a> {
         }
     }
 
-    /// Prints the result of the command. `own` has further fields for the JSON output. Returns true if
+    /// Prints the result of the command. `extra_json` has further fields for the JSON output. Returns true if
     /// the caller should print what to do next.
-    pub fn report(&self, context: &Context, command: impl Into<Command>, own: Value) -> bool {
+    pub fn report(
+        &self,
+        context: &Context,
+        command: impl Into<Command>,
+        extra_json: Value,
+    ) -> bool {
         let command = command.into();
         if self.audit_id.is_none() && !self.plan.is_empty() && !context.json() {
             context.ui.say("dry run: nothing was changed");
         }
         let postponed = Vec::from_iter(self.postponed.values().flatten());
-        let done = match postponed.len() {
+        let what_was_done = match postponed.len() {
             0 => command.to_string(),
             count => format!("{command}, except on {}", some_names(&postponed, count)),
         };
-        let should_say_next =
-            context.report(&done, self.audit_id.as_deref(), merge(self.json(context), own));
-        for (kind, names) in &self.postponed {
-            let rest = command.clone().on_all(names).with(format!("--allow {kind}"));
-            context.ui.say(format!("still to do: {} {rest}", context.ui.paxosctl));
+        let should_say_next = context.report(
+            &what_was_done,
+            self.audit_id.as_deref(),
+            merge(self.json(context), extra_json),
+        );
+        for (risk, names) in &self.postponed {
+            let follow_up = command.clone().on_all(names).with(format!("--allow {risk}"));
+            context.ui.say(format!("still to do: {} {follow_up}", context.ui.paxosctl));
         }
         should_say_next
     }
 
+    /// Returns the fields for `-o json`. There, the services are called `companions`.
     fn json(&self, context: &Context) -> Value {
         let mut json = json!({ "dry_run": context.global.dry_run });
         if !self.selected_nodes.is_empty() {

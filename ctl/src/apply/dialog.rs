@@ -11,15 +11,16 @@ use crate::common::Context;
 use crate::error::{Error, Kind, Result};
 use crate::ui::{Style, Ui};
 
-/// Shows equal plans of services once. `failed_count` is the number of services without a plan.
-pub(super) fn show(context: &Context, all: &[Planned<'_>], failed_count: usize) {
+/// Prints the plan of the nodes, or the plans of services, equal ones only once. `failed_count` is
+/// the number of services that could not be planned.
+pub(super) fn show(context: &Context, plans: &[Planned<'_>], failed_count: usize) {
     let print = |text: String| {
         if !context.json() {
             context.ui.data_wrapped(text);
         }
     };
     let mut hosts_by_plan: BTreeMap<Vec<Line>, Vec<&str>> = BTreeMap::new();
-    for Planned { group, plan, .. } in all {
+    for Planned { group, plan, .. } in plans {
         match group {
             Group::Nodes => return print(plan_with_summary(context, plan)),
             Group::Service(_) if plan.is_empty() => {}
@@ -28,16 +29,16 @@ pub(super) fn show(context: &Context, all: &[Planned<'_>], failed_count: usize) 
             }
         }
     }
-    context.ui.warn_all(all.iter().flat_map(|it| it.plan.notes.clone()));
+    context.ui.warn_all(plans.iter().flat_map(|it| it.plan.notes.clone()));
     for (lines, names) in &hosts_by_plan {
         print(format!("\nPlan for {}:\n{}", names.join(", "), styled(context, lines)));
     }
-    if hosts_by_plan.is_empty() && !all.is_empty() {
-        let failed = match failed_count {
+    if hosts_by_plan.is_empty() && !plans.is_empty() {
+        let failure_note = match failed_count {
             0 => String::new(),
             count => format!(" {} could not be planned.", counted(count, "other host")),
         };
-        print(format!("No changes for {}.{failed}", some_host_names(all)));
+        print(format!("No changes for {}.{failure_note}", some_host_names(plans)));
     }
 }
 
@@ -75,7 +76,8 @@ pub(super) enum Consent {
     Refused(Error),
 }
 
-/// Plans with equal risks share one question. A service that the user has selected is never postponed.
+/// Returns each plan with the user's answer to its risks. Plans with equal risks share one question.
+/// A service that the user has selected is never postponed.
 pub(super) fn ask_about_risks<'a>(
     context: &Context,
     plans: Vec<Planned<'a>>,
@@ -88,10 +90,11 @@ pub(super) fn ask_about_risks<'a>(
     let mut answers = Vec::new();
     for planned in plans {
         let is_service = matches!(planned.group, Group::Service(_));
-        let may_wait = |it: &Risk| is_service && !has_selection && it.kind.postponement().is_some();
-        let (postponable, others): (BTreeSet<_>, _) =
-            planned.plan.risks.iter().cloned().partition(may_wait);
-        let consent = if let Err(refusal) = ask_once(others) {
+        let is_postponable =
+            |it: &Risk| is_service && !has_selection && it.kind.postponement().is_some();
+        let (postponable, unavoidable): (BTreeSet<_>, _) =
+            planned.plan.risks.iter().cloned().partition(is_postponable);
+        let consent = if let Err(refusal) = ask_once(unavoidable) {
             // Scripts rely on the exit code of a guard for a service.
             let kind = if is_service { Kind::Guard } else { refusal.kind };
             Consent::Refused(Error { kind, ..refusal })
@@ -134,10 +137,11 @@ pub fn confirm_restarts(ui: &Ui, plan: &Plan) -> Result<()> {
 /// Returns the question before the restarts of a plan, or `None` if it restarts no node.
 pub fn restart_question(plan: &Plan) -> Option<String> {
     let verb = if plan.hosts.iter().any(|host| host.reboots()) { "Reboot" } else { "Restart" };
-    let restarts = plan.hosts.iter().filter(|host| host.restarts() || host.reboots());
-    let names: Vec<&str> = restarts.map(|host| host.name.as_str()).collect();
+    let restarted = plan.hosts.iter().filter(|host| host.restarts() || host.reboots());
+    let names: Vec<&str> = restarted.map(|host| host.name.as_str()).collect();
     Some(match names.as_slice() {
         [] => return None,
+        // With one or two voters, the quorum needs all of them.
         _ if plan.voters <= 2 => {
             "The cluster does not serve requests while a node restarts. Continue?".to_owned()
         }
@@ -150,7 +154,7 @@ pub fn restart_question(plan: &Plan) -> Option<String> {
 pub(super) fn confirm_services(
     ui: &Ui,
     operation: Operation<'_>,
-    all: &[Planned<'_>],
+    plans: &[Planned<'_>],
 ) -> Result<()> {
     let verb = match operation {
         Operation::Restart | Operation::RollBack => "Restart",
@@ -158,7 +162,7 @@ pub(super) fn confirm_services(
         Operation::Destroy => "Remove",
         _ => return Ok(()),
     };
-    let has_gateway = all.iter().any(|it| it.plan.role == Role::Gateway);
+    let has_gateway = plans.iter().any(|it| it.plan.role == Role::Gateway);
     let effect = if has_gateway { "The clients of a gateway lose their connections. " } else { "" };
-    ui.confirm(&format!("{effect}{verb} {}?", some_host_names(all)))
+    ui.confirm(&format!("{effect}{verb} {}?", some_host_names(plans)))
 }

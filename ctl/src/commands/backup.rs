@@ -31,17 +31,17 @@ pub struct Args {
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     common::refuse_selection(context, "`backup` cannot be limited to selected nodes")?;
-    let given = args.file.unwrap_or_else(|| PathBuf::from("."));
+    let file_or_folder = args.file.unwrap_or_else(|| PathBuf::from("."));
     let inventory = common::load_inventory(context)?;
-    let is_stdout = given == Path::new("-");
+    let is_stdout = file_or_folder == Path::new("-");
     if is_stdout && (context.json() || context.ui.stdout_is_terminal || args.keep.is_some()) {
         return Err(Error::usage("cannot write the backup to stdout").because(
             "stdout must be a file or a pipe, and `-o json` and `--keep` only work with a backup \
              file",
         ));
     }
-    if args.keep.is_some() && !given.is_dir() {
-        return Err(Error::usage(format!("{} is not a folder", given.display()))
+    if args.keep.is_some() && !file_or_folder.is_dir() {
+        return Err(Error::usage(format!("{} is not a folder", file_or_folder.display()))
             .hint("`--keep` needs a folder for the backups: create it first"));
     }
     let fleet = common::connect_all(context, &inventory).await;
@@ -58,7 +58,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let uuid = cluster_state::cluster_uuid(cluster_state::read(&fleet).await.statuses());
     let series = backup_file::series(&inventory.cluster.name, uuid.as_deref().unwrap_or("unknown"));
     let name = backup_file::name(&series);
-    let path = if given.is_dir() { given.join(name) } else { given };
+    let path = if file_or_folder.is_dir() { file_or_folder.join(name) } else { file_or_folder };
     if path.exists() {
         return Err(Error::usage(format!(
             "cannot write the backup to {}, because this file exists already",
@@ -75,7 +75,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             Err(error) => (Default::default(), error.to_string()),
         };
     let is_checked = backup_file::finish(partial, file, &path, &copied.facts, &releases).await?;
-    let deleted = match args.keep {
+    let deleted_count = match args.keep {
         Some(keep) if uuid.as_ref() == Some(&copied.facts.cluster_uuid) => {
             backup_file::prune(&path, &series, keep.into())?
         }
@@ -97,7 +97,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         "state_hash": copied.facts.state_hash,
         "sha256": copied.digest,
         "checked": is_checked,
-        "deleted": deleted,
+        "deleted": deleted_count,
     })) {
         return Ok(());
     }

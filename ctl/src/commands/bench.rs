@@ -102,9 +102,10 @@ impl Args {
             ..Workload::MANY_CLIENTS
         };
         let Workload { clients, pipeline, reads_percent, .. } = workload;
-        let offered = rate.map_or_else(String::new, |rate| format!(", {}/s", grouped(rate.into())));
+        let rate_suffix =
+            rate.map_or_else(String::new, |rate| format!(", {}/s", grouped(rate.into())));
         vec![(
-            format!("{clients} x pipeline {pipeline}, {reads_percent} % reads{offered}"),
+            format!("{clients} x pipeline {pipeline}, {reads_percent} % reads{rate_suffix}"),
             workload,
         )]
     }
@@ -115,6 +116,7 @@ fn pipelines_fit(workload: &Workload) -> bool {
     bytes <= PIPELINE_BYTES_MAX && workload.clients * bytes <= ALL_PIPELINES_BYTES_MAX
 }
 
+/// Measures each load, and prints the results. Removes the test keys also after a failed load.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let (workloads, keys) = (args.workloads(), args.key_count());
     if !workloads.iter().all(|(_, workload)| pipelines_fit(workload)) {
@@ -123,16 +125,17 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             .hint("lower --pipeline, --value-bytes or --clients"));
     }
     let cluster = Cluster::load(&args.login, context).await?;
-    let all: Vec<String> = cluster.inventory.hosts.iter().map(|it| it.client_endpoint()).collect();
+    let all_addresses: Vec<String> =
+        cluster.inventory.hosts.iter().map(|it| it.client_endpoint()).collect();
     // This also shows that the login works, and that the user may remove keys.
     cluster.execute(&["DEL".to_owned(), KEY_PREFIX.to_owned()]).await?;
     let mut target = cluster.target.clone();
     if !context.has_selection() {
-        target.nodes = vec![leader(&cluster, &all).await?];
+        target.nodes = vec![leader(&cluster, &all_addresses).await?];
     }
     let server = Server { target, key_prefix: KEY_PREFIX, wait: None };
     if args.clean {
-        let count = remove_keys(&server, all, keys).await?;
+        let count = remove_keys(&server, all_addresses, keys).await?;
         context.print(json!({ "removed": count }), format!("removed {} keys", grouped(count)));
         return Ok(());
     }
@@ -156,7 +159,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         }
     }
     context.ui.step("bench", "removing the keys");
-    let removed = remove_keys(&server, all, keys).await;
+    let removed = remove_keys(&server, all_addresses, keys).await;
     if let Ok(count) = removed {
         context.ui.step("bench", &format!("removed {} keys", grouped(count)));
     }
@@ -166,7 +169,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         context.print_list("loads", &head, rows);
     }
     match (removed, outcome) {
-        (Err(left), Err(error)) => Err(left.because(error)),
+        (Err(removal_error), Err(error)) => Err(removal_error.because(error)),
         (removed, outcome) => removed.and(outcome),
     }
 }
@@ -229,13 +232,14 @@ async fn remove_keys(server: &Server, nodes: Vec<String>, count: u32) -> Result<
     let attempts = REMOVAL_ATTEMPTS * nodes.len();
     let mut client = Client::new(Target { nodes, ..server.target.clone() }, 0);
     let mut removed = 0_u64;
-    for first in (0..count).step_by(KEYS_PER_REMOVAL) {
-        let keys = (first..count).take(KEYS_PER_REMOVAL).map(|number| server.key(number).into());
+    for batch_start in (0..count).step_by(KEYS_PER_REMOVAL) {
+        let keys =
+            (batch_start..count).take(KEYS_PER_REMOVAL).map(|number| server.key(number).into());
         let removal: [Command; 1] = [std::iter::once("DEL".into()).chain(keys).collect()];
         for attempt in 1..=attempts {
             match client.run(&removal).await.remove(0) {
-                CommandResult::Done(Reply::Integer(more)) => {
-                    removed = removed.saturating_add(more.unsigned_abs());
+                CommandResult::Done(Reply::Integer(deleted_count)) => {
+                    removed = removed.saturating_add(deleted_count.unsigned_abs());
                     break;
                 }
                 _ if attempt < attempts => {}

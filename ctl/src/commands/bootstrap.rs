@@ -25,6 +25,7 @@ pub struct Args {
     key: Vec<PathBuf>,
 }
 
+/// Logs in to each selected host as the administrator, and prepares the account of the node.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
     let hosts = common::select_all(context, &inventory)?;
@@ -40,16 +41,19 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         context.ui.say("dry run: nothing was changed");
         return Ok(());
     }
-    let destination = |host: &Host| {
-        let mut destination =
+    let as_administrator = |host: &Host| {
+        let mut as_administrator =
             Destination { rights: Rights::Login, ..Destination::of(&inventory, host) };
-        destination.ssh.user = Some(args.administrator.clone());
-        destination.ssh.sudo = Some(true);
-        destination
+        as_administrator.ssh.user = Some(args.administrator.clone());
+        as_administrator.ssh.sudo = Some(true);
+        as_administrator
     };
-    let fleet =
-        deploy::reach::fleet::connect(&hosts, common::parallel(context, &inventory), destination)
-            .await;
+    let fleet = deploy::reach::fleet::connect(
+        &hosts,
+        common::parallel(context, &inventory),
+        as_administrator,
+    )
+    .await;
     let prepare = async |member: Member| {
         let account = account(&member.host)?.to_owned();
         member.ask("prepare the host", Bootstrap { account, keys: keys.clone() }).await
@@ -70,6 +74,7 @@ fn account(host: &Host) -> Result<&str> {
     })
 }
 
+/// Reads a file with one public ssh key. Refuses a private key, because the text goes to the hosts.
 fn read_key(path: &Path) -> Result<String> {
     let doing = "read the public key";
     let text = std::fs::read_to_string(path).map_err(common::file_error(doing, path))?;

@@ -71,14 +71,14 @@ impl Cluster {
     pub(super) async fn execute(&self, command: &[String]) -> Result<Reply> {
         let Cluster { inventory, target } = self;
         // The addresses that were not tried yet, in reverse order.
-        let mut addresses: Vec<String> = target.nodes.iter().rev().cloned().collect();
+        let mut untried: Vec<String> = target.nodes.iter().rev().cloned().collect();
         let mut error = Error::new(Kind::Unavailable, "no node can execute the command");
-        let known: Vec<String> =
+        let inventory_addresses: Vec<String> =
             inventory.hosts.iter().map(|host| host.client_endpoint()).collect();
         let mut redirects = 0;
         let mut has_connected = false;
         let mut has_tls_failed = false;
-        while let Some(address) = addresses.pop() {
+        while let Some(address) = untried.pop() {
             let connection = match target.connect(&address, CONNECT_WITHIN).await {
                 Ok(connection) => connection.with_replies_up_to(REPLY_BYTES_MAX),
                 Err(cause) => {
@@ -105,8 +105,8 @@ impl Cluster {
             match (&reply, reply.moved_to()) {
                 (_, Some(leader)) if redirects < REDIRECTS_MAX => {
                     redirects += 1;
-                    match find_redirect(&known, leader) {
-                        Some(leader) => addresses.push(leader.clone()),
+                    match find_redirect(&inventory_addresses, leader) {
+                        Some(leader) => untried.push(leader.clone()),
                         None => {
                             error = error.because(format!(
                                 "{address} redirects to {leader}, which is not in the inventory"
@@ -114,7 +114,7 @@ impl Cluster {
                         }
                     }
                 }
-                (Reply::Error(said), _) => return Err(refused(&command[0], said)),
+                (Reply::Error(error_text), _) => return Err(refused(&command[0], error_text)),
                 _ => return Ok(reply),
             }
         }
@@ -142,9 +142,10 @@ async fn unless_blocked(error: Error, target: &Target) -> Error {
 
 /// Returns an error if the command contains a login, because its password would be an argument.
 fn refuse_password(command: &[String]) -> Result<()> {
-    let is = |word: &String, name: &str| word.eq_ignore_ascii_case(name);
-    let has_login = is(&command[0], "HELLO") && command.iter().any(|word| is(word, "AUTH"));
-    if !has_login && !is(&command[0], "AUTH") {
+    let is_keyword = |word: &String, name: &str| word.eq_ignore_ascii_case(name);
+    let is_hello_with_auth =
+        is_keyword(&command[0], "HELLO") && command.iter().any(|word| is_keyword(word, "AUTH"));
+    if !is_hello_with_auth && !is_keyword(&command[0], "AUTH") {
         return Ok(());
     }
     Err(Error::usage("`call` cannot log in with a command")
@@ -183,21 +184,21 @@ async fn ask(
     let unavailable = |cause: String| Error::new(Kind::Unavailable, address).because(cause);
     // A node that answers with an error such as `CLUSTERDOWN` has not executed the
     // request. Another node may be able to execute it.
-    let executed = |reply: Reply| match (&reply, word_of(&reply).is_some_and(is_cut_off)) {
-        (Reply::Error(said), true) => Err(unavailable(harmless_text(said))),
-        (Reply::Error(said), false) => Ok(Reply::Error(harmless_text(said))),
+    let fail_if_cut_off = |reply: Reply| match (&reply, word_of(&reply).is_some_and(is_cut_off)) {
+        (Reply::Error(error_text), true) => Err(unavailable(harmless_text(error_text))),
+        (Reply::Error(error_text), false) => Ok(Reply::Error(harmless_text(error_text))),
         _ => Ok(reply),
     };
     if let Some((user, password)) = login {
         let reply = connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await;
         let reply = reply.map_err(|lost| unavailable(explain(&lost)))?;
-        if let Reply::Error(said) = executed(reply)? {
+        if let Reply::Error(error_text) = fail_if_cut_off(reply)? {
             let doing = format!("cannot log in to {address} as {user}");
-            return Err(Error::new(Kind::Remote, doing).because(said));
+            return Err(Error::new(Kind::Remote, doing).because(error_text));
         }
     }
     let words: Vec<&[u8]> = command.iter().map(|word| word.as_bytes()).collect();
-    executed(connection.call(&words).await.map_err(|lost| {
+    fail_if_cut_off(connection.call(&words).await.map_err(|lost| {
         let doing = format!("{address} did not reply to the command {}", command[0].to_uppercase());
         Error::new(Kind::Unknown, doing).because(explain(&lost)).hint(
             "the outcome is unknown: the node may have executed the command. Read the data before \

@@ -122,11 +122,11 @@ pub async fn run(
     let load = Load::start(spec);
     let stats = load.stats().clone();
     let routes = Routes::new(target.clone(), gateway.target(), stats.clone());
-    let mixed = Clients::start(&Handle::current(), &routes, seed);
-    let clients = clients + mixed.count();
+    let mixed_clients = Clients::start(&Handle::current(), &routes, seed);
+    let clients = clients + mixed_clients.count();
     let actors = Actors::start(&Handle::current(), &routes, seed);
-    let pages = cluster.nodes.iter().map(|node| node.listen.http).collect();
-    let watch = Watch::start(pages, stats.clone(), show);
+    let status_pages = cluster.nodes.iter().map(|node| node.listen.http).collect();
+    let watch = Watch::start(status_pages, stats.clone(), show);
     let mut run = Run {
         context,
         cluster,
@@ -142,23 +142,24 @@ pub async fn run(
     context.ui.finish_progress();
 
     context.ui.say("stopping the clients, then reading all data to check it");
-    let ((shared, history), mut finished) = tokio::join!(mixed.stop(), load.stop());
+    let ((mixed_results, history), mut finished) = tokio::join!(mixed_clients.stop(), load.stop());
     finished.history = history;
     let patience = if run.problems.is_empty() { READ_WITHIN } else { READ_FROM_BROKEN_WITHIN };
     let proof = finished.verify(&target, patience, Limits::default()).await;
-    let (delivery, record) = actors.finish(patience).await;
+    let (delivery, delivery_record) = actors.finish(patience).await;
     run.compare_nodes().await;
-    let Run { routes, strikes, problems: of_nodes, gave_up, .. } = run;
+    let Run { routes, strikes, problems: node_problems, gave_up, .. } = run;
     // The errors in the data come first, because they show the harm to users.
     let mut problems = story::errors_in_data(&proof, &finished);
-    problems.extend(story::impossible_replies(&shared.strange()));
+    problems.extend(story::impossible_replies(&mixed_results.strange()));
     problems.extend(story::wrong_delivery(&delivery));
-    problems.extend(of_nodes);
+    problems.extend(node_problems);
     problems.extend(comparison::problem(&routes));
 
     let violation = problems.first().map(|problem| Verdict::Violated(problem.title.clone()));
-    let missing = shared.missing().first().map(|first| format!("`{first}` never had an effect"));
-    let unknown = gave_up.or(missing).map(Verdict::Unknown);
+    let untested =
+        mixed_results.missing().first().map(|first| format!("`{first}` never had an effect"));
+    let unknown = gave_up.or(untested).map(Verdict::Unknown);
     let verdict = violation
         .into_iter()
         .chain(unknown)
@@ -179,11 +180,11 @@ pub async fn run(
         clients,
         nodes: cluster.nodes.iter().map(|node| node.name.clone()).collect(),
         seconds,
-        varied: shared.varied(),
-        elements: record.taken_count() as u64,
-        messages: record.message_count() as u64,
-        numbers: main_numbers(&proof, shared.writes_ok()),
-        comparison: comparison::rows(&routes, &record),
+        varied: mixed_results.varied(),
+        elements: delivery_record.taken_count() as u64,
+        messages: delivery_record.message_count() as u64,
+        numbers: main_numbers(&proof, mixed_results.writes_ok()),
+        comparison: comparison::rows(&routes, &delivery_record),
         problems,
         samples,
         strikes,
@@ -271,12 +272,12 @@ impl Run<'_> {
         let leader = self.cluster.wait_for_leader(LOADING_MAX, |_| true).await?;
         let hit = Hit::new(step.fault, &self.ids_with_leader_first(leader, step.first_follower));
 
-        let before = self.stats.total();
+        let counts_before = self.stats.total();
         let (from_ns, moves_before) = (self.stats.now_ns(), self.gateway.move_count());
         self.stats.reset_gap();
         let from_s = self.stats.elapsed().as_secs_f64();
         self.say(&format!("{from_s:6.1} s  "), &hit.doing);
-        let number = self.strikes.len();
+        let strike_index = self.strikes.len();
         self.strikes.push(Strike {
             harm: hit.harm,
             nodes: hit.nodes.iter().map(|id| *id as usize - 1).collect(),
@@ -290,20 +291,22 @@ impl Run<'_> {
         self.interrupted_within(step.lasts).await;
         hit.end(self.cluster)?;
         let to_s = self.stats.elapsed().as_secs_f64();
-        self.strikes[number].to_s = to_s;
-        self.strikes[number].what = format!("{} for {:.1} s.", hit.done, to_s - from_s);
+        self.strikes[strike_index].to_s = to_s;
+        self.strikes[strike_index].what = format!("{} for {:.1} s.", hit.done, to_s - from_s);
         self.wait_for_write().await?;
         let leader_now = self.cluster.wait_until_close(LOADING_MAX, LAG_MAX).await?;
         if hit.takes_majority {
             self.routes.excuse(from_ns..self.stats.now_ns());
         }
 
-        let (pause, after) = (self.stats.longest_gap(), self.stats.total());
+        let (pause, counts_after) = (self.stats.longest_gap(), self.stats.total());
         let mut noticed = match pause < PAUSE_MIN {
             true => "writes continued without a pause".to_owned(),
             false => format!("no write was confirmed for {:.1} s", pause.as_secs_f64()),
         };
-        let unanswered = (after.unknown + after.failed - before.unknown - before.failed) as usize;
+        let unanswered = (counts_after.unknown + counts_after.failed
+            - counts_before.unknown
+            - counts_before.failed) as usize;
         if unanswered > 0 {
             noticed += &format!(", {} failed", counted(unanswered, "direct request"));
         }
@@ -326,7 +329,7 @@ impl Run<'_> {
             "leader": format!("n{leader_now}"),
         });
         self.context.print_json(json);
-        self.strikes[number].noticed = format!("Clients: {noticed}.");
+        self.strikes[strike_index].noticed = format!("Clients: {noticed}.");
         Ok(())
     }
 
@@ -351,10 +354,11 @@ impl Run<'_> {
         }
     }
 
+    /// Waits until one more write is confirmed. Fails if a node dies, or after the time limit.
     async fn wait_for_write(&mut self) -> Result<()> {
-        let count = self.stats.total().writes_ok;
+        let writes_before = self.stats.total().writes_ok;
         let poll = Poll::within(LOADING_MAX, Duration::from_millis(10));
-        while self.stats.total().writes_ok == count {
+        while self.stats.total().writes_ok == writes_before {
             self.cluster.nobody_died()?;
             if !poll.next_try().await {
                 let doing = format!("no write was confirmed within {LOADING_MAX:?}");
@@ -380,12 +384,12 @@ impl Run<'_> {
     fn note_deaths(&mut self) {
         for node in &mut self.cluster.nodes {
             if node.still_runs().is_err() {
-                let last = last_lines(&node.log_path(), 1);
+                let last_log_line = last_lines(&node.log_path(), 1);
                 // Mark the node as stopped, so that its end is noted only once.
                 node.kill();
                 self.problems.push(Problem {
                     title: format!("Node {} has stopped itself", node.name),
-                    story: vec![(String::new(), last.trim().to_owned())],
+                    story: vec![(String::new(), last_log_line.trim().to_owned())],
                     conclusion: "A node stops if it finds an error that could damage data, for \
                                  example if its data differs from that of the other nodes. These \
                                  were its last words."
@@ -401,19 +405,21 @@ impl Run<'_> {
         // second one makes `compare_states` compare fewer slots.
         let _ = self.cluster.wait_until_caught_up(READ_FROM_BROKEN_WITHIN).await;
         self.note_deaths();
-        let said = self.cluster.nodes.iter().map(|node| {
+        let logs = self.cluster.nodes.iter().map(|node| {
             let bytes = fs::read(node.log_path()).unwrap_or_default();
             (node.id, String::from_utf8_lossy(&bytes).into_owned())
         });
-        let led = ballots_led(&said.collect::<BTreeMap<u32, String>>());
-        let states = compare_states(&self.cluster.statuses().await);
+        let leader_check = ballots_led(&logs.collect::<BTreeMap<u32, String>>());
+        let state_check = compare_states(&self.cluster.statuses().await);
         let problem = |title: &str, found: String| Problem {
             title: title.to_owned(),
             story: Vec::new(),
             conclusion: found,
         };
-        self.problems.extend(led.err().map(|e| problem("Two nodes led at the same time", e)));
-        self.problems.extend(states.err().map(|e| problem("Two nodes have different data", e)));
+        self.problems
+            .extend(leader_check.err().map(|e| problem("Two nodes led at the same time", e)));
+        self.problems
+            .extend(state_check.err().map(|e| problem("Two nodes have different data", e)));
     }
 
     fn say(&self, label: &str, text: &str) {

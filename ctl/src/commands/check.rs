@@ -35,12 +35,13 @@ pub struct Args {
     replace: bool,
 }
 
+/// Checks this machine, the nodes, then the gateways and the monitor. Fails if one check fails.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
-    let (nodes, others) = common::select_by_kind(context, &inventory)?;
+    let (nodes, service_hosts) = common::select_by_kind(context, &inventory)?;
     let parallel = common::parallel(context, &inventory);
     if args.trust {
-        for hosts in [&nodes, &others].into_iter().filter(|hosts| !hosts.is_empty()) {
+        for hosts in [&nodes, &service_hosts].into_iter().filter(|hosts| !hosts.is_empty()) {
             let destinations = hosts.iter().map(|host| Destination::of(&inventory, host)).collect();
             match trust::hosts(destinations, parallel, args.replace, context).await {
                 Err(error) if error.kind == Kind::Ssh && !hosts[0].is_node() => {
@@ -69,7 +70,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     let architectures: Vec<String> = releases.keys().cloned().collect();
     let fleet = common::connect(context, &inventory, &nodes).await;
-    let unreached = fleet.unasked.iter().any(|error| error.kind == Kind::Ssh);
+    let has_ssh_failure = fleet.unasked.iter().any(|error| error.kind == Kind::Ssh);
     if !context.global.dry_run {
         findings.extend(deploy::execute::scrub::findings(&fleet).await);
     }
@@ -90,7 +91,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let mut host_count = fleet.members.len();
     let check =
         async |host: &Host| preflight::check_service(&inventory, &architectures, host).await;
-    for found in deploy::reach::fleet::in_parallel(others, parallel, check).await {
+    for found in deploy::reach::fleet::in_parallel(service_hosts, parallel, check).await {
         host_count += usize::from(found.is_ok());
         // A machine of a program that is switched off must not stop `check && up`.
         let result = if nodes.is_empty() { Outcome::Fail } else { Outcome::Warn };
@@ -100,15 +101,16 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let count = |result| findings.iter().filter(|finding| finding.result == result).count();
     let (failed, warnings) = (count(Outcome::Fail), counted(count(Outcome::Warn), "warning"));
     if failed > 0 {
-        let kind = if unreached { Kind::Ssh } else { Kind::Remote };
+        let kind = if has_ssh_failure { Kind::Ssh } else { Kind::Remote };
         let doing = format!("{} failed, {warnings}", counted(failed, "check"));
         return Err(Error::new(kind, doing));
     }
     let (hosts, passed) = (counted(host_count, "host"), count(Outcome::Pass));
-    let more = if context.global.verbose == 0 && !context.json() { " (-v shows them)" } else { "" };
-    context
-        .ui
-        .say(format!("{hosts} can run the cluster; {warnings}, {passed} checks passed{more}"));
+    let verbose_tip =
+        if context.global.verbose == 0 && !context.json() { " (-v shows them)" } else { "" };
+    context.ui.say(format!(
+        "{hosts} can run the cluster; {warnings}, {passed} checks passed{verbose_tip}"
+    ));
     Ok(())
 }
 
@@ -122,6 +124,7 @@ fn not_reached(error: &Error, result: Outcome) -> Finding {
 }
 
 /// Makes the plan of `up`, so that `check` passes nothing that `up` would refuse.
+/// Returns a failure for a refusal, a warning if the cluster seems lost, and otherwise `None`.
 fn refusal_of_up(
     context: &Context,
     desired: &DesiredState<'_>,

@@ -36,12 +36,13 @@ struct Destroy<'a> {
     inventory: &'a Inventory,
 }
 
+/// Removes the whole cluster, or only selected gateways or the monitor.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
-    let former =
+    let unlisted_gateway =
         args.gateway.as_ref().map(|typed| former_gateway(&inventory, typed)).transpose()?;
     let mut selected = common::select_all(context, &inventory)?;
-    if let Some(gateway) = &former {
+    if let Some(gateway) = &unlisted_gateway {
         common::refuse_selection(context, "--gateway names the only host of this command")?;
         selected = vec![gateway];
     }
@@ -52,7 +53,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         selected,
     );
     let node_count = request.selected_nodes().len();
-    if (1..inventory.hosts.len()).contains(&node_count) {
+    let selects_only_some_nodes = (1..inventory.hosts.len()).contains(&node_count);
+    if selects_only_some_nodes {
         return Err(Error::new(Kind::Guard, "cannot remove the data of only some nodes")
             .because("a voter that lost its data must never vote again under its id")
             .hint(
@@ -104,6 +106,7 @@ impl Change for Destroy<'_> {
         created::forget(context);
     }
 
+    /// Accepts `--yes-destroy` with the name of this cluster. Without it, asks the user to type a phrase.
     fn confirm(&self, context: &Context, _plan: &Plan, facts: &AllFacts) -> Result<()> {
         let name = &self.inventory.cluster.name;
         match &self.args.yes_destroy {

@@ -29,9 +29,10 @@ pub struct Args {
     command: Vec<String>,
 }
 
+/// Runs the shell command on each selected host, and prints the outputs. Fails if one host fails.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory_quietly(context)?;
-    if let Some(name) = misplaced(&args.command, &inventory)
+    if let Some(name) = misplaced_node_flag(&args.command, &inventory)
         && context.global.node.is_empty()
     {
         return Err(Error::usage(format!(
@@ -58,13 +59,13 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         (common::select_or_nodes(context, &inventory)?, common::parallel(context, &inventory));
     let fleet = deploy::reach::fleet::connect(&hosts, parallel, destination).await;
     let mut errors = fleet.unasked.clone();
-    let run = async |member: Member| {
+    let run_on_host = async |member: Member| {
         let seconds = args.within.as_secs().max(1);
         member
             .ask("run the command", Exec { line: line.clone(), as_node: args.as_node, seconds })
             .await
     };
-    for (member, outcome) in fleet.each(|_| true, run).await {
+    for (member, outcome) in fleet.each(|_| true, run_on_host).await {
         let name = &member.host.name;
         match outcome {
             Ok(output) => {
@@ -81,7 +82,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 }
 
 /// Returns the host of a `-n` flag that the user wrote after the command by mistake.
-fn misplaced<'a>(command: &'a [String], inventory: &hosts::Inventory) -> Option<&'a str> {
+fn misplaced_node_flag<'a>(command: &'a [String], inventory: &hosts::Inventory) -> Option<&'a str> {
     let is_host = |name: &str| inventory.all_hosts().any(|host| host.name == name);
     command.windows(2).find_map(|words| match words {
         [flag, name] if (flag == "-n" || flag == "--node") && is_host(name) => Some(&**name),

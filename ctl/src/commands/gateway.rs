@@ -77,6 +77,7 @@ fn memory_bytes(text: &str) -> Result<usize, &'static str> {
     }
 }
 
+/// Runs the gateway until a signal arrives, or until it ends by itself.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let Args { seeds, listen, socket, http, tls, ca, hold, memory } = args;
     let tls =
@@ -86,17 +87,18 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let options =
         Options { seeds, routes: None, listen, socket, http, tls, hold, memory_bytes_max: memory };
     let running = gateway::start(options).map_err(explain_start)?;
-    let mut returns = tokio::time::interval(RETURN_MEMORY_EVERY);
+    let mut memory_timer = tokio::time::interval(RETURN_MEMORY_EVERY);
     while !running.has_ended() {
         tokio::select! {
             () = context.interrupt.requested() => break,
-            _ = returns.tick() => gateway::return_free_memory(),
+            _ = memory_timer.tick() => gateway::return_free_memory(),
             () = tokio::time::sleep(LOOK_EVERY) => {}
         }
     }
     running.stop().map_err(explain_mistakes)
 }
 
+/// Turns a failed start of the gateway into an error whose hint names the option to change.
 fn explain_start(error: StartError) -> Error {
     let (option, address, cause) = match &error {
         StartError::Listen(address, cause) => ("--listen", address, cause),

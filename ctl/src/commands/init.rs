@@ -37,6 +37,7 @@ pub struct Args {
     identity_file: Option<PathBuf>,
 }
 
+/// Prints a new inventory after checking it. With `--from`, prints the copy that the hosts have.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     if !args.from.is_empty() {
         return saved::print(&args.from, args.identity_file.as_deref(), context).await;
@@ -71,22 +72,24 @@ fn render(args: &Args) -> Result<String> {
         }
         None => String::new(),
     };
-    let mut hosts = String::new();
-    let mut seen: BTreeMap<&str, u32> = BTreeMap::new();
+    let mut host_tables = String::new();
+    let mut last_index_by_address: BTreeMap<&str, u32> = BTreeMap::new();
     for (id, typed) in (1u32..).zip(&args.hosts) {
         let host = ssh_address(typed)?;
-        let nth = seen.entry(host.address).and_modify(|count| *count += 1).or_insert(0);
-        hosts += &describe(id, &host, *nth);
+        let index_on_machine =
+            last_index_by_address.entry(host.address).and_modify(|count| *count += 1).or_insert(0);
+        host_tables += &describe_node(id, &host, *index_on_machine);
     }
     for typed in &args.gateway {
         let host = ssh_address(typed)?;
-        hosts += &format!("\n[[gateway]]\n{}", address_and_ssh_lines(&host));
-        if seen.contains_key(host.address) {
-            hosts += "client_port = 7382               # the node on this machine has port 6379\n";
+        host_tables += &format!("\n[[gateway]]\n{}", address_and_ssh_lines(&host));
+        if last_index_by_address.contains_key(host.address) {
+            host_tables +=
+                "client_port = 7382               # the node on this machine has port 6379\n";
         }
     }
     if let Some(typed) = &args.monitor {
-        hosts += &describe_monitor(&ssh_address(typed)?);
+        host_tables += &describe_monitor(&ssh_address(typed)?);
     }
     let random = random(4)?;
     let name = args.name.clone().unwrap_or_else(|| format!("cluster-{random}"));
@@ -94,12 +97,12 @@ fn render(args: &Args) -> Result<String> {
         .replace("RANDOM", &random)
         .replace("NAME", &name)
         .replace("# IDENTITY_FILE\n", &identity_file)
-        .replace("# HOSTS\n", &hosts))
+        .replace("# HOSTS\n", &host_tables))
 }
 
 /// Returns the inventory lines of a host. `nth` is the number of earlier nodes on the same machine.
 /// If there are any, the new node gets other ports and folders.
-fn describe(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
+fn describe_node(id: u32, host: &SshAddress<'_>, nth: u32) -> String {
     let mut text =
         format!("\n[[host]]\nname = \"n{id}\"\nid = {id}\n{}", address_and_ssh_lines(host));
     if nth > 0 {

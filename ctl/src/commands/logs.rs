@@ -48,6 +48,7 @@ impl Args {
         }
     }
 
+    /// Tells the user why some log lines of `node` are missing.
     fn warning(&self, node: &str, gap: LogGap) -> String {
         match gap {
             LogGap::OverLimit => format!(
@@ -64,6 +65,7 @@ impl Args {
     }
 }
 
+/// Parses `--since`: a duration before now, or a time that is not in the future.
 fn past_time(text: &str) -> Result<SystemTime, &'static str> {
     let now = SystemTime::now();
     let time = match cli::duration(text) {
@@ -91,6 +93,7 @@ struct Line {
     text: String,
 }
 
+/// Prints the log lines of the selected hosts, sorted by time, and warns of missing lines.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
     if let Some(cluster) = local {
@@ -109,7 +112,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     errors.extend(failed);
     let mut lines: Vec<Line> = logs
         .iter()
-        .flat_map(|(member, text)| timed(&member.host.name, text, args.lines()))
+        .flat_map(|(member, text)| lines_with_times(&member.host.name, text, args.lines()))
         .collect();
     // The sort is stable, so the lines of one node stay in their order.
     lines.sort_by(|one, other| one.time.cmp(&other.time));
@@ -135,12 +138,14 @@ fn gap_in(line: &str) -> Option<LogGap> {
     serde_json::from_str(line).ok()
 }
 
+/// Prints the log lines of all hosts as they arrive, until Ctrl-C or until all streams have ended.
 async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
     /// Lines leave this many places of the queue free, so that each host can report dropped lines.
     const ROOM_FOR_GAPS: usize = 1_024;
     // The queue has room for the earlier lines, which all hosts send at once.
-    let room = ROOM_FOR_GAPS + 1_024 + 2 * args.lines().min(1 << 20) * fleet.members.len();
-    let (sender, mut receiver) = mpsc::channel(room);
+    let queue_capacity =
+        ROOM_FOR_GAPS + 1_024 + 2 * args.lines().min(1 << 20) * fleet.members.len();
+    let (sender, mut receiver) = mpsc::channel(queue_capacity);
     for member in fleet.members.clone() {
         let (sender, request) = (sender.clone(), args.request());
         tokio::spawn(async move {
@@ -158,11 +163,11 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
                 };
                 let _ = sender.try_send(news);
             });
-            let ended = match followed.await {
+            let end_reason = match followed.await {
                 Err(error) => error.to_string(),
                 Ok(()) => "the host has no node".to_owned(),
             };
-            let text = format!("no more log messages of this node are shown: {ended}");
+            let text = format!("no more log messages of this node are shown: {end_reason}");
             let _ = sender
                 .send(News::Line(Line { time: String::new(), node: name.clone(), text }))
                 .await;
@@ -183,7 +188,7 @@ async fn follow(args: &Args, context: &Context, fleet: &Fleet) -> Result<()> {
 
 /// Returns the lines of an answer. The host sends two parts of at most `count` lines. More lines
 /// are ignored, because many short lines would take much memory.
-fn timed(node: &str, text: &str, count: usize) -> Vec<Line> {
+fn lines_with_times(node: &str, text: &str, count: usize) -> Vec<Line> {
     let mut time = String::new();
     let lines = text.lines().filter(|line| !line.is_empty() && gap_in(line).is_none());
     lines.take(count.saturating_mul(2)).map(|line| line_with_time(node, line, &mut time)).collect()
@@ -223,7 +228,7 @@ mod tests {
     #[test]
     fn line_without_a_time_gets_the_time_of_the_previous_line() {
         let text = "2026-01-02T03:04:05.123Z  INFO leading\n  at node.rs:12\n\n2026-01-02T03:04:06Z WARN x\n";
-        let lines = timed("n1", text, 9);
+        let lines = lines_with_times("n1", text, 9);
         assert_eq!(lines.len(), 3);
         assert_eq!(lines[1].time, lines[0].time);
         assert!(lines[2].time > lines[1].time);
@@ -231,9 +236,9 @@ mod tests {
 
     #[test]
     fn forged_lines_take_little_memory() {
-        assert_eq!(timed("n1", &"x".repeat(1 << 18), 1)[0].text.len(), LINE_CHARS_MAX);
+        assert_eq!(lines_with_times("n1", &"x".repeat(1 << 18), 1)[0].text.len(), LINE_CHARS_MAX);
         let text = format!("2026-01-02T{}{}", "0".repeat(9_999), "\nx".repeat(9_999));
-        let lines = timed("n1", &text, 5);
+        let lines = lines_with_times("n1", &text, 5);
         assert_eq!((lines.len(), lines[1].time.len()), (10, 0));
     }
 

@@ -129,14 +129,16 @@ struct MemberCommand<'a> {
     edit: Option<rebuild::Edit>,
 }
 
+/// Changes the members or their shared settings, and reports the redundancy. After a removal, takes the host
+/// out of the inventory.
 async fn run_change(action: &Change, context: &Context) -> Result<()> {
-    let none = ClusterSettings::default();
+    let unchanged = ClusterSettings::default();
     let (node, catch_up_within, lock, settings) = match action {
         Change::Add(new)
         | Change::Promote(new)
         | Change::Rebuild(new)
-        | Change::Replace { new, .. } => (new.name.as_str(), new.catch_up, &new.lock, none),
-        Change::Remove { name, lock } => (name.as_str(), Duration::ZERO, lock, none),
+        | Change::Replace { new, .. } => (new.name.as_str(), new.catch_up, &new.lock, unchanged),
+        Change::Remove { name, lock } => (name.as_str(), Duration::ZERO, lock, unchanged),
         &Change::Settings { lease_ms, drift_percent, ref lock } => {
             let settings = ClusterSettings { lease_ms, drift_percent };
             ("", Duration::ZERO, lock, settings)
@@ -204,18 +206,22 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
     }
     let mut is_inventory_changed = change.edit.is_some() && applied.audit_id.is_some();
     if let Some(DepartingMember { name, id, .. }) = departed
-        && let Some(typed) = leaving
+        && let Some(typed_name) = leaving
         && !context.global.dry_run
     {
         // A hostile host could pretend that it was removed, also under an invented id. So ask only the
         // other hosts, and also check the id that the inventory has for this name. After
         // `member replace n1 n1`, that id belongs to the new member, so it must stay.
-        let is_name_reused = matches!(action, Change::Replace { .. }) && typed == node;
-        let named = inventory.host(typed).filter(|_| !is_name_reused);
-        let ids = [*id, named.map_or(*id, |host| host.id)];
+        let is_name_reused = matches!(action, Change::Replace { .. }) && typed_name == node;
+        let listed_host = inventory.host(typed_name).filter(|_| !is_name_reused);
+        let removed_ids = [*id, listed_host.map_or(*id, |host| host.id)];
         let others =
-            deploy::learn::cluster_state::read_some(&fleet, |host| !ids.contains(&host.id)).await;
-        if others.configuration().is_some_and(|it| ids.iter().any(|id| it.member(*id).is_some())) {
+            deploy::learn::cluster_state::read_some(&fleet, |host| !removed_ids.contains(&host.id))
+                .await;
+        if others
+            .configuration()
+            .is_some_and(|it| removed_ids.iter().any(|id| it.member(*id).is_some()))
+        {
             return Err(Error::new(Kind::Partly, format!("cannot confirm the removal of {name}"))
                 .because(format!("the other nodes still list {name} as a member"))
                 .hint(format!(
@@ -226,7 +232,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         context
             .ui
             .say(format!("{name} is no longer a member, and its id {id} is never used again"));
-        is_inventory_changed = forget_host(context, &inventory.origin, typed, *id);
+        is_inventory_changed = forget_host(context, &inventory.origin, typed_name, *id);
         if !others.all_know_removal_of(*id) {
             context.ui.warn(format!(
                 "a member that has missed the removal still trusts the key of {name}. If this key may \
@@ -234,8 +240,9 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
             ));
         }
     }
-    let own = json!({ "redundancy": redundancy, "inventory_changed": is_inventory_changed });
-    applied.report(context, change.command.clone(), own);
+    let result_fields =
+        json!({ "redundancy": redundancy, "inventory_changed": is_inventory_changed });
+    applied.report(context, change.command.clone(), result_fields);
     if !is_dry_run && !context.json() {
         // Only `add` can be undone. A removed member can never return, and a voter never becomes a
         // learner again.
@@ -246,6 +253,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
 }
 
 impl apply::Change for MemberCommand<'_> {
+    /// Asks before the change. If a member leaves, the question names it.
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
         let cluster = &plan.cluster;
         let departing = plan.change.as_ref().and_then(|change| change.leaves.as_ref());

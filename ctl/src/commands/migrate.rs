@@ -86,18 +86,21 @@ pub async fn run(request: Migration, context: &Context) -> Result<()> {
     }
 }
 
+/// Moves the data between the Redis server and the cluster. A dry run only prints its findings.
 async fn execute(
     request: &Migration,
     verb: &str,
     terminal: &Terminal<'_>,
     context: &Context,
 ) -> Result<()> {
-    let Migration { cluster: side, options, missing, .. } = request;
+    let Migration { cluster: cluster_side, options, missing, .. } = request;
     let url = Url::parse(&options.url, url::password().is_some())
         .map_err(|why| Error::usage("cannot use the URL of the Redis server").because(why))?;
     let redis = url.endpoint(&options.tls)?;
+    // A database in the URL stands for database 0 of the cluster.
     let (_gateway, cluster) = open_cluster(options, redis.database.map(|_| 0), context).await?;
-    let (source, target) = if *side == Side::Target { (redis, cluster) } else { (cluster, redis) };
+    let (source, target) =
+        if *cluster_side == Side::Target { (redis, cluster) } else { (cluster, redis) };
     let existing = match options {
         _ if *missing => Existing::Keep,
         Options { delete: true, .. } => Existing::Delete,
@@ -113,7 +116,8 @@ async fn execute(
         follows: options.follow,
     };
     let explain = |error| {
-        let error = terminal.take_refusal().unwrap_or_else(|| errors::explain(error, &plan, *side));
+        let error =
+            terminal.take_refusal().unwrap_or_else(|| errors::explain(error, &plan, *cluster_side));
         terminal.with_state(error)
     };
     if context.global.dry_run {
@@ -159,6 +163,7 @@ async fn open_cluster(
     Ok((gateway, endpoint))
 }
 
+/// Prints the findings of a dry run. Returns an error if one of them is a problem.
 fn show_findings(findings: &[Finding], context: &Context) -> Result<()> {
     let (mut items, mut lines) = (Vec::new(), String::new());
     for Finding { level, topic, text } in findings {

@@ -284,6 +284,7 @@ fn targets(
     inventory.hosts.iter().filter(is_member).map(of_host).collect()
 }
 
+/// Returns the file that lists the gateways for the Prometheus in `dir`.
 fn gateways_file(dir: &Path, inventory: &Inventory) -> monitor::File {
     let is_private = dir.join(PRIVATE_MARK).exists();
     let target = |host: &hosts::Host| {
@@ -303,22 +304,22 @@ pub(super) async fn follow_members(inventory: &Inventory, fleet: &Fleet, context
     // processes.
     let folders = Detached::folders("prometheus");
     let folders: BTreeSet<PathBuf> = folders.chain(std::path::absolute(DIR)).collect();
-    let path = monitor::targets_file(&inventory.cluster.name, &[]).path;
-    if context.global.dry_run || !folders.iter().any(|folder| folder.join(&path).exists()) {
+    let list_path = monitor::targets_file(&inventory.cluster.name, &[]).path;
+    if context.global.dry_run || !folders.iter().any(|folder| folder.join(&list_path).exists()) {
         return;
     }
-    let now = cluster_state::read(fleet).await;
-    let Some(members) = now.configuration() else { return };
-    let owner = owner(inventory, now.statuses());
+    let cluster = cluster_state::read(fleet).await;
+    let Some(members) = cluster.configuration() else { return };
+    let owner = owner(inventory, cluster.statuses());
     for folder in folders.iter().filter(|folder| owner.has_list_in(folder)) {
         let targets = targets(inventory, Some(members), &routes_for(folder, inventory).await);
-        let file = monitor::targets_file(&inventory.cluster.name, &targets);
+        let node_list = monitor::targets_file(&inventory.cluster.name, &targets);
         let write_lists = || -> io::Result<bool> {
             if let Some(uuid_file) = owner.uuid_file() {
                 replace_file(folder, &uuid_file)?;
             }
             replace_file(folder, &gateways_file(folder, inventory))?;
-            replace_file(folder, &file)
+            replace_file(folder, &node_list)
         };
         let have_nodes_changed = write_lists();
         match have_nodes_changed {
@@ -344,6 +345,7 @@ fn replace_file(folder: &Path, file: &monitor::File) -> io::Result<bool> {
     monitor::write(folder, std::slice::from_ref(file)).map(|()| true)
 }
 
+/// Waits until Grafana has loaded its dashboards, and warns if the time runs out.
 async fn warn_of_broken_dashboards(dir: &Path, command: &CommandLine, context: &Context) {
     let poll = Poll::within(DASHBOARDS_WITHIN, Duration::from_secs(1));
     while let Err(failure) = grafana::check(command.listen).await {
@@ -355,6 +357,7 @@ async fn warn_of_broken_dashboards(dir: &Path, command: &CommandLine, context: &
     }
 }
 
+/// Names each Alertmanager of `dir`, and warns if it accepts no connection.
 async fn say_where_alerts_go(dir: &Path, context: &Context) {
     let addresses = monitor::alertmanagers(dir);
     if addresses.is_empty() {
@@ -395,6 +398,7 @@ async fn warn_of_unreadable(inventory: &Inventory, context: &Context) {
     }
 }
 
+/// Starts Prometheus or Grafana in the background unless it runs, and waits until it is ready.
 async fn bring_up(dir: &Path, command: &CommandLine, context: &Context) -> Result<()> {
     let name = command.name;
     let doing = format!("cannot start {name}");
@@ -417,7 +421,7 @@ async fn bring_up(dir: &Path, command: &CommandLine, context: &Context) -> Resul
         .map_err(|error| Error::new(Kind::Internal, doing.as_str()).because(error))?;
     context.ui.step(name, "starting");
     let poll = Poll::within(READY_WITHIN, Duration::from_millis(100));
-    let why = loop {
+    let failure_reason = loop {
         match command.state_of(&mut child).await {
             State::Ready => {
                 context.ui.step(name, &format!("ready: {}", command.url));
@@ -433,7 +437,7 @@ async fn bring_up(dir: &Path, command: &CommandLine, context: &Context) -> Resul
     };
     let log = process::log_file(dir, name);
     Err(Error::new(Kind::Internal, doing)
-        .because(why)
+        .because(failure_reason)
         .because(format!("the end of the log {}:\n{}", log.display(), last_lines(&log, 6)))
         .hint(
             "if the port is in use, choose another one with `--prometheus-port` or \
@@ -441,6 +445,7 @@ async fn bring_up(dir: &Path, command: &CommandLine, context: &Context) -> Resul
         ))
 }
 
+/// Stops the Grafana and the Prometheus that run for `dir`.
 async fn bring_down(dir: &Path, context: &Context) -> Result<()> {
     for name in ["grafana", "prometheus"] {
         match Detached::find(dir, name) {
@@ -451,11 +456,11 @@ async fn bring_down(dir: &Path, context: &Context) -> Result<()> {
                         .because(cause)
                         .hint("run the command under the account that has started it")
                 });
-                let how = match has_stopped_in_time? {
+                let outcome = match has_stopped_in_time? {
                     true => format!("stopped {name}"),
                     false => format!("killed {name}, because it did not stop in {STOP_WITHIN:?}"),
                 };
-                context.ui.say(format!("{how}; its data stays in {}", dir.display()));
+                context.ui.say(format!("{outcome}; its data stays in {}", dir.display()));
             }
         }
     }

@@ -56,6 +56,8 @@ const DOING: &str = "cannot recover the cluster";
 const STILL_RUNS: &str = "put its host back into the inventory; then `paxosctl status` shows why the cluster \
                           has no leader";
 
+/// Saves the data of the remaining disks in a backup, and starts a new cluster from it. Continues an
+/// interrupted run if it finds its backup.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
     common::refuse_selection(
@@ -69,7 +71,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         )));
     }
     let series = series(&inventory);
-    let new_name = PathBuf::from(backup_file::name(&series));
+    let default_path = PathBuf::from(backup_file::name(&series));
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
     let fleet = common::connect_all(context, &inventory).await;
     Error::merge(fleet.unasked.clone()).map_err(|error| {
@@ -84,8 +86,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         if args.accept_data_loss.is_some() && (args.accept_damage || !has_damage) {
             return Ok(());
         }
-        let more = if has_damage { " --accept-damage" } else { "" };
-        let flags = format!("--accept-data-loss {name}{more}");
+        let damage_flag = if has_damage { " --accept-damage" } else { "" };
+        let flags = format!("--accept-data-loss {name}{damage_flag}");
         context.ui.confirm_phrase(&question, &format!("recover {name}"), &flags)
     };
     if let Some(file) = saved_earlier(&series, args.out.as_deref(), &facts)? {
@@ -100,7 +102,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         return Box::pin(restore::run(args, context)).await;
     }
     deploy::learn::crashes::refuse_before_skip(DOING, &inventory, &facts)?;
-    let path = args.out.unwrap_or(new_name);
+    let path = args.out.unwrap_or(default_path);
     let file = path.display();
     // Never overwrite this file. It may be the only copy of the data that an earlier `recover` has
     // saved.
@@ -125,28 +127,28 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     // `stop_and_read` repeats this check.
     recover.refuse_living(&fleet, &lost_members::without_data(&facts)).await?;
     let holders: Vec<&str> = plan.hosts.iter().map(|host| host.name.as_str()).collect();
-    let listed = holders.join(", ");
+    let holder_names = holders.join(", ");
     if let Some(other) = args.from.iter().find(|name| !holders.contains(&name.as_str())) {
         return Err(Error::usage(format!(
             "--from names {other}, which has no data of the cluster"
         ))
-        .hint(format!("choose from {listed}")));
+        .hint(format!("choose from {holder_names}")));
     }
     if context.global.dry_run {
         context.ui.say(format!(
-            "dry run: nothing was changed. `recover` would stop {listed} and read the data"
+            "dry run: nothing was changed. `recover` would stop {holder_names} and read the data"
         ));
         return Ok(());
     }
     context.ui.confirm(&format!(
-        "The cluster has no leader. Stop {listed} to read the data of these nodes?"
+        "The cluster has no leader. Stop {holder_names} to read the data of these nodes?"
     ))?;
     let read = async |fleet: &Fleet| recover.stop_and_read(fleet, &plan, &path).await;
     let what = "recover: read the remaining disks";
     let lock = &args.start.lock;
-    let (_, (explained, report)) =
+    let (_, (explanation, report)) =
         lock.hold(context, &inventory, &fleet, what, &recover.progress, read).await?;
-    context.ui.say_lines(&explained);
+    context.ui.say_lines(&explanation);
     let damage = report.damage();
     if let Some(damage) = &damage {
         context.ui.warn(damage);
@@ -232,31 +234,33 @@ impl Recover<'_> {
         shown: &Plan,
         path: &Path,
     ) -> Result<(String, Report)> {
-        let hosts = survey_all(fleet).await?;
-        let now = plan::read_disks(self.desired, &hosts)?;
+        let host_facts = survey_all(fleet).await?;
+        let current_plan = plan::read_disks(self.desired, &host_facts)?;
         let ids = |plan: &Plan| plan.hosts.iter().map(|host| host.id).collect::<Vec<u32>>();
-        if ids(&now) != ids(shown) || now.exceeds(shown) {
+        if ids(&current_plan) != ids(shown) || current_plan.exceeds(shown) {
             return Err(plan::outdated());
         }
         // Create the file first. If this fails, no node has been stopped.
         let created = local_file::create_private(path).map_err(common::file_error("write", path));
         let (partial, mut file) = created?;
-        let read = async {
-            let run = Run::new(self.desired.inventory, &now, fleet, &self.progress);
+        let stop_and_save = async {
+            let run = Run::new(self.desired.inventory, &current_plan, fleet, &self.progress);
             run.execute().await?;
-            let (found, report) = self.survey(fleet, &now, &hosts).await?;
+            let (found, report) = self.survey(fleet, &current_plan, &host_facts).await?;
             let folder = local_file::folder_of(path);
             let (Copied { facts, .. }, merged) =
                 survivors::merge(&found, folder, &mut file, &self.progress).await?;
             backup_file::finish(partial, file, path, &facts, self.desired.releases).await?;
             let place = format!("{} ({} keys)", path.display(), facts.keys);
             let report = Report { merged, ..report };
-            let explained = report.explain(&place, backup_file::last_write(&facts));
-            Ok((explained + &backup_file::returning_users(Some(&facts)), report))
+            let explanation = report.explain(&place, backup_file::last_write(&facts));
+            Ok((explanation + &backup_file::returning_users(Some(&facts)), report))
         };
-        match read.await {
+        match stop_and_save.await {
             Ok(done) => Ok(done),
-            Err(error) => Err(start_again(self.desired.inventory, fleet, &now, error).await),
+            Err(error) => {
+                Err(start_again(self.desired.inventory, fleet, &current_plan, error).await)
+            }
         }
     }
 
@@ -269,23 +273,24 @@ impl Recover<'_> {
         facts: &AllFacts,
     ) -> Result<(Vec<(Member, Survey)>, Report)> {
         let mut report = Report::default();
-        let (mut chosen, mut refusing, mut trusted) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut chosen_ids, mut refusing_ids, mut trusted_ids) =
+            (Vec::new(), Vec::new(), Vec::new());
         for host in &done.hosts {
             if !self.from.is_empty() && !self.from.contains(&host.name) {
                 report.left_out.push(host.name.clone());
                 continue;
             }
-            chosen.push(host.id);
+            chosen_ids.push(host.id);
             report.from.push(host.name.clone());
             if facts[&host.id].has_refused_damage() {
-                refusing.push(host.id);
+                refusing_ids.push(host.id);
                 report.refusing.push(host.name.clone());
             } else if facts[&host.id].refusal().is_some() && !self.from.is_empty() {
-                trusted.push(host.id);
+                trusted_ids.push(host.id);
             }
         }
-        let mut found = Vec::new();
-        for (member, outcome) in survivors::survey(fleet, &chosen, &trusted).await {
+        let mut surveys = Vec::new();
+        for (member, outcome) in survivors::survey(fleet, &chosen_ids, &trusted_ids).await {
             let name = &member.host.name;
             let survey = outcome.map_err(|error| {
                 if facts[&member.host.id].refusal().is_some_and(|refusal| !refusal.is_damage) {
@@ -304,12 +309,12 @@ impl Recover<'_> {
                 self.progress.step(name, format!("a part of its data is damaged: {damage}"));
                 report.damages.push((name.clone(), damage.clone()));
             }
-            found.push((member, survey));
+            surveys.push((member, survey));
         }
-        let disks = Vec::from_iter(found.iter().map(|(member, disk)| (member.host.id, disk)));
-        report.lost = survivors::lost(&disks, &refusing)?;
+        let disks = Vec::from_iter(surveys.iter().map(|(member, disk)| (member.host.id, disk)));
+        report.lost = survivors::lost(&disks, &refusing_ids)?;
         report.unknown = self.refuse_living(fleet, &report.lost).await?;
-        Ok((found, report))
+        Ok((surveys, report))
     }
 }
 

@@ -66,6 +66,7 @@ pub struct Start {
 const STILL_RUNS: &str = "hosts of this inventory belong to a running cluster. Stop that cluster, \
                           or remove these hosts from it with `paxosctl member remove`";
 
+/// Checks the backup, and that the former cluster does not run. Then starts a new cluster from it.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
     common::show_insecure(context, &inventory);
@@ -109,12 +110,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         source: Source::of(args.drill, found.as_ref(), context),
         still_runs: STILL_RUNS,
     };
-    let unknown = restore.refuse_living(&fleet).await?;
-    if !unknown.is_empty() {
+    let maybe_running = restore.refuse_living(&fleet).await?;
+    if !maybe_running.is_empty() {
         context.ui.warn(format!(
             "it is unknown whether {0} of the former cluster still run: there was no clear answer \
              from their addresses. Make sure that {0} do not run",
-            unknown.join(", ")
+            maybe_running.join(", ")
         ));
     }
     restore.run(context, &fleet).await
@@ -135,6 +136,7 @@ pub enum Source {
 }
 
 impl Source {
+    /// `backup` is `None` if this machine cannot read it. Then the user must check that its cluster is down.
     fn of(is_drill: bool, backup: Option<&CheckedBackup>, context: &Context) -> Source {
         match backup {
             _ if is_drill => Source::MayRun,
@@ -167,6 +169,7 @@ pub struct Restore<'a> {
 }
 
 impl Restore<'_> {
+    /// Plans, confirms and executes the restore on all hosts, and names the next steps.
     pub async fn run(&self, context: &Context, fleet: &Fleet) -> Result<()> {
         let (inventory, lock) = (self.desired.inventory, &self.start.lock);
         let is_drill = matches!(self.source, Source::MayRun);

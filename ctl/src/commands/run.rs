@@ -85,6 +85,7 @@ const REFRESH_EVERY: Duration = Duration::from_millis(200);
 /// Time between two lines of output if stdout is not a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(1);
 
+/// Runs a local cluster with a gateway and test clients. The exit code says whether the data is correct.
 pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let servers = local_setup::number("SERVERS", &args.servers, 1..=SERVERS_MAX)?;
     let clients_min = u32::from(args.steady);
@@ -163,11 +164,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let mut observer = Observer::new(context, load.stats().clone());
     let refresh = async || {
         let statuses = observer.read(&mut cluster).await;
-        let is_time = observer.begin_interval();
+        let is_line_due = observer.begin_interval();
         let reading = observer.reading(&statuses);
         if is_live {
             context.ui.show_live(places.view(&reading));
-        } else if is_time {
+        } else if is_line_due {
             context.print(observer.as_json(&cluster, &reading), observer.line(&cluster, &reading));
         }
     };
@@ -181,11 +182,11 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     context.ui.say("stopping the clients, then reading all data to check it");
     let target = cluster.target();
     let mut finished = load.stop().await;
-    let ran = started.elapsed();
+    let run_time = started.elapsed();
     let proof = finished.verify(&target, READ_BACK_WITHIN, Limits::default()).await;
     observer.read(&mut cluster).await;
     stop(gateway, &mut cluster, context).await;
-    observer.summarize(&args, ran, &proof);
+    observer.summarize(&args, run_time, &proof);
     match &proof.verdict {
         Verdict::Holds if args.steady && observer.elections > 0 => {
             let logs = cluster.spec.dir.join("n*").join("stderr.log");
@@ -215,6 +216,7 @@ fn exit_code(verdict: &Verdict) -> ExitCode {
     }
 }
 
+/// Stops the gateway, then the nodes. Warns of nodes that had to be killed.
 async fn stop(gateway: LocalGateway, cluster: &mut LocalCluster, context: &Context) {
     // The gateway needs the nodes to end the commands of its clients.
     drop(gateway);
@@ -270,13 +272,13 @@ impl<'a> Observer<'a> {
 
     /// Begins the next interval of the counters if it is due, and returns whether it was.
     fn begin_interval(&mut self) -> bool {
-        let is_time = self.last_line.elapsed() >= LINE_EVERY;
-        if is_time {
+        let is_due = self.last_line.elapsed() >= LINE_EVERY;
+        if is_due {
             self.recent = self.stats.interval();
             self.recent_seconds = self.last_line.elapsed().as_secs_f64();
             self.last_line = Instant::now();
         }
-        is_time
+        is_due
     }
 
     fn reading<'b>(&'b self, statuses: &'b [Option<NodeStatus>]) -> Reading<'b> {
@@ -291,8 +293,8 @@ impl<'a> Observer<'a> {
                 // Mark the node as stopped, so that its death is reported only once.
                 node.kill();
                 let died = died.to_string();
-                let (what, last_lines) = died.split_once('\n').unwrap_or((&died, ""));
-                self.context.ui.warn(what);
+                let (headline, last_lines) = died.split_once('\n').unwrap_or((&died, ""));
+                self.context.ui.warn(headline);
                 self.context.ui.say_lines(last_lines);
                 self.context.ui.say(format!(
                     "`{} start -n {}` starts it again",
@@ -300,8 +302,8 @@ impl<'a> Observer<'a> {
                     node.name
                 ));
             }
-            let is_requested = std::fs::remove_file(node.start_request_path()).is_ok();
-            if is_requested
+            let is_start_requested = std::fs::remove_file(node.start_request_path()).is_ok();
+            if is_start_requested
                 && !node.is_started()
                 && let Err(error) = node.start()
             {
@@ -315,13 +317,13 @@ impl<'a> Observer<'a> {
         let status = status::leader(statuses.iter().flatten());
         self.leader = status.map(|status| status.name.clone());
         if let Some(status) = status {
-            let leads = (status.id, status.ballot);
-            if self.led_by.is_some_and(|before| before != leads) {
+            let leadership = (status.id, status.ballot);
+            if self.led_by.is_some_and(|before| before != leadership) {
                 self.elections += 1;
             }
-            let earlier = *self.earlier_changes.get_or_insert(status.leader_changes);
-            self.leader_changes = status.leader_changes.saturating_sub(earlier);
-            self.led_by = Some(leads);
+            let changes_at_start = *self.earlier_changes.get_or_insert(status.leader_changes);
+            self.leader_changes = status.leader_changes.saturating_sub(changes_at_start);
+            self.led_by = Some(leadership);
         }
     }
 
@@ -342,6 +344,7 @@ impl<'a> Observer<'a> {
         format!("{}  lag {}", facts.join("  "), if lags.is_empty() { "-" } else { &lags })
     }
 
+    /// Returns one `status` event for `-o json`: the speed of the clients, and the state of each node.
     fn as_json(&self, cluster: &LocalCluster, reading: &Reading) -> Value {
         let nodes = cluster.nodes.iter().zip(reading.statuses).map(|(node, status)| match status {
             None => json!({ "name": node.name, "state": "down" }),
@@ -368,12 +371,13 @@ impl<'a> Observer<'a> {
         })
     }
 
-    fn summarize(&self, args: &Args, ran: Duration, proof: &Proof) {
+    /// Prints the result of the run: counts, latencies, leader changes, and the verdict about the data.
+    fn summarize(&self, args: &Args, run_time: Duration, proof: &Proof) {
         let counts = self.stats.total();
         let latency = |percent| counts.latencies.percentile(percent);
         let json = json!({
             "event": "result",
-            "duration_ms": ran.as_millis() as u64,
+            "duration_ms": run_time.as_millis() as u64,
             "writes_acknowledged": counts.writes_ok.to_string(),
             "reads": counts.reads_ok.to_string(),
             "refused": counts.failed.to_string(),
@@ -386,10 +390,14 @@ impl<'a> Observer<'a> {
             "operations_checked": proof.recorded.to_string(),
             "verdict": proof.verdict.to_string(),
         });
-        let seconds = ran.as_secs_f64();
-        let words: Vec<String> =
+        let seconds = run_time.as_secs_f64();
+        let error_counts: Vec<String> =
             counts.words.iter().map(|(word, count)| format!("{word} {count}")).collect();
-        let words = if words.is_empty() { "".into() } else { format!(" ({})", words.join(", ")) };
+        let error_counts = if error_counts.is_empty() {
+            "".into()
+        } else {
+            format!(" ({})", error_counts.join(", "))
+        };
         let [p50, p99, worst] =
             [50.0, 99.0, 100.0].map(|p| format!("{:.2} ms", latency(p).as_secs_f64() * 1e3));
         let (style, verdict) = match &proof.verdict {
@@ -422,7 +430,7 @@ impl<'a> Observer<'a> {
             "writes  ",
             format!(
                 "{writes} acknowledged ({speed}/s), reads {reads}; refused {refused}, unknown \
-                 outcome {unknown}{words}"
+                 outcome {unknown}{error_counts}"
             ),
         );
         view.text("latency ", format!("p50 {p50}, p99 {p99}, worst {worst}"));

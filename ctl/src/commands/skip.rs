@@ -31,6 +31,7 @@ pub struct Args {
     lock: LockWait,
 }
 
+/// Removes the request that crashes the nodes from their logs, after a question.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     common::refuse_selection(context, "`skip` works on the whole cluster, not on selected nodes")?;
     let inventory = common::load_inventory(context)?;

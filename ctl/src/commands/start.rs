@@ -70,6 +70,7 @@ pub async fn restart(args: Restart, context: &Context) -> Result<()> {
     run(if args.reboot { reboot } else { Action::Restart }, args.options, context).await
 }
 
+/// Starts, restarts, reboots or rolls back the selected hosts. Only a start also finds a local cluster.
 pub async fn run(action: Action, options: Options, context: &Context) -> Result<()> {
     let (inventory, local) = match action {
         Action::Start => run_cluster::load(context, common::load_inventory)?,
@@ -95,13 +96,14 @@ pub async fn run(action: Action, options: Options, context: &Context) -> Result<
     let mut command = context.with_selection(verb);
     if let Action::Reboot { .. } = action {
         command.verb = Verb::Reboot;
-        let test = async |member: Member| member.ask("reboot the host", TestReboot).await;
-        let tested = fleet.all(|host| request.selected.contains(&host), test).await;
+        let test_reboot = async |member: Member| member.ask("reboot the host", TestReboot).await;
+        let tested = fleet.all(|host| request.selected.contains(&host), test_reboot).await;
         tested.map_err(|error| error.and_hint("no host was rebooted"))?;
     }
-    let typed = command.to_string();
+    let command_text = command.to_string();
     let installed = Installed { action, command, inventory: &inventory, options: &options };
-    let applied = apply(context, &request, &fleet, &options.lock, &typed, &installed).await?;
+    let applied =
+        apply(context, &request, &fleet, &options.lock, &command_text, &installed).await?;
     if applied.report(context, verb, Value::Null) {
         installed.say_what_is_next(&applied.plan, context);
     }
@@ -122,6 +124,7 @@ impl Change for Installed<'_> {
         restart_question(plan).map_or(Ok(()), |question| context.ui.confirm(&question))
     }
 
+    /// Executes the plan. If a rollback fails by itself, the error names another way back.
     async fn execute(&self, mut run: Run<'_>) -> Result<()> {
         if let Action::Reboot { boots_within } = self.action {
             run.boots_within = boots_within;
@@ -138,9 +141,9 @@ impl Change for Installed<'_> {
 
 /// Adds what helps after a rollback has failed.
 fn with_another_way_back(error: Error) -> Error {
-    let differs =
+    let has_different_replay =
         |it: &Error| it.causes.iter().any(|cause| is_different_replay(&cause.to_string()));
-    if differs(&error) || error.others.iter().any(differs) {
+    if has_different_replay(&error) || error.others.iter().any(has_different_replay) {
         return error.hint(
             "the former release would change acknowledged writes. To go back with the present data, \
              stop your programs, and run `paxosctl backup` and `paxosctl stop --all`. Then run \

@@ -107,6 +107,7 @@ const SSH_RETRY_AFTER: Duration = Duration::from_secs(10);
 const OPTIONAL_COLUMNS: [&str; 8] =
     [VERSION_COLUMN, "RTT", "APPLIED", "FSYNC p99", "BALLOT", "CHOSEN", "DISK", "HOST"];
 
+/// Shows the status once, repeatedly (`--watch`), or after a wait. The exit code is the verdict.
 pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
     let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
     context.ui.set_hosts(&inventory);
@@ -117,33 +118,35 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
         return Err(Error::usage("--watch cannot show the wide output")
             .hint("run the command again without --watch, or without -o"));
     }
-    let read_others = async |within| Services::read(&inventory, !args.no_ssh, within).await;
+    let read_services = async |within| Services::read(&inventory, !args.no_ssh, within).await;
     if args.watch {
-        let others = RefCell::default();
-        let refresh = async {
+        let services = RefCell::default();
+        let refresh_services = async {
             loop {
-                others.replace(read_others(READ_WITHIN).await);
+                services.replace(read_services(READ_WITHIN).await);
                 tokio::time::sleep(SSH_RETRY_AFTER).await;
             }
         };
         return tokio::select! {
-            code = watch(&args, context, &reader, &others) => Ok(code),
-            never = refresh => never,
+            code = watch(&args, context, &reader, &services) => Ok(code),
+            never = refresh_services => never,
         };
     }
-    let (mut status, others) = match args.wait {
+    let (mut status, services) = match args.wait {
         Some(wanted) => wait(&args, wanted, context, &reader).await,
         None => {
             let within = context.global.timeout.unwrap_or(READ_WITHIN);
-            let (mut status, mut others) = tokio::join!(reader.once(within), read_others(within));
+            let (mut status, mut services) =
+                tokio::join!(reader.once(within), read_services(within));
             // The user cannot type the password within the time limit of a reading, so read again.
             if sudo::was_typed().await {
                 let with_ssh = true;
                 reader = StatusReader::new(&inventory, with_ssh).await;
-                (status, others) = tokio::join!(reader.once(READ_WITHIN), read_others(READ_WITHIN));
+                (status, services) =
+                    tokio::join!(reader.once(READ_WITHIN), read_services(READ_WITHIN));
             }
-            others.judge(&inventory, &mut status);
-            (status, others)
+            services.judge(&inventory, &mut status);
+            (status, services)
         }
     };
     let mut details = Details::default();
@@ -151,12 +154,12 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
         details = read_details(&args, context, &inventory, &reader).await?;
         details
             .hints
-            .retain(|hint| status.hints.iter().all(|said| said.to_string() != hint.to_string()));
+            .retain(|hint| status.hints.iter().all(|shown| shown.to_string() != hint.to_string()));
         status.hints.extend(details.hints.drain(..).map(Hint::from));
     }
     match context.json() {
-        true => context.ui.json(&common::merge(others.json(&status), details.json)),
-        false => context.ui.data(context.ui.fit(&view(context, &status, &others, &details.text))),
+        true => context.ui.json(&common::merge(services.json(&status), details.json)),
+        false => context.ui.data(context.ui.fit(&view(context, &status, &services, &details.text))),
     }
     let has_wanted_state = args.wait.is_some_and(|wanted| wanted.is_met_by(&status));
     Ok(if has_wanted_state { ExitCode::SUCCESS } else { status.verdict.exit_code().into() })
@@ -171,6 +174,7 @@ struct Details {
     hints: Vec<Message>,
 }
 
+/// Reads the additional tables of the wide output: the members, and the hosts if ssh is allowed.
 async fn read_details(
     args: &Args,
     context: &Context,
@@ -196,34 +200,35 @@ async fn read_details(
     })
 }
 
+/// Shows the status repeatedly until Ctrl-C, and returns the exit code of the last verdict.
 async fn watch(
     args: &Args,
     context: &Context,
     reader: &StatusReader,
-    others: &RefCell<Services>,
+    services: &RefCell<Services>,
 ) -> ExitCode {
     let is_live = context.ui.stdout_is_live && !context.json();
-    let mut said = Vec::new();
+    let mut shown_hints = Vec::new();
     loop {
         let began = Instant::now();
         let mut status = reader.once(READ_WITHIN).await;
-        others.borrow().judge(&reader.logins.inventory, &mut status);
+        services.borrow().judge(&reader.logins.inventory, &mut status);
         if is_live {
-            context.ui.show_live(view(context, &status, &others.borrow(), ""));
+            context.ui.show_live(view(context, &status, &services.borrow(), ""));
         } else if context.json() {
-            context.ui.json(&others.borrow().json(&status));
+            context.ui.json(&services.borrow().json(&status));
         } else {
             context.ui.data(status.headline());
             // A healthy cluster can have hints too, for example about a changed program.
-            let new = status.hints.iter().filter(|hint| !said.contains(*hint));
+            let new = status.hints.iter().filter(|hint| !shown_hints.contains(*hint));
             for hint in context.ui.merged(new.cloned()) {
                 context.ui.hint(hint.to_string());
             }
-            said.clone_from(&status.hints);
+            shown_hints.clone_from(&status.hints);
         }
-        let rest = args.every.saturating_sub(began.elapsed());
+        let until_next_reading = args.every.saturating_sub(began.elapsed());
         tokio::select! {
-            () = tokio::time::sleep(rest) => {}
+            () = tokio::time::sleep(until_next_reading) => {}
             () = context.interrupt.requested() => return status.verdict.exit_code().into(),
         }
     }
@@ -236,19 +241,19 @@ async fn wait(
     context: &Context,
     reader: &StatusReader,
 ) -> (ClusterStatus, Services) {
-    let bound = context.global.timeout.unwrap_or(WAIT_DEFAULT);
-    let deadline = Instant::now() + bound;
-    let mut said = String::new();
+    let time_limit = context.global.timeout.unwrap_or(WAIT_DEFAULT);
+    let deadline = Instant::now() + time_limit;
+    let mut shown_hint = String::new();
     loop {
         let began = Instant::now();
-        let left = deadline.saturating_duration_since(began);
-        let mut status = reader.once(left.min(READ_WITHIN)).await;
-        let mut others = Services::default();
+        let time_left = deadline.saturating_duration_since(began);
+        let mut status = reader.once(time_left.min(READ_WITHIN)).await;
+        let mut services = Services::default();
         // The other hosts can only turn a healthy cluster into a degraded one.
         if wanted == Wanted::Healthy && wanted.is_met_by(&status) {
             let within = deadline.saturating_duration_since(Instant::now()).min(READ_WITHIN);
-            others = Services::read(&reader.logins.inventory, !args.no_ssh, within).await;
-            others.judge(&reader.logins.inventory, &mut status);
+            services = Services::read(&reader.logins.inventory, !args.no_ssh, within).await;
+            services.judge(&reader.logins.inventory, &mut status);
         }
         let has_wanted_state = wanted.is_met_by(&status);
         // Also stop if the nodes have different data, because waiting does not repair this.
@@ -256,12 +261,12 @@ async fn wait(
             || context.interrupt.is_requested()
             || status.verdict == Health::Divergent;
         let took = began.elapsed();
-        let pause = pause(args.every, left.saturating_sub(took), took);
-        let Some(pause) = pause.filter(|_| !is_over) else { return (status, others) };
-        let now = status.hints.first().map(Hint::to_string).unwrap_or_default();
-        if now != said {
-            context.ui.say(format!("{}: {}", status.verdict, context.ui.complete(&now)));
-            said = now;
+        let pause = pause(args.every, time_left.saturating_sub(took), took);
+        let Some(pause) = pause.filter(|_| !is_over) else { return (status, services) };
+        let first_hint = status.hints.first().map(Hint::to_string).unwrap_or_default();
+        if first_hint != shown_hint {
+            context.ui.say(format!("{}: {}", status.verdict, context.ui.complete(&first_hint)));
+            shown_hint = first_hint;
         }
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
@@ -278,17 +283,18 @@ fn pause(every: Duration, left: Duration, took: Duration) -> Option<Duration> {
     Some(every.min(longest_pause))
 }
 
+/// Lays out the status: the verdict, the table of nodes, the services, and the hints.
 /// `details` has the tables of the wide output, or is empty.
-fn view(context: &Context, status: &ClusterStatus, others: &Services, details: &str) -> View {
+fn view(context: &Context, status: &ClusterStatus, services: &Services, details: &str) -> View {
     let mut view = View::default();
     let style = match status.verdict {
         Health::Healthy => Style::Good,
         Health::Degraded | Health::Unknown => Style::Warn,
         Health::Unavailable | Health::Divergent => Style::Bad,
     };
-    let word = status.verdict.to_string();
-    view.facts(status.facts().into_iter().chain(others.harm()).map(|fact| {
-        let style = if fact == word { style } else { Style::Plain };
+    let verdict_word = status.verdict.to_string();
+    view.facts(status.facts().into_iter().chain(services.harm()).map(|fact| {
+        let style = if fact == verdict_word { style } else { Style::Plain };
         Cell::new(fact, style)
     }));
     let head = [&COLUMNS[..], &[VERSION_COLUMN]].concat();
@@ -297,14 +303,14 @@ fn view(context: &Context, status: &ClusterStatus, others: &Services, details: &
         row.cells().into_iter().map(|text| Cell::new(text, style)).collect()
     });
     view.table(&head, if details.is_empty() { &OPTIONAL_COLUMNS } else { &[] }, rows);
-    let of_leader = status.leader.as_ref().map(|leader| leader.ballot);
-    view.note(terms(of_leader.or_else(|| status.rows.iter().find_map(|row| row.ballot))));
+    let leader_ballot = status.leader.as_ref().map(|leader| leader.ballot);
+    view.note(terms(leader_ballot.or_else(|| status.rows.iter().find_map(|row| row.ballot))));
     let risks: Vec<&str> = status.insecure.iter().filter_map(|setting| risk(setting)).collect();
     if !risks.is_empty() {
         view.note([format!("INSECURE = {}", risks.join("; "))]);
     }
     view.verbatim(details);
-    others.show(&mut view, !details.is_empty());
+    services.show(&mut view, !details.is_empty());
     for hint in context.ui.merged(status.hints.clone()) {
         view.text("hint: ", context.ui.complete(&hint.to_string()));
     }
@@ -376,6 +382,7 @@ pub struct StatusReader {
 }
 
 impl StatusReader {
+    /// Prepares to read all nodes of the inventory. `with_ssh` allows ssh for nodes that HTTP does not reach.
     pub async fn new(inventory: &Inventory, with_ssh: bool) -> StatusReader {
         let routes = Routes::find(inventory, Port::Http).await;
         let target = |host: &Host| Target {
@@ -401,20 +408,22 @@ impl StatusReader {
     /// Reads all nodes in at most the time `within`, and returns the health of the cluster.
     pub async fn once(&self, within: Duration) -> ClusterStatus {
         let within = within.saturating_sub(SHOW_WITHIN);
-        let (deadlines, end) = (Deadlines::within(within), Instant::now() + within);
-        let mut samples = scrape::scrape_all(&self.targets, deadlines, self.fallback.clone()).await;
+        let (scrape_limits, deadline) = (Deadlines::within(within), Instant::now() + within);
+        let mut samples =
+            scrape::scrape_all(&self.targets, scrape_limits, self.fallback.clone()).await;
         let mut status = health::judge(&samples, &self.expectations);
-        let ((mut host_hints, facts), unfinished) = tokio::join!(
-            self.diagnose(&samples, status.verdict, end),
-            timeout_at(end.into(), self.unfinished(&status.rows))
+        let ((mut host_hints, facts), unfinished_hint) = tokio::join!(
+            self.diagnose(&samples, status.verdict, deadline),
+            timeout_at(deadline.into(), self.unfinished(&status.rows))
         );
-        let lost = lost_cluster::advice(self.hosts.len(), &facts)
+        let lost_data_hint = lost_cluster::advice(self.hosts.len(), &facts)
             .or_else(|| lost_cluster::advice_for_majority(&self.logins.inventory, &facts));
         let cannot_start = Vec::from_iter(
             self.hosts
                 .iter()
                 .filter_map(|host| Some((host, cannot_start(host, facts.get(&host.id)?)?))),
         );
+        // The hosts may show that `up` or `start` would not help. Then the hints must not suggest them.
         if let Some(advice) = crashes::mark(&self.logins.inventory, &mut samples, facts) {
             status = health::judge(&samples, &self.expectations);
             if advice.is_skip && status.leader.is_none() {
@@ -434,7 +443,9 @@ impl StatusReader {
         }
         host_hints.retain(|hint| !status.hints.contains(hint));
         status.hints.extend(host_hints);
-        if let Some(hint) = unfinished.ok().flatten().or(lost.filter(|_| status.leader.is_none())) {
+        if let Some(hint) =
+            unfinished_hint.ok().flatten().or(lost_data_hint.filter(|_| status.leader.is_none()))
+        {
             status.hints.iter_mut().for_each(Hint::remove_up_or_start);
             insert_urgent_hint(&mut status, hint.into());
         }
@@ -449,7 +460,7 @@ impl StatusReader {
         &self,
         samples: &[Sample],
         verdict: Health,
-        end: Instant,
+        deadline: Instant,
     ) -> (Vec<Hint>, AllFacts) {
         use Failure::{NoLogin, Silent, Unreachable};
         let mut reads = JoinSet::new();
@@ -466,28 +477,30 @@ impl StatusReader {
             };
             let (id, logins) = (host.id, self.logins.clone());
             // Another host can use up the time, so do not stay silent then.
-            let too_late = Message::from(format!(
+            let timeout_hint = Message::from(format!(
                 "no time was left to check the node program on {}: `paxosctl status -o wide` does it",
                 host.name
             )).about(&host.name);
             let check = async move {
                 let member = logins.member(id).await.ok()?;
                 let found = facts::read(&member).await.ok()?;
-                let changed = found
+                let damage_hint = found
                     .damage(&member.host.name)
                     .filter(|_| !has_reported_change)
                     .map(|it| it.hint());
                 let hint = |trouble| Hint::from(diagnosis::of(&member.host, trouble).message());
-                let hints = Vec::from_iter(found.troubles.iter().map(hint).chain(changed));
+                let hints = Vec::from_iter(found.troubles.iter().map(hint).chain(damage_hint));
                 Some((hints, Some((id, found))))
             };
             reads.spawn(async move {
-                timeout_at(end.into(), check).await.unwrap_or(Some((vec![too_late.into()], None)))
+                timeout_at(deadline.into(), check)
+                    .await
+                    .unwrap_or(Some((vec![timeout_hint.into()], None)))
             });
         }
         let (mut hints, mut facts) = (Vec::new(), AllFacts::new());
-        for (of_host, found) in reads.join_all().await.into_iter().flatten() {
-            hints.extend(of_host);
+        for (host_hints, found) in reads.join_all().await.into_iter().flatten() {
+            hints.extend(host_hints);
             facts.extend(found);
         }
         for sample in samples.iter().filter(|sample| !facts.contains_key(&sample.target.id)) {
@@ -569,6 +582,7 @@ fn through_ssh(logins: Arc<Logins>) -> Fallback {
     })
 }
 
+/// Opens an ssh session to a host. An error has the form in which the status shows it.
 async fn log_in(inventory: &Inventory, host: &Host) -> Result<Member, Failure> {
     let mut destination = Destination::of(inventory, host);
     // Connecting through a jump host takes longer, because it includes the login there. So use the
@@ -590,14 +604,16 @@ impl Logins {
     async fn member(&self, id: u32) -> Result<Member, Failure> {
         match self.members.lock().await.get(&id) {
             Some(Ok(member)) => return Ok(member.clone()),
-            Some(Err((when, said))) if when.elapsed() < SSH_RETRY_AFTER => return Err(said.clone()),
+            Some(Err((failed_at, failure))) if failed_at.elapsed() < SSH_RETRY_AFTER => {
+                return Err(failure.clone());
+            }
             _ => {}
         }
         let host = self.inventory.host_by_id(id).expect("each target is a host of the inventory");
         let connected =
             log_in(&self.inventory, host).await.map_err(|failure| (Instant::now(), failure));
         self.members.lock().await.insert(id, connected.clone());
-        connected.map_err(|(_, said)| said)
+        connected.map_err(|(_, failure)| failure)
     }
 }
 

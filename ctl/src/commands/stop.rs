@@ -35,6 +35,7 @@ struct Stop<'a> {
     inventory: &'a Inventory,
 }
 
+/// Stops the selected hosts, or all with `--all`, and names the command that starts them again.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     if args.all {
         common::refuse_selection(context, "--all cannot be limited to selected nodes")?;
@@ -47,8 +48,8 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let selected = common::select_all(context, &inventory)?;
     // The user may not know that a selection such as `-l rack=r1` contains all hosts. So a
     // selection does not permit the loss of the quorum, unless the cluster has only one host.
-    let may_be_lost = args.all || inventory.hosts.len() == 1 || args.accept_quorum_loss;
-    let quorum = if may_be_lost { Quorum::MayBeLost } else { Quorum::Keep };
+    let may_lose_quorum = args.all || inventory.hosts.len() == 1 || args.accept_quorum_loss;
+    let quorum = if may_lose_quorum { Quorum::MayBeLost } else { Quorum::Keep };
     let request = apply::request(
         context,
         Operation::Stop { quorum },
@@ -67,6 +68,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 }
 
 impl Change for Stop<'_> {
+    /// Plans the stop. A selected host that could not be read is an error, except with `--skip-unreachable`.
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         if !self.args.skip_unreachable {
             Error::merge(common::of_selected(&request.selected, errors.to_vec())).map_err(

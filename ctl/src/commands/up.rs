@@ -76,6 +76,7 @@ struct Up<'a> {
     options: &'a start::Options,
 }
 
+/// Makes the selected hosts match the inventory, and names the next steps.
 pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
     let is_dry_run = context.global.dry_run;
     if !is_dry_run && (args.out.is_some() || args.detailed_exitcode) {
@@ -134,17 +135,17 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         saved::write(&applied.plan, path)?;
     }
     if applied.report(context, Verb::Up, Value::Null) {
-        context.say_next(undo(&applied.plan, context));
+        context.say_next(undo_command(&applied.plan, context));
         let paxosctl = &context.ui.paxosctl;
         if nodes.len() < inventory.hosts.len() {
-            let rest = Command::from(verb);
-            context.ui.say(format!("then: {paxosctl} {rest}   (updates the other nodes)"));
+            let for_all_nodes = Command::from(verb);
+            context.ui.say(format!("then: {paxosctl} {for_all_nodes}   (updates the other nodes)"));
         } else if applied.plan.unfinished_store_version.is_some() {
             context.ui.say(format!("then: {paxosctl} up --finish   (when you trust this release)"));
         }
     }
-    let is_new = applied.plan.hosts.iter().any(|host| host.steps.contains(&Step::Format));
-    if is_new && applied.audit_id.is_some() && !context.json() {
+    let formats_nodes = applied.plan.hosts.iter().any(|host| host.steps.contains(&Step::Format));
+    if formats_nodes && applied.audit_id.is_some() && !context.json() {
         monitor::page::show(context, &inventory, &nodes).await;
         context.ui.hint("`paxosctl monitor page` shows the way to the status page again");
         // Otherwise `user add` is the next step, and gives this hint.
@@ -160,17 +161,18 @@ impl Up<'_> {
     /// Makes the plan again, and returns an error if it still has steps.
     async fn check_result(&self, fleet: &Fleet) -> Result<()> {
         let (facts, errors) = facts::survey(fleet).await;
-        let left = self.draft(self.request, &facts, &errors)?;
-        if left.is_empty() {
+        let remaining_plan = self.draft(self.request, &facts, &errors)?;
+        if remaining_plan.is_empty() {
             return Ok(());
         }
         let error = Error::new(Kind::Partly, "the hosts do not match the inventory yet")
             .hint("run the command again to continue");
-        Err(left.lines().into_iter().fold(error, Error::because))
+        Err(remaining_plan.lines().into_iter().fold(error, Error::because))
     }
 }
 
 impl Change for Up<'_> {
+    /// Plans the steps for the nodes. `errors` are those of the hosts that could not be read.
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         let Request { desired, selected, is_dry_run, .. } = request;
         common::refuse_skipped(selected, errors, self.options.skip_unreachable || *is_dry_run)?;
@@ -202,12 +204,12 @@ impl Change for Up<'_> {
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
         // Some nodes are down, and the plan starts them with a new release. Tell the user how to
         // start them with their old one.
-        let is_replaced =
+        let changes_release =
             |step: &Step| matches!(step, Step::Deploy { from: Some(from), to, .. } if from != to);
-        let starts = |host: &&HostPlan| {
-            host.steps.contains(&Step::Start) && host.steps.iter().any(is_replaced)
+        let starts_with_new_release = |host: &&HostPlan| {
+            host.steps.contains(&Step::Start) && host.steps.iter().any(changes_release)
         };
-        let hosts = plan.hosts.iter().filter(starts);
+        let hosts = plan.hosts.iter().filter(starts_with_new_release);
         let names = hosts.map(|host| host.name.as_str()).collect::<Vec<_>>().join(",");
         if !names.is_empty() {
             context.ui.hint(format!(
@@ -225,13 +227,15 @@ impl Change for Up<'_> {
 }
 
 /// Returns the command that undoes this run, or `None` if no single command can do this.
-fn undo(plan: &Plan, context: &Context) -> Option<Command> {
-    let has = |which: fn(&Step) -> bool| plan.hosts.iter().any(|host| host.steps.iter().any(which));
-    if has(|step| matches!(step, Step::ChangeAddresses { .. })) {
+fn undo_command(plan: &Plan, context: &Context) -> Option<Command> {
+    let has_step = |is_wanted: fn(&Step) -> bool| {
+        plan.hosts.iter().any(|host| host.steps.iter().any(is_wanted))
+    };
+    if has_step(|step| matches!(step, Step::ChangeAddresses { .. })) {
         None
     } else if plan.restarts() > 0 {
         Some(context.with_selection(Verb::Rollback))
-    } else if has(|step| *step == Step::Format) {
+    } else if has_step(|step| *step == Step::Format) {
         Some(Verb::StopAll.into())
     } else {
         None

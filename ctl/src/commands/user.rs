@@ -96,6 +96,7 @@ struct PreparedChange {
     password: Option<String>,
 }
 
+/// Lists or changes the users. A cluster of `paxosctl run` is always open, and has no audit log.
 pub async fn run(action: Action, context: &Context) -> Result<()> {
     let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
     let hosts = common::select(context, &inventory)?;
@@ -105,8 +106,8 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
         context.ui.warn(IS_OPEN);
         let members = Vec::from_iter(inventory.hosts.iter().map(|host| host.name.clone()));
         let found = Found { nodes: &nodes, users: &users, members, is_open: true };
-        let Some(request) = prepare(action, &found, context).await? else { return Ok(()) };
-        return request.send(&nodes, &users, None, context).await;
+        let Some(prepared) = prepare(action, &found, context).await? else { return Ok(()) };
+        return prepared.send(&nodes, &users, None, context).await;
     }
     let all = HostNode::all(&inventory, &hosts, common::parallel(context, &inventory));
     let nodes = Nodes { all, patience: PATIENCE };
@@ -119,14 +120,14 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
             .hint("to close it, set clients = \"auth\" in the inventory, and run `paxosctl up`");
     }
     let found = Found { nodes: &nodes, users: &users, members, is_open };
-    let Some(request) = prepare(action, &found, context).await? else { return Ok(()) };
-    let mut entry = audit::Entry::begin(&inventory, &request.change.command())?;
-    let outcome = request.send(&nodes, &users, Some(&entry.id), context).await;
-    entry.end(&outcome, context.began.elapsed());
-    if !nodes.audit(&users, &entry).await {
+    let Some(prepared) = prepare(action, &found, context).await? else { return Ok(()) };
+    let mut audit_entry = audit::Entry::begin(&inventory, &prepared.change.command())?;
+    let outcome = prepared.send(&nodes, &users, Some(&audit_entry.id), context).await;
+    audit_entry.end(&outcome, context.began.elapsed());
+    if !nodes.audit(&users, &audit_entry).await {
         context.ui.warn("no host could write this command to its audit log");
     }
-    if outcome.is_ok() && matches!(request.change.edit, Edit::Add { .. }) && !context.json() {
+    if outcome.is_ok() && matches!(prepared.change.edit, Edit::Add { .. }) && !context.json() {
         context.ui.hint(login::gateway_hint(&inventory));
     }
     outcome
@@ -164,6 +165,7 @@ async fn unless_interrupted<T>(reading: impl Future<Output = T>, context: &Conte
     }
 }
 
+/// Counts the connections of each password, and warns of each node that cannot count them.
 async fn count_connections(found: &Found<'_, impl Node>, context: &Context) -> Result<Connections> {
     let counting = found.nodes.count_connections(found.users, &found.members);
     let connections = unless_interrupted(counting, context).await?;
@@ -204,9 +206,10 @@ async fn prepare(
         )));
     }
     // An allowed risk needs no count, so an urgent removal waits for no dead host.
-    let is_allowed = context.global.allow.contains(&RiskKind::Lockout) && !context.global.dry_run;
+    let is_lockout_allowed =
+        context.global.allow.contains(&RiskKind::Lockout) && !context.global.dry_run;
     let mut risks = BTreeSet::new();
-    if change.removes_password() && !is_allowed {
+    if change.removes_password() && !is_lockout_allowed {
         risks.extend(count_connections(found, context).await?.risk_of(&change));
     }
     if !context.global.dry_run {
@@ -274,7 +277,7 @@ impl PreparedChange {
                 Err(change.unknown_outcome().because("stopped by Ctrl-C or --timeout"))
             }
         };
-        let (result, title) = match &outcome {
+        let (result, password_heading) = match &outcome {
             Ok(()) => ("ok".to_owned(), "the password, which is shown only once:"),
             Err(Error { kind: Kind::Unknown, .. }) => {
                 (error::word(Kind::Unknown), "keep this password, because it may be valid:")
@@ -295,7 +298,7 @@ impl PreparedChange {
             context.ui.say(context.ui.complete(&success_message(change)));
         }
         if let Some(password) = password {
-            context.ui.say(title);
+            context.ui.say(password_heading);
             context.ui.data(password);
         }
         outcome

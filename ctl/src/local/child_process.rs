@@ -41,9 +41,9 @@ pub fn spawn(mut command: Command) -> io::Result<ChildProcess> {
             }
         });
     }
-    let (answer, child) = mpsc::channel();
-    spawner.send((command, answer)).expect("the thread runs as long as the process");
-    child.recv().expect("the thread answers every request").map(ChildProcess)
+    let (child_sender, child_receiver) = mpsc::channel();
+    spawner.send((command, child_sender)).expect("the thread runs as long as the process");
+    child_receiver.recv().expect("the thread answers every request").map(ChildProcess)
 }
 
 /// Starts the thread that creates all children. Returns the channel for its orders.

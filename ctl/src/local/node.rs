@@ -71,6 +71,7 @@ impl LocalNode {
         run_node_program(&self.binary, words, &self.config_path())
     }
 
+    /// Starts the node process, and appends its stderr to the log file.
     pub fn start(&mut self) -> Result<()> {
         assert!(self.child.is_none(), "{} runs already", self.name);
         let path = self.log_path();
@@ -149,8 +150,8 @@ impl LocalNode {
             return Ok(());
         }
         let log = self.log_path();
-        let (name, path, end) = (&self.name, log.display(), last_lines(&log, 12));
-        let doing = format!("{name} has exited ({status}); the end of {path}:\n{end}");
+        let (name, path, log_tail) = (&self.name, log.display(), last_lines(&log, 12));
+        let doing = format!("{name} has exited ({status}); the end of {path}:\n{log_tail}");
         Err(Error::new(Kind::Internal, doing))
     }
 

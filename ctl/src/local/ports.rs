@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 /// Returns an error text for each address that another process uses now.
 pub fn taken(addresses: &[SocketAddr]) -> Vec<String> {
-    let taken = |address: &SocketAddr| {
+    let why_taken = |address: &SocketAddr| {
         // `bind` sets SO_REUSEADDR, so it succeeds if only closed connections (TIME_WAIT) use the
         // port.
         let error = TcpListener::bind(address).err()?;
@@ -15,7 +15,7 @@ pub fn taken(addresses: &[SocketAddr]) -> Vec<String> {
             None => format!("{address}: {error}"),
         })
     };
-    addresses.iter().filter_map(taken).collect()
+    addresses.iter().filter_map(why_taken).collect()
 }
 
 /// Returns the name and the pid of the process that listens at the address.
@@ -54,9 +54,10 @@ fn listening_inode(address: SocketAddr) -> Option<String> {
     tables.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let (found_ip, found_port) = fields.get(LOCAL_ADDRESS)?.split_once(':')?;
-        let is_any = found_ip.bytes().all(|digit| digit == b'0');
-        let is_used = found_port == port && (found_ip == ip || is_any) && fields[STATE] == LISTEN;
-        is_used.then(|| fields[INODE].to_owned())
+        let is_wildcard = found_ip.bytes().all(|digit| digit == b'0');
+        let listens_there =
+            found_port == port && (found_ip == ip || is_wildcard) && fields[STATE] == LISTEN;
+        listens_there.then(|| fields[INODE].to_owned())
     })
 }
 

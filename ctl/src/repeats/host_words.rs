@@ -20,7 +20,8 @@ pub(super) fn pattern(text: &str, host: &Host) -> String {
     text
 }
 
-/// `text` is about the first of `hosts`. Writes placeholders for the words in which the others differ.
+/// Rewrites a `text` about the first of `hosts` so that it fits all of them. A name, address or port
+/// in which they differ becomes `NODE`, `HOST` or `PORT`.
 pub(super) fn generalize(text: &str, hosts: &[&Host]) -> String {
     let mut text = text.to_owned();
     let Some(first) = hosts.first() else { return text };

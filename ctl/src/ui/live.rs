@@ -39,7 +39,8 @@ fn live() -> MutexGuard<'static, Option<Live>> {
     LIVE.lock().expect("no holder of this lock panics")
 }
 
-/// Changes the item `name`. A new item appears below the others. The first item selects the stream.
+/// Applies `change` to the item `name` of the live output, and draws it. A new item appears below the
+/// others. `stream` is used only if there is no live output yet.
 fn update(stream: fn() -> Term, name: &str, change: impl FnOnce(&ProgressBar, &Screen)) {
     let mut live = live();
     let Live { screen, bars, items } = live.get_or_insert_with(|| {
@@ -48,8 +49,8 @@ fn update(stream: fn() -> Term, name: &str, change: impl FnOnce(&ProgressBar, &S
         Live { screen, bars: MultiProgress::with_draw_target(target), items: BTreeMap::new() }
     });
     let is_new = !items.contains_key(name);
-    let new = || bars.add(ProgressBar::no_length().with_style(style("")));
-    let bar = items.entry(name.to_owned()).or_insert_with(new);
+    let add_bar = || bars.add(ProgressBar::no_length().with_style(style("")));
+    let bar = items.entry(name.to_owned()).or_insert_with(add_bar);
     change(bar, screen);
     bar.force_draw();
     if is_new {

@@ -65,11 +65,10 @@ impl Screen {
         Space { columns: columns.into(), rows: (!state.has_ended).then_some(rows) }
     }
 
-    /// Ends the live output. `complete` must make a last frame, which may have any size. This frame
-    /// is printed as ordinary text.
-    pub(super) fn end(&self, complete: impl FnOnce()) {
+    /// Replaces the live output by a last frame of any size, which is printed as ordinary text.
+    pub(super) fn end(&self, make_last_frame: impl FnOnce()) {
         self.state().has_ended = true;
-        complete();
+        make_last_frame();
         let state = self.state();
         // An empty frame erases the live output.
         let _ = self.draw(&[], 0);
@@ -114,7 +113,8 @@ impl TermLike for Screen {
         self.space().rows.map_or(u16::MAX, |rows| rows as u16)
     }
 
-    /// `indicatif` ends a row by filling it with spaces up to the edge of the terminal.
+    /// Appends `text` to the current row. The row is complete when it reaches the edge of the
+    /// terminal, because `indicatif` ends a row by filling it with spaces.
     fn write_str(&self, text: &str) -> io::Result<()> {
         let mut state = self.state();
         state.row += text;
@@ -132,16 +132,17 @@ impl TermLike for Screen {
         Ok(())
     }
 
-    /// Never fails, because `indicatif` would panic, and a command must outlive its terminal.
+    /// Draws the collected rows, if they or the size of the terminal have changed. Never fails,
+    /// because `indicatif` would panic, and a command must outlive its terminal.
     fn flush(&self) -> io::Result<()> {
         let mut state = self.state();
         state.row.clear();
         state.frame = std::mem::take(&mut state.rows);
-        let next = (state.frame.clone(), state.size);
-        if !state.has_ended && next != state.drawn {
+        let frame_and_size = (state.frame.clone(), state.size);
+        if !state.has_ended && frame_and_size != state.drawn {
             let (_, columns) = state.size;
             let _ = self.draw(&state.frame, columns.into());
-            state.drawn = next;
+            state.drawn = frame_and_size;
         }
         Ok(())
     }

@@ -125,14 +125,15 @@ impl View {
         }
         let rows_max = space.rows.unwrap_or(usize::MAX);
         while parts.iter().map(|(_, rows)| rows.len()).sum::<usize>() > rows_max
-            && let Some(last) = parts.iter().rposition(|(rank, _)| *rank != Rank::Essential)
+            && let Some(last_optional) =
+                parts.iter().rposition(|(rank, _)| *rank != Rank::Essential)
         {
-            parts.remove(last);
+            parts.remove(last_optional);
         }
         let mut rows: Vec<String> = parts.into_iter().flat_map(|(_, rows)| rows).collect();
         if rows.len() > rows_max {
-            let hidden = rows.split_off(rows_max - 1).len();
-            rows.push(format!("… {hidden} more lines are shown at the end"));
+            let hidden_count = rows.split_off(rows_max - 1).len();
+            rows.push(format!("… {hidden_count} more lines are shown at the end"));
         }
         rows
     }
@@ -188,18 +189,18 @@ pub(super) fn wrap(line: &str, columns: usize) -> String {
     let text = line.trim_start_matches(' ');
     let margin = &line[..line.len() - text.len()];
     let indent = (margin.len() + WRAP_INDENT).min(columns / 2);
-    let (mut wrapped, mut used) = (margin.to_owned(), margin.len());
+    let (mut wrapped, mut row_width) = (margin.to_owned(), margin.len());
     for (index, word) in words(text).iter().enumerate() {
         let width = measure_text_width(word);
-        if index > 0 && used + 1 + width > columns {
+        if index > 0 && row_width + 1 + width > columns {
             wrapped += &format!("\n{:indent$}", "");
-            used = indent;
+            row_width = indent;
         } else if index > 0 {
             wrapped.push(' ');
-            used += 1;
+            row_width += 1;
         }
         wrapped += word;
-        used += width;
+        row_width += width;
     }
     wrapped
 }
@@ -238,17 +239,17 @@ fn flow(label: &str, pieces: &[Cell], gap: &str, space: Space, color: bool) -> V
 fn split(text: &str, width_max: usize) -> Vec<&str> {
     let mut parts = Vec::new();
     let (mut start, mut width) = (0, 0);
-    for (at, c) in text.char_indices() {
-        let end = at + c.len_utf8();
-        width += measure_text_width(&text[at..end]);
-        if width > width_max && at > start {
-            let (part, next) = match text[start..end].rfind(' ') {
+    for (char_start, c) in text.char_indices() {
+        let char_end = char_start + c.len_utf8();
+        width += measure_text_width(&text[char_start..char_end]);
+        if width > width_max && char_start > start {
+            let (part, next_start) = match text[start..char_end].rfind(' ') {
                 Some(space) => (&text[start..start + space], start + space + 1),
-                None => (&text[start..at], at),
+                None => (&text[start..char_start], char_start),
             };
             parts.push(part);
-            start = next;
-            width = measure_text_width(&text[start..end]);
+            start = next_start;
+            width = measure_text_width(&text[start..char_end]);
         }
     }
     parts.push(&text[start..]);
@@ -273,13 +274,13 @@ fn column_widths(rows: &[Vec<Cell>]) -> Vec<usize> {
 fn table(rows: &[Vec<Cell>], optional: &[usize], space: Space, color: bool) -> Vec<String> {
     let widths = column_widths(rows);
     let mut shown: Vec<usize> = (0..widths.len()).collect();
-    for left_out in optional {
-        let needed: usize = shown.iter().map(|index| widths[*index] + COLUMN_GAP).sum();
-        if needed - COLUMN_GAP > space.columns {
-            shown.retain(|index| index != left_out);
+    for optional_column in optional {
+        let needed_width: usize = shown.iter().map(|index| widths[*index] + COLUMN_GAP).sum();
+        if needed_width - COLUMN_GAP > space.columns {
+            shown.retain(|index| index != optional_column);
         }
     }
-    let line = |row: &Vec<Cell>, shown: &[usize]| {
+    let format_row = |row: &Vec<Cell>, shown: &[usize]| {
         let mut line = String::new();
         for &index in shown {
             let Some(cell) = row.get(index) else { break };
@@ -289,24 +290,24 @@ fn table(rows: &[Vec<Cell>], optional: &[usize], space: Space, color: bool) -> V
         }
         line.trim_end().to_owned()
     };
-    // A live view has no rows to spare.
+    // A live view has no rows to spare, so its table stays in one section.
     let columns_max = if space.is_live() { usize::MAX } else { space.columns };
     let mut lines = Vec::new();
     for section in sections(&shown, &widths, columns_max) {
         if !lines.is_empty() {
             lines.push(String::new());
         }
-        lines.extend(rows.iter().map(|row| line(row, &section)));
+        lines.extend(rows.iter().map(|row| format_row(row, &section)));
     }
     lines
 }
 
 /// Divides the columns of a table into sections that fit. Each section begins with the first column.
-fn sections(shown: &[usize], widths: &[usize], columns_max: usize) -> Vec<Vec<usize>> {
+fn sections(shown: &[usize], widths: &[usize], width_max: usize) -> Vec<Vec<usize>> {
     let (mut sections, mut section) = (Vec::new(), vec![shown[0]]);
     for &index in &shown[1..] {
-        let used: usize = section.iter().map(|index| widths[*index] + COLUMN_GAP).sum();
-        if section.len() > 1 && used + widths[index] > columns_max {
+        let used_width: usize = section.iter().map(|index| widths[*index] + COLUMN_GAP).sum();
+        if section.len() > 1 && used_width + widths[index] > width_max {
             sections.push(std::mem::replace(&mut section, vec![shown[0]]));
         }
         section.push(index);

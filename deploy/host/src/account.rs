@@ -46,15 +46,17 @@ impl Account {
 
     /// Finds an account by its name or its uid. A static program cannot load the modules of the C
     /// library for LDAP and other directories, so it asks `getent` and `id`.
-    pub(crate) fn find(key: &str) -> Option<Account> {
-        let matches = |account: &Account| account.name == key || account.uid.to_string() == key;
+    pub(crate) fn find(name_or_uid: &str) -> Option<Account> {
+        let matches = |account: &Account| {
+            account.name == name_or_uid || account.uid.to_string() == name_or_uid
+        };
         let find_in = |table: String| table.lines().filter_map(Account::parse).find(matches);
-        let ask =
+        let output_of =
             |program, arguments: [&str; 2]| tool(process::command(program).args(arguments), "");
         let mut account = find_in(system_text("/etc/passwd"))
-            .or_else(|| find_in(ask("getent", ["passwd", key]).ok()?))?;
+            .or_else(|| find_in(output_of("getent", ["passwd", name_or_uid]).ok()?))?;
         if account.uid != own_uid() {
-            let groups = ask("id", ["-G", &account.name]).unwrap_or_default();
+            let groups = output_of("id", ["-G", &account.name]).unwrap_or_default();
             let groups = groups.split_whitespace().filter_map(|gid| gid.parse().ok());
             account.groups = groups.map(Gid::from_raw).collect();
         }
@@ -127,6 +129,8 @@ impl Account {
         self.take_rights(Uid::from_raw(self.uid))
     }
 
+    /// Gives this thread the user and the groups of this account. It can return only to the user
+    /// `saved`.
     fn take_rights(&self, saved: Uid) -> Result<()> {
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
         // The account must not inherit the keys or the capabilities of the login. A kernel or a

@@ -39,11 +39,12 @@ pub(crate) fn has_cron() -> bool {
     process::is_installed("crontab") && process::all_pids().any(is_cron)
 }
 
+/// Returns whether cron lets the account of the node have a crontab.
 /// Asks `crontab` if the account of the node exists, because only root may read the lists of cron.
 pub(crate) fn may_have_crontab(site: &Site) -> bool {
     let Some(node) = &site.node else {
-        let list = |path| std::fs::read_to_string(path).ok();
-        return lists_admit_node(list("/etc/cron.allow"), list("/etc/cron.deny"));
+        let read_list = |path| std::fs::read_to_string(path).ok();
+        return lists_admit_node(read_list("/etc/cron.allow"), read_list("/etc/cron.deny"));
     };
     // A missing crontab has the same exit code as a refusal.
     let is_refusal = |said: String| CRONTAB_REFUSALS.iter().any(|words| said.contains(words));
@@ -96,6 +97,7 @@ pub(crate) fn is_intact(site: &Site, installation: &Installation, boot: Boot) ->
     }
 }
 
+/// Writes the unit or the line in the crontab that starts the watcher at boot.
 pub(crate) fn enable(site: &Site, installation: &Installation, boot: Boot) -> Result<()> {
     let Installation { setup, unit, .. } = installation;
     match boot {
@@ -170,27 +172,28 @@ pub(crate) fn launch_on_trial(site: &Site, tried: &Installation, trial_id: &str)
     }
     let deploy_dir = site.deploy.path.display();
     let command = format!("{deploy_dir}/{} watch {deploy_dir} {trial_id}", tried.program_file());
-    let text = tried.unit.replace(&watch_command(site), &command) + "\n[Service]\nRestart=no\n";
+    let trial_unit =
+        tried.unit.replace(&watch_command(site), &command) + "\n[Service]\nRestart=no\n";
     let units = trial_units_dir(site);
     units.create("", 0o755)?;
-    units.write(&tried.setup.unit, Readers::All, &text)?;
+    units.write(&tried.setup.unit, Readers::All, &trial_unit)?;
     systemctl(site, boot, &["daemon-reload"])?;
     launch(site, &tried.setup, boot)
 }
 
-/// Removes the unit of a trial, if there is one. systemd reads its units again only after
-/// `meanwhile`, because it would apply the former limits to a running node.
+/// Removes the unit of a trial, if there is one, and always runs `before_reload`. systemd reads its
+/// units again only after that, because it would apply the former limits to a running node.
 pub(crate) fn remove_trial_unit(
     site: &Site,
     unit: &str,
-    meanwhile: impl FnOnce() -> Result<()>,
+    before_reload: impl FnOnce() -> Result<()>,
 ) -> Result<()> {
     let units = trial_units_dir(site);
     if !units.has(unit) {
-        return meanwhile();
+        return before_reload();
     }
     units.remove(unit)?;
-    meanwhile()?;
+    before_reload()?;
     systemctl(site, systemd_of(site), &["daemon-reload"]).map(drop)
 }
 
@@ -246,16 +249,17 @@ fn replace_cron_line(site: &Site, new_line: Option<String>) -> Result<()> {
     // Other clusters of the account may change the crontab now. All of them lock its home folder.
     let home = node.run(|| Ok(File::open(&node.home).or_else(|_| File::open("/")).ok()))?;
     let _ = home.as_ref().map(File::lock);
-    let (table, own) = (crontab(site), format!(" {} ", watch_command(site)));
-    let others = table.lines().filter(|line| !line.contains(&own)).map(str::to_owned);
+    let (table, own_command) = (crontab(site), format!(" {} ", watch_command(site)));
+    let others = table.lines().filter(|line| !line.contains(&own_command)).map(str::to_owned);
     let lines = others.chain(new_line);
     node.tool(&["crontab", "-"], &lines.map(|line| line + "\n").collect::<String>()).map(drop)
 }
 
+/// Returns the text of the systemd unit that runs the watcher.
 pub(crate) fn unit(deploy_dir: &Path, account: &str, setup: &Setup, boot: Boot) -> String {
     let folders = [deploy_dir, Path::new(&setup.data_dir)];
     // ProtectHome hides /home, and PrivateTmp hides /tmp. Switch them off if the node has folders there.
-    let unless_below = |roots: &[&str]| {
+    let yes_unless_below = |roots: &[&str]| {
         let is_below = folders.iter().any(|it| roots.iter().any(|root| it.starts_with(root)));
         if is_below { "no" } else { "yes" }
     };
@@ -271,8 +275,8 @@ pub(crate) fn unit(deploy_dir: &Path, account: &str, setup: &Setup, boot: Boot) 
         // The watcher kills the node after `STOP_BOUND`, so systemd must wait longer.
         .replace("{{stop_seconds}}", &(STOP_BOUND.as_secs() + 5).to_string())
         .replace("{{limits}}", &format!("{memory}LimitNOFILE={nofile}"))
-        .replace("{{protect_home}}", unless_below(&["/home", "/root", "/run/user"]))
-        .replace("{{private_tmp}}", unless_below(&["/tmp", "/var/tmp"]))
+        .replace("{{protect_home}}", yes_unless_below(&["/home", "/root", "/run/user"]))
+        .replace("{{private_tmp}}", yes_unless_below(&["/tmp", "/var/tmp"]))
 }
 
 #[cfg(test)]

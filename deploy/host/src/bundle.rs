@@ -86,6 +86,7 @@ pub const ITEMS: [(&str, &[Source]); 21] = [
     ),
 ];
 
+/// Joins the parts of the bundle item `name`. Keeps only the end of a long item.
 /// An item fails only if all its parts fail, because hosts have different tools.
 pub(crate) fn read(site: &Site, name: &str) -> Result<Output> {
     let Some((_, sources)) = ITEMS.iter().find(|(known, _)| *known == name) else {
@@ -102,40 +103,43 @@ pub(crate) fn read(site: &Site, name: &str) -> Result<Output> {
             Err(failure) => item.stderr += &format!("{failure}\n"),
         }
     }
-    let surplus = item.stdout.len().saturating_sub(ITEM_BYTES_MAX as usize);
-    item.stdout = String::from_utf8_lossy(&item.stdout.as_bytes()[surplus..]).into_owned();
+    let surplus_bytes = item.stdout.len().saturating_sub(ITEM_BYTES_MAX as usize);
+    item.stdout = String::from_utf8_lossy(&item.stdout.as_bytes()[surplus_bytes..]).into_owned();
     item.stderr = crate::process::excerpt(&item.stderr, 8);
     Ok(item)
 }
 
+/// Returns the output of the program, or the text of the file, that `source` names.
 fn read_part(site: &Site, source: Source) -> Result<Output> {
     let (deploy, data) = (&site.deploy, &site.data);
-    let in_deploy =
+    let read_deploy =
         |name: &str| deploy.read_end(name, ITEM_BYTES_MAX).cannot(deploy.doing("read", name));
-    let in_data = |name: &str| data.read_end(name, ITEM_BYTES_MAX).cannot(data.doing("read", name));
+    let read_data =
+        |name: &str| data.read_end(name, ITEM_BYTES_MAX).cannot(data.doing("read", name));
     let stdout = match source {
         Node(words) => return node::ask(site, &Vec::from_iter(words.split(' ')), WITHIN),
         Tool(words) => return run_tool(site, words),
-        Deploy(name) => in_deploy(name)?,
-        Data(name) => site.as_node(|| in_data(name))?,
+        Deploy(name) => read_deploy(name)?,
+        Data(name) => site.as_node(|| read_data(name))?,
         Process(name) => match node::running(site)? {
             Some(node) => site.as_node(|| Ok(system_text(format!("/proc/{}/{name}", node.pid))))?,
             None => return fail("paxos-node does not run on this host"),
         },
         System(path) => system_text(path),
         Settings => match node::running(site)? {
-            Some(node) => in_deploy(&layout::settings(&node.deployment.settings))?,
-            None => in_deploy(&layout::settings(&State::read(deploy)?.deployment()?.settings))?,
+            Some(node) => read_deploy(&layout::settings(&node.deployment.settings))?,
+            None => read_deploy(&layout::settings(&State::read(deploy)?.deployment()?.settings))?,
         },
         Trace => site.as_node(|| {
             let files = logs::log_files(data);
             let newest_two = &files[files.len().saturating_sub(2)..];
-            newest_two.iter().map(|name| in_data(name)).collect()
+            newest_two.iter().map(|name| read_data(name)).collect()
         })?,
     };
     Ok(Output { stdout, ..Output::default() })
 }
 
+/// Runs the command line of a [`Source::Tool`]. Only the node's account looks into the data folder.
 fn run_tool(site: &Site, words: &str) -> Result<Output> {
     let unit = State::read(&site.deploy)?.installation.map(|it| it.setup.unit).unwrap_or_default();
     let account = if words.contains("DATA") { site.account()? } else { &site.owner };

@@ -30,6 +30,7 @@ pub(crate) struct Readable<'a> {
     pub(crate) settings: Option<String>,
 }
 
+/// Finds out what the data folder holds, and whether data was left in a former data folder.
 pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataFolder> {
     let is_blank = site.data.path.symlink_metadata().is_err() || diagnosis::is_new_disk(site);
     let mut folder = DataFolder::default();
@@ -41,9 +42,10 @@ pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataFolder
         return Ok(folder);
     }
     site.as_node(|| {
-        let used = readable.settings.as_deref().and_then(data_dir_in);
+        let data_dir_of_settings = readable.settings.as_deref().and_then(data_dir_in);
         let has_data = |path: &String| Dir::at(Path::new(path)).has(IDENTITY);
-        folder.left_in = used.filter(|path| Path::new(path) != site.data.path).filter(has_data);
+        folder.left_in =
+            data_dir_of_settings.filter(|path| Path::new(path) != site.data.path).filter(has_data);
         match site.data.list("") {
             Ok(names) => describe(site, readable, &names, &mut folder),
             // A folder above the data folder may be closed. Then only root can tell that it is blank.
@@ -75,10 +77,10 @@ fn describe(site: &Site, readable: &Readable<'_>, names: &[String], folder: &mut
         return;
     }
     folder.content = ask_program(site, readable).unwrap_or_else(|| {
-        let is_own = |identity: &Identity| {
+        let is_of_this_cluster = |identity: &Identity| {
             readable.settings.as_ref().is_none_or(|text| text.contains(&identity.cluster_uuid))
         };
-        match read_identity(data).filter(is_own) {
+        match read_identity(data).filter(is_of_this_cluster) {
             Some(identity) => Data::Identity(identity),
             None if !data.has(IDENTITY) => Data::Unread { files },
             None => Data::NotNow {
@@ -95,12 +97,13 @@ fn describe(site: &Site, readable: &Readable<'_>, names: &[String], folder: &mut
 /// a folder `replaced-XXXXXX`. Such a folder counts only if it has the identity of a node.
 fn old_data<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
     let is_old = |name: &&String| {
-        let Some(rest) = name.strip_prefix(SET_ASIDE_PREFIX) else { return false };
-        let is_time = rest.len() == "20260102T030405Z".len()
-            && rest.chars().all(|c| c.is_ascii_digit() || "TZ".contains(c));
-        let is_of_hint = rest.len() == "XXXXXX".len() && data.has(&format!("{name}/{IDENTITY}"));
+        let Some(suffix) = name.strip_prefix(SET_ASIDE_PREFIX) else { return false };
+        let is_named_by_time = suffix.len() == "20260102T030405Z".len()
+            && suffix.chars().all(|c| c.is_ascii_digit() || "TZ".contains(c));
+        let is_made_by_operator =
+            suffix.len() == "XXXXXX".len() && data.has(&format!("{name}/{IDENTITY}"));
         data.join(name).symlink_metadata().is_ok_and(|found| found.is_dir())
-            && (is_time || is_of_hint || *name == RECOVERY)
+            && (is_named_by_time || is_made_by_operator || *name == RECOVERY)
     };
     names.iter().filter(is_old).collect()
 }
@@ -109,9 +112,10 @@ fn old_data<'a>(data: &Dir, names: &'a [String]) -> Vec<&'a String> {
 /// `None` if no program can be asked.
 fn ask_program(site: &Site, readable: &Readable<'_>) -> Option<Data> {
     // Use the data folder of the inventory, because the data may have been moved.
-    let own_line = format!("data_dir = \"{}\"", site.data.path.display());
+    let data_dir_line = format!("data_dir = \"{}\"", site.data.path.display());
     let lines = readable.settings.as_ref()?.lines();
-    let lines = lines.map(|line| if line.starts_with("data_dir = ") { &own_line } else { line });
+    let lines =
+        lines.map(|line| if line.starts_with("data_dir = ") { &data_dir_line } else { line });
     let settings = lines.collect::<Vec<_>>().join("\n");
     let mut first_failure = None;
     for release in &readable.releases {
@@ -189,14 +193,20 @@ pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
     supervisor::keep_stopped(site)?;
     install::create_data_dir(site)?;
     let data = &site.data;
-    let to = format!("{SET_ASIDE_PREFIX}{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
+    let aside_folder =
+        format!("{SET_ASIDE_PREFIX}{}", jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ"));
     let move_away = |name: &str| {
-        fs::rename(data.join(name), data.join(&to).join(name)).cannot(data.doing("move", name))
+        fs::rename(data.join(name), data.join(&aside_folder).join(name))
+            .cannot(data.doing("move", name))
     };
     site.as_node(|| {
-        data.create(&to, 0o700)?;
+        data.create(&aside_folder, 0o700)?;
         if let Some(line) = backup.map(|name| format!("{name}\n")) {
-            data.write(&format!("{to}/{}", layout::REPLACED_BY), Readers::OwnerOnly, &line)?;
+            data.write(
+                &format!("{aside_folder}/{}", layout::REPLACED_BY),
+                Readers::OwnerOnly,
+                &line,
+            )?;
             data.write(UNFINISHED_BACKUP, Readers::OwnerOnly, &line)?;
         }
         for name in &data.list("")? {
@@ -213,12 +223,12 @@ pub(crate) fn set_aside(site: &Site, backup: Option<&str>) -> Result<String> {
         if data.has(IDENTITY) {
             move_away(IDENTITY)?;
         }
-        data.sync(&to)?;
+        data.sync(&aside_folder)?;
         data.sync("")
     })?;
     install::forget_node(site)?;
     site.deploy.remove(layout::WIPING)?;
-    Ok(data.path.join(to).display().to_string())
+    Ok(data.path.join(aside_folder).display().to_string())
 }
 
 /// Stores the backup that a new node loads, and lets the node's program check it.
@@ -255,6 +265,7 @@ pub(crate) fn put_backup(
     site.as_node(|| data.remove(UNFINISHED_BACKUP).and_then(|()| data.sync("")))
 }
 
+/// Stores the log of node `id` in the folder of `recover`.
 pub(crate) fn put_log(
     site: &Site,
     id: u32,
@@ -273,6 +284,7 @@ pub(crate) fn clear_recovery(site: &Site, keeps_folder: bool) -> Result<()> {
     })
 }
 
+/// Deletes the data and the settings of a stopped node, and uninstalls it.
 pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result<()> {
     supervisor::keep_stopped(site)?;
     let data = &site.data;
@@ -283,6 +295,7 @@ pub(crate) fn wipe(site: &Site, Wipe { incarnation: expected }: &Wipe) -> Result
     let _ = fs::remove_dir(&data.path);
     install::uninstall(site)?;
     install::forget_node(site)?;
+    // A gateway or a monitor also loses its programs.
     if site.deploy.has(layout::COMPANION) {
         site.deploy.remove(layout::RELEASES)?;
     }
@@ -306,10 +319,11 @@ fn remove_data(data: &Dir, expected: Option<&str>) -> Result<()> {
         ));
     }
     let names = data.list("")?;
-    let is_own = |name: &&String| layout::is_data(name) || name.starts_with(layout::BACKUP_PREFIX);
-    let mut removed: Vec<&String> =
-        names.iter().filter(is_own).chain(old_data(data, &names)).collect();
+    let is_data_or_backup =
+        |name: &&String| layout::is_data(name) || name.starts_with(layout::BACKUP_PREFIX);
+    let mut to_remove: Vec<&String> =
+        names.iter().filter(is_data_or_backup).chain(old_data(data, &names)).collect();
     // The identity comes last, so that the next run still knows whose data is left.
-    removed.sort_by_key(|name| *name == IDENTITY);
-    removed.into_iter().try_for_each(|name| data.remove(name))
+    to_remove.sort_by_key(|name| *name == IDENTITY);
+    to_remove.into_iter().try_for_each(|name| data.remove(name))
 }

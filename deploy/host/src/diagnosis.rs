@@ -34,6 +34,8 @@ fn mount_trouble(site: &Site, folder: Folder) -> Option<Trouble> {
     judge_mounts(folder, &real_path(site.path_of(folder)), &mounts, &fstab)
 }
 
+/// Returns a trouble if the disk of `path` is not mounted, is read-only, or forbids programs. `mounts`
+/// and `fstab` are the texts of the two mount tables.
 fn judge_mounts(folder: Folder, path: &Path, mounts: &str, fstab: &str) -> Option<Trouble> {
     let mounted = storage::mounts(mounts);
     for Mount { place, options, .. } in storage::mounts(fstab) {
@@ -53,6 +55,7 @@ fn judge_mounts(folder: Folder, path: &Path, mounts: &str, fstab: &str) -> Optio
     None
 }
 
+/// Returns a trouble if owners or permissions keep this account from using or creating the folder.
 fn owner_trouble(site: &Site, folder: Folder) -> Option<Trouble> {
     let path = site.path_of(folder);
     let place = nearest(path);
@@ -66,6 +69,7 @@ fn owner_trouble(site: &Site, folder: Folder) -> Option<Trouble> {
     if is_writable { None } else { trouble_at(folder, place, Cause::Unwritable) }
 }
 
+/// Returns a trouble if another account could replace the folder, or if the node could not use it.
 fn owner_trouble_for_root(site: &Site, folder: Folder) -> Option<Trouble> {
     let path = site.path_of(folder);
     // The owner of a link could let it point to the data of another node.
@@ -98,18 +102,18 @@ fn owner_trouble_for_root(site: &Site, folder: Folder) -> Option<Trouble> {
 fn closed_to_node(site: &Site, folder: Folder) -> Option<PathBuf> {
     let path = site.path_of(folder);
     // A link may lead through other folders.
-    let mut way = Vec::new();
+    let mut on_path = Vec::new();
     for path in [path, &real_path(path)] {
         let above = path.ancestors().skip(usize::from(folder == Folder::Data));
-        way.extend(above.filter(|above| above.is_dir()).map(Path::to_owned));
+        on_path.extend(above.filter(|above| above.is_dir()).map(Path::to_owned));
     }
-    let mut way = way.into_iter().rev();
+    let mut on_path = on_path.into_iter().rev();
     if site.node.is_none() {
         // A new account has no group and no entry in an ACL that could let it in.
-        return way
+        return on_path
             .find(|place| place.metadata().is_ok_and(|found| found.mode() & libc::S_IXOTH == 0));
     }
-    site.as_node(|| Ok(way.find(|place| access(place, Access::EXEC_OK).is_err()))).ok()?
+    site.as_node(|| Ok(on_path.find(|place| access(place, Access::EXEC_OK).is_err()))).ok()?
 }
 
 /// Returns whether the data folder is empty and belongs to root, as on a new disk.

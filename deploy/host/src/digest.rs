@@ -35,17 +35,18 @@ pub(crate) fn of_program(file: &File) -> std::io::Result<String> {
     static KNOWN: Mutex<Vec<Known>> = Mutex::new(Vec::new());
     let (now, metadata) = (SystemTime::now(), file.metadata()?);
     // Unlike the time of the last write, no account can set this time.
-    let changed =
+    let changed_at =
         UNIX_EPOCH + Duration::new(metadata.ctime().max(0) as u64, metadata.ctime_nsec() as u32);
-    let version = (metadata.dev(), metadata.ino(), changed);
-    let mut known = KNOWN.lock().expect("a panic ends the process");
-    known.retain(|it| now.duration_since(it.read_at).is_ok_and(|age| age < KEPT_FOR));
-    if let Some(found) = known.iter().find(|it| it.version == version) {
+    let version = (metadata.dev(), metadata.ino(), changed_at);
+    let mut cache = KNOWN.lock().expect("a panic ends the process");
+    cache.retain(|it| now.duration_since(it.read_at).is_ok_and(|age| age < KEPT_FOR));
+    if let Some(found) = cache.iter().find(|it| it.version == version) {
         return Ok(found.digest.clone());
     }
     let digest = of_program_for(std::env::consts::ARCH, file)?;
-    if now > changed + FILE_CLOCK_STEP {
-        known.push(Known { version, read_at: now, digest: digest.clone() });
+    // A file that has just changed could change again and keep its timestamp.
+    if now > changed_at + FILE_CLOCK_STEP {
+        cache.push(Known { version, read_at: now, digest: digest.clone() });
     }
     Ok(digest)
 }

@@ -172,13 +172,13 @@ impl Turn<'_> {
     pub(crate) fn go_back(&mut self, why: &str) -> Result<()> {
         let Some(open) = self.open() else { return Ok(()) };
         let site = self.site;
-        let ended = end_trial_watcher(site, &open);
+        let end_result = end_trial_watcher(site, &open);
         log(site, &format!("returning to the confirmed watcher: {why}"));
-        let launched = installation::launch(site);
+        let launch_result = installation::launch(site);
         let returned_to = State::read(&site.deploy)?.deployment()?.clone();
         let failed = FailedTrial { trial: open.timed.trial, why: why.to_owned(), returned_to };
         let _ = self.write(Record::Failed(failed));
-        ended.and(launched)
+        end_result.and(launch_result)
     }
 
     /// Forgets the last trial. If it is open, ends its watcher, and returns whether its node was running.
@@ -203,6 +203,7 @@ impl Turn<'_> {
 
 /// Ends the watcher of a trial, by force if it does not obey. Returns whether its node was running.
 fn end_trial_watcher(site: &Site, open: &OpenTrial) -> Result<bool> {
+    // If the watcher does not obey, assume that its node was running.
     let was_running = installation::end_watcher(site).unwrap_or(true);
     // Every process can have these arguments, so do not use the rights of root.
     site.as_node(|| {

@@ -48,7 +48,8 @@ pub(crate) fn create_data_dir(site: &Site) -> Result<()> {
     site.as_node(|| fs::set_permissions(path, private).cannot(site.data.doing("close", "")))
 }
 
-/// Gives an empty folder of root to `account`. Only root can replace the folders above it.
+/// Gives a folder of root and its files to `account`. A data folder must be empty. Only root can
+/// replace the folders above it.
 fn give(folder: Folder, path: &Path, account: &Account) -> Result<()> {
     let doing = format!("give {} to {}", path.display(), account.name);
     if !is_of_root(path) {
@@ -76,15 +77,16 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
         return fail(format!("{} is not root, and cannot prepare the host", site.owner.name));
     }
     let folders = [(Folder::Deploy, 0o755), (Folder::Data, 0o700)];
-    let check = |uid| folders.iter().try_for_each(|(folder, _)| may_give(site, *folder, name, uid));
-    check(Account::find(name).map(|account| account.uid))?;
+    let check_folders =
+        |uid| folders.iter().try_for_each(|(folder, _)| may_give(site, *folder, name, uid));
+    check_folders(Account::find(name).map(|account| account.uid))?;
     let logs_in = true;
     let account = Account::create(name, logs_in)?;
     for (folder, mode) in folders {
         let path = site.path_of(folder);
         if obstacle(path).is_none() {
             Dir::at(path).create("", 0o755)?;
-            check(Some(account.uid))?;
+            check_folders(Some(account.uid))?;
             give(folder, path, &account)?;
         }
         account.run(|| {
@@ -104,7 +106,7 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
 /// Fails unless the folder belongs to the account `uid`, or is unused and only root can replace it.
 fn may_give(site: &Site, folder: Folder, name: &str, uid: Option<u32>) -> Result<()> {
     let path = site.path_of(folder);
-    let of_another = |place: &Path| {
+    let refuse_foreign = |place: &Path| {
         fail(format!(
             "{} belongs to another account than {name}: correct ssh.user in the inventory, or choose \
              another folder",
@@ -116,7 +118,7 @@ fn may_give(site: &Site, folder: Folder, name: &str, uid: Option<u32>) -> Result
         Some((place, _)) if place.symlink_metadata().ok().map(|it| it.uid()) == uid => {
             return Ok(());
         }
-        Some((place, _)) => return of_another(&place),
+        Some((place, _)) => return refuse_foreign(&place),
         None => {}
     }
     // A command with a root login leaves these two files on every host of its inventory.
@@ -129,20 +131,21 @@ fn may_give(site: &Site, folder: Folder, name: &str, uid: Option<u32>) -> Result
     };
     match Dir::at(path).list("")?.iter().all(is_unused) {
         true => Ok(()),
-        false => of_another(&real_path(path)),
+        false => refuse_foreign(&real_path(path)),
     }
 }
 
+/// Appends the missing `keys` to the account's `authorized_keys`.
 fn add_ssh_keys(account: &Account, keys: &[String]) -> Result<()> {
     const FILE: &str = ".ssh/authorized_keys";
     let home = Dir::at(&account.home);
-    let known = fs::read_to_string(home.join(FILE)).unwrap_or_default();
-    for key in keys.iter().filter(|key| !known.lines().any(|line| line == key.trim())) {
+    let old_text = fs::read_to_string(home.join(FILE)).unwrap_or_default();
+    for key in keys.iter().filter(|key| !old_text.lines().any(|line| line == key.trim())) {
         home.create(".ssh", 0o700)?;
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(home.join(FILE));
         // The last line may have no line break.
-        let gap = if known.is_empty() || known.ends_with('\n') { "" } else { "\n" };
-        file.and_then(|mut file| writeln!(file, "{gap}{}", key.trim()))
+        let line_break = if old_text.is_empty() || old_text.ends_with('\n') { "" } else { "\n" };
+        file.and_then(|mut file| writeln!(file, "{line_break}{}", key.trim()))
             .cannot(home.doing("write", FILE))?;
     }
     Ok(())
@@ -168,10 +171,11 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
         }
     }
     let boot = boot::offered(site, setup.allows_systemd, setup.forbids_cron);
-    let allowed = rustix::process::getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
-    if let Some(nofile) = setup.nofile.filter(|nofile| boot != Boot::System && *nofile > allowed) {
+    let nofile_max = rustix::process::getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    if let Some(nofile) = setup.nofile.filter(|nofile| boot != Boot::System && *nofile > nofile_max)
+    {
         return fail(format!(
-            "{} may open {allowed} files at most, but the inventory says nofile = {nofile}: raise the \
+            "{} may open {nofile_max} files at most, but the inventory says nofile = {nofile}: raise the \
              limit in /etc/security/limits.conf, or remove nofile",
             site.account()?.name
         ));
@@ -179,11 +183,11 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     let names = site.deploy.list(layout::WATCHERS)?.into_iter().filter(|it| digest::is_name(it));
     let folder = |name: &str| format!("{}/{name}", layout::WATCHERS);
     remove_old(site, names.collect(), folder, |deployment| &deployment.watcher)?;
-    let own = installation::store_own(site, setup)?;
+    let own_watcher = installation::store_own(site, setup)?;
     // This program needs a trial, unless the host has no watcher to which it could return.
     let current = State::read(&site.deploy)?.current;
     let confirmed = current.and_then(|current| installation::stored(site, &current).ok());
-    installation::install(site, &confirmed.unwrap_or(own))?;
+    installation::install(site, &confirmed.unwrap_or(own_watcher))?;
     // An interrupted `stop` can leave a running node marked as stopped.
     let is_running = node::running(site)?.is_some();
     State::change(&site.deploy, |state| state.is_stopped &= !is_running)?;
@@ -218,6 +222,7 @@ pub(crate) fn forget_node(site: &Site) -> Result<()> {
     site.deploy.remove(layout::MEMBERS)
 }
 
+/// Stores the program of a release, and tests that it runs on this host. Removes old releases first.
 pub(crate) fn put_release(site: &mut Site, source: &mut dyn Read, digest: &str) -> Result<()> {
     prepare(site)?;
     let name = digest::name(digest);
@@ -276,6 +281,7 @@ pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result
     site.deploy.write(layout::ACCESS, readers, text)?;
     let Some(running) = node::running(site)?.filter(|_| reloads) else { return Ok(()) };
     let reloaded = node::demand(site, &["admin", "reload"], NODE_ANSWERS_WITHIN);
+    // A node that has ended meanwhile reads the new file at its start.
     if reloaded.is_ok() || node::running(site)?.is_none_or(|now| now.pid != running.pid) {
         return Ok(());
     }
@@ -291,6 +297,7 @@ fn only_the_node(site: &Site) -> Result<Readers> {
     Ok(if site.is_root() { Readers::Group(site.account()?.gid) } else { Readers::OwnerOnly })
 }
 
+/// Replaces or removes the settings and the secret variables of the backup job.
 /// Writes the variables first, because new settings start a job.
 pub(crate) fn write_backup_job(site: &Site, request: WriteBackupJob) -> Result<()> {
     let (deploy, readers) = (&site.deploy, only_the_node(site)?);

@@ -86,11 +86,11 @@ pub(crate) fn install(site: &Site, wanted: &Installation) -> Result<()> {
     site.deploy.receive(layout::PROGRAM, Readers::AllAsProgram, &mut source, &wanted.program)?;
     boot::enable(site, wanted, boot)?;
     boot::disable(site, Some((boot, &wanted.setup.unit)))?;
-    let name = |digest: &str| digest::name(digest).to_owned();
+    let name_of = |digest: &str| digest::name(digest).to_owned();
     state.boot_files =
-        BTreeMap::from([(site.deploy.path.join(layout::PROGRAM), name(&wanted.program))]);
+        BTreeMap::from([(site.deploy.path.join(layout::PROGRAM), name_of(&wanted.program))]);
     if let Some(link) = boot::link(site, &wanted.setup, boot) {
-        state.boot_files.insert(link, name(&digest::of_bytes(wanted.unit.as_bytes())));
+        state.boot_files.insert(link, name_of(&digest::of_bytes(wanted.unit.as_bytes())));
     }
     state.installation = Some(wanted.clone());
     state.boot = boot;

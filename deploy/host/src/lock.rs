@@ -29,6 +29,7 @@ pub(crate) fn open(deploy: &Dir, creates: bool) -> std::io::Result<File> {
 }
 
 impl Lock {
+    /// Takes the operator lock for `holder`. If another command has it, the error names that command.
     pub(crate) fn take(deploy: &Dir, holder: Holder) -> Result<Lock> {
         let creates = true;
         let file = open(deploy, creates).cannot(deploy.doing("write", LOCK))?;

@@ -87,8 +87,8 @@ impl Reader<'_> {
         let mut lines = VecDeque::new();
         // Begin with the newest file, so that older ones need not be read.
         for name in names.iter().rev() {
-            let rest = Selection { count: selection.count - lines.len(), ..selection };
-            let older = self.read(name, rest).unwrap_or_default();
+            let still_wanted = Selection { count: selection.count - lines.len(), ..selection };
+            let older = self.read(name, still_wanted).unwrap_or_default();
             for line in older.into_iter().rev() {
                 lines.push_front(line);
             }

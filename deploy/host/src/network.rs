@@ -25,6 +25,7 @@ pub fn connect_all(targets: &[Target]) -> Vec<Connection> {
     })
 }
 
+/// Tries the addresses of the target, and returns the best outcome.
 fn connect(target: &Target) -> Connection {
     let mut best = Connection::Blocked;
     // A name may have several addresses. One that accepts counts more than one that refuses.
@@ -59,7 +60,7 @@ fn connect_to(address: SocketAddr, target: &Target) -> Connection {
     }
 }
 
-/// Returns what arrives in time. An error is no reason to drop it, because it shows the program.
+/// Requests `/status`, and returns what arrives in time. Even a part shows which program listens.
 fn read_page(mut stream: TcpStream) -> String {
     let deadline = Instant::now() + ANSWER_WITHIN;
     let (mut page, mut length) = (vec![0; PAGE_BYTES_MAX], 0);
@@ -84,12 +85,15 @@ pub(crate) fn listeners() -> Vec<(SocketAddr, String)> {
     tables.lines().filter_map(listener).collect()
 }
 
+/// Parses `ADDRESS:PORT` in hex, from `/proc/net/tcp` or `tcp6`.
 /// The kernel prints an address as words of 32 bits, in the byte order of the processor.
 fn parse_address(text: &str) -> Option<SocketAddr> {
     let (digits, port) = text.split_once(':')?;
     let mut octets = Vec::new();
-    for at in (0..digits.len()).step_by(8) {
-        octets.extend(u32::from_str_radix(digits.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    for word_start in (0..digits.len()).step_by(8) {
+        octets.extend(
+            u32::from_str_radix(digits.get(word_start..word_start + 8)?, 16).ok()?.to_ne_bytes(),
+        );
     }
     let address = match <[u8; 4]>::try_from(&octets[..]) {
         Ok(octets) => IpAddr::from(octets),

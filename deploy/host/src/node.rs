@@ -35,8 +35,8 @@ pub(crate) fn order(site: &Site, order: &Order) -> Result<Option<Answer>> {
     }
 }
 
-/// Like [`order`], but `None` also means that no node uses the data. A watcher is found by its deploy
-/// folder, so it is not found if this folder has changed while its node runs.
+/// Sends an order to the watcher, and returns its report. `None` if neither a watcher nor a node runs.
+/// Fails if a process uses the data without a watcher, for example after `deploy_dir` has changed.
 pub(crate) fn report(site: &Site, sent: &Order) -> Result<Option<Report>> {
     let poll = Poll::within(ABSENT_MAX, ASK_EVERY);
     loop {
@@ -79,9 +79,9 @@ fn command(site: &Site, running: Option<&Running>) -> Result<Command> {
     let state = State::read(&site.deploy)?;
     let deployment = running.map_or_else(|| state.deployment(), |node| Ok(&node.deployment))?;
     let release = layout::release(&deployment.release);
-    let is_lost = state.current.as_ref() == Some(deployment) && !site.deploy.has(&release);
+    let is_release_lost = state.current.as_ref() == Some(deployment) && !site.deploy.has(&release);
     let mut command = site.account()?.command(match running {
-        Some(node) if is_lost => format!("/proc/{}/exe", node.pid).into(),
+        Some(node) if is_release_lost => format!("/proc/{}/exe", node.pid).into(),
         _ => site.deploy.path.join(release),
     });
     command.arg("-c");
@@ -100,6 +100,7 @@ pub(crate) fn demand(site: &Site, arguments: &[&str], within: Duration) -> Resul
     process::succeeded(&Command::new("paxos-node"), ask(site, arguments, within)?)
 }
 
+/// Asks the running node for its page `/status`.
 pub(crate) fn status(site: &Site, running: Option<&Running>) -> Result<Page> {
     if running.is_none() {
         return Ok(Page::Stopped);
@@ -113,7 +114,8 @@ pub(crate) fn status(site: &Site, running: Option<&Running>) -> Result<Page> {
     })
 }
 
-/// Runs a program that prints a line of JSON with the length `bytes`, a file, and its digest.
+/// Runs the node's program, and passes the file that it prints to `send`. A failure of the program is
+/// reported before a failure of the transfer.
 pub(crate) fn download(
     site: &Site,
     arguments: &[String],
@@ -122,15 +124,16 @@ pub(crate) fn download(
     let mut command = command(site, running(site)?.as_ref())?;
     let doing = "read the file from the node's program";
     site.as_node(|| {
-        let errors = process::in_memory("").cannot(doing)?;
+        let stderr_file = process::in_memory("").cannot(doing)?;
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped());
-        let mut child = command.stderr(errors.try_clone().cannot(doing)?).spawn().cannot(doing)?;
+        let mut child =
+            command.stderr(stderr_file.try_clone().cannot(doing)?).spawn().cannot(doing)?;
         // The pipe closes after an error, so the program ends then.
         let sent = send_file(BufReader::new(child.stdout.take().expect("stdout was piped")), send);
         let status = process::code_of(child.wait().cannot(doing)?);
-        let mut said = vec![0; 4096];
-        let length = errors.read_at(&mut said, 0).unwrap_or(0);
-        let stderr = String::from_utf8_lossy(&said[..length]).into_owned();
+        let mut stderr_bytes = vec![0; 4096];
+        let length = stderr_file.read_at(&mut stderr_bytes, 0).unwrap_or(0);
+        let stderr = String::from_utf8_lossy(&stderr_bytes[..length]).into_owned();
         process::succeeded(
             &Command::new("paxos-node"),
             Output { status, stderr, ..Output::default() },
@@ -144,16 +147,16 @@ fn send_file(mut from: impl BufRead, send: SendData<'_>) -> Result<Downloaded> {
     let doing = "read the file from the node's program";
     let (mut head, mut digest) = (String::new(), String::new());
     (&mut from).take(LINE_BYTES_MAX).read_line(&mut head).cannot(doing)?;
-    let described: serde_json::Value = serde_json::from_str(&head).cannot(doing)?;
-    let Some(total_bytes) = described["bytes"].as_u64() else {
+    let head_json: serde_json::Value = serde_json::from_str(&head).cannot(doing)?;
+    let Some(total_bytes) = head_json["bytes"].as_u64() else {
         return fail("the node's program did not name the length of the file");
     };
-    let (mut buffer, mut left) = (vec![0; PIECE_BYTES], total_bytes);
-    while left > 0 {
-        let piece = &mut buffer[..left.min(PIECE_BYTES as u64) as usize];
+    let (mut buffer, mut bytes_left) = (vec![0; PIECE_BYTES], total_bytes);
+    while bytes_left > 0 {
+        let piece = &mut buffer[..bytes_left.min(PIECE_BYTES as u64) as usize];
         from.read_exact(piece).cannot(doing)?;
         send(piece, total_bytes)?;
-        left -= piece.len() as u64;
+        bytes_left -= piece.len() as u64;
     }
     from.take(LINE_BYTES_MAX).read_line(&mut digest).cannot(doing)?;
     Ok(Downloaded { head, digest: digest.trim().to_owned() })
@@ -162,8 +165,8 @@ fn send_file(mut from: impl BufRead, send: SendData<'_>) -> Result<Downloaded> {
 /// `paxos-host node …`: runs the node's program, for an operator who has logged in to the host.
 pub fn run_for_operator(arguments: &[&str]) -> std::result::Result<u8, Failure> {
     process::leave_login_behind();
-    let own = std::env::current_exe().cannot("find the folder of this program")?;
-    let deploy_dir = own.parent().unwrap_or(Path::new("/"));
+    let own_program = std::env::current_exe().cannot("find the folder of this program")?;
+    let deploy_dir = own_program.parent().unwrap_or(Path::new("/"));
     let installation = State::read(&Dir::at(deploy_dir))?.installation;
     let data_dir = installation.map(|it| it.setup.data_dir).unwrap_or_default();
     let mut site = Site::enter(Rights::Owner, deploy_dir.to_owned(), data_dir.into())?;
@@ -173,8 +176,8 @@ pub fn run_for_operator(arguments: &[&str]) -> std::result::Result<u8, Failure> 
     }
     let output = ask(&site, arguments, Duration::from_secs(3600))?;
     // The account of the node chooses this text, so it must not control the terminal.
-    let shown = |text: &str| text.replace(|c: char| c.is_control() && !c.is_whitespace(), "?");
-    let _ = io::stdout().write_all(shown(&output.stdout).as_bytes());
-    let _ = io::stderr().write_all(shown(&output.stderr).as_bytes());
+    let printable = |text: &str| text.replace(|c: char| c.is_control() && !c.is_whitespace(), "?");
+    let _ = io::stdout().write_all(printable(&output.stdout).as_bytes());
+    let _ = io::stderr().write_all(printable(&output.stderr).as_bytes());
     Ok(u8::try_from(output.status).unwrap_or(1))
 }

@@ -20,6 +20,7 @@ const BLOCK: [u8; 4096] = [0; 4096];
 /// A very slow disk gets fewer syncs, so that the request ends in time.
 const SYNCS_WITHIN: Duration = Duration::from_secs(20);
 
+/// Examines the ports, the limits and the disks of this host. Measures syncs only on the data disk.
 pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> Result<Probe> {
     let lowest_port = system_text("/proc/sys/net/ipv4/ip_unprivileged_port_start");
     let node_pid = node::running(site)?.map(|node| node.pid);
@@ -40,12 +41,12 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
         deploy_disk: diagnosis::disk(&site.deploy.path),
         ..Probe::default()
     };
-    let known = diagnosis::troubles(site);
+    let known_troubles = diagnosis::troubles(site);
     for (folder, syncs) in [(Folder::Deploy, 0), (Folder::Data, *syncs)] {
         if storage::is_mounted_by_hand(site.path_of(folder)) {
             probe.mounted_by_hand.push(folder);
         }
-        if known.iter().any(|trouble| trouble.folder == folder) {
+        if known_troubles.iter().any(|trouble| trouble.folder == folder) {
             continue;
         }
         match diagnosis::try_to_write(site, folder, |file| measure_syncs(&file, syncs)) {
@@ -57,6 +58,7 @@ pub(crate) fn run(site: &Site, RunProbe { listen, ports, syncs }: &RunProbe) -> 
     Ok(probe)
 }
 
+/// Returns whether `program` can be run from the system's `PATH`.
 /// Searches with the rights of the node, if its account exists already.
 pub(crate) fn finds_program(site: &Site, program: &str) -> Result<bool> {
     let can_run = |path: PathBuf| path.is_file() && access(&path, Access::EXEC_OK).is_ok();
@@ -67,16 +69,17 @@ pub(crate) fn finds_program(site: &Site, program: &str) -> Result<bool> {
     if site.node.is_some() { site.as_node(search) } else { search() }
 }
 
+/// Returns the times of up to `count` synced writes, in microseconds.
 /// Overwrites blocks that exist already, as the journal of a node does.
 fn measure_syncs(file: &File, count: usize) -> io::Result<Vec<u64>> {
     file.write_all_at(&BLOCK.repeat(count), 0)?;
     file.sync_all()?;
     let (began, mut syncs_us) = (Instant::now(), Vec::new());
     while syncs_us.len() < count && began.elapsed() < SYNCS_WITHIN {
-        let written = Instant::now();
+        let write_began = Instant::now();
         file.write_all_at(&BLOCK, (syncs_us.len() * BLOCK.len()) as u64)?;
         file.sync_data()?;
-        syncs_us.push(written.elapsed().as_micros() as u64);
+        syncs_us.push(write_began.elapsed().as_micros() as u64);
     }
     Ok(syncs_us)
 }

@@ -117,9 +117,9 @@ fn collect(child: &mut Child, within: Duration) -> Result<Output> {
     let mut pause = Duration::ZERO;
     loop {
         // Read after the check, so that the output of an ended program is complete.
-        let ended = child.try_wait().cannot(doing)?;
+        let exit_status = child.try_wait().cannot(doing)?;
         for (pipe, text) in &mut streams {
-            let known = text.len();
+            let length_before = text.len();
             // An error means that the pipe is empty now.
             let _ = pipe.take(1 << 20).read_to_end(text);
             if text.len() > OUTPUT_BYTES_MAX {
@@ -128,13 +128,13 @@ fn collect(child: &mut Child, within: Duration) -> Result<Output> {
                     OUTPUT_BYTES_MAX >> 20
                 ));
             }
-            if text.len() > known {
+            if text.len() > length_before {
                 pause = Duration::ZERO;
             }
         }
         let [stdout, stderr] = [&streams[0].1, &streams[1].1];
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        if let Some(status) = ended {
+        if let Some(status) = exit_status {
             return Ok(Output {
                 status: code_of(status),
                 stdout: text(stdout),

@@ -26,6 +26,7 @@ pub(crate) fn test(site: &Site) -> Result<()> {
     Ok(())
 }
 
+/// Reboots the host. If this fails, starts the node again, unless an operator has stopped it.
 /// Returns only if the host does not shut down in time. The operator lock is held until then.
 ///
 /// The node ends first. So it can still transfer its leadership, and no other command counts on it.
@@ -33,8 +34,8 @@ pub(crate) fn test(site: &Site) -> Result<()> {
 pub(crate) fn run(site: &Site, within: Duration) -> Result<()> {
     let is_stopped = State::read(&site.deploy)?.is_stopped;
     installation::end_watcher(site)?;
-    let words: &[&str] = if site.is_root() { &[PROGRAM] } else { &["sudo", "-n", PROGRAM] };
-    let failure = site.owner.tool(words, "").err().unwrap_or_else(|| {
+    let command_line: &[&str] = if site.is_root() { &[PROGRAM] } else { &["sudo", "-n", PROGRAM] };
+    let failure = site.owner.tool(command_line, "").err().unwrap_or_else(|| {
         std::thread::sleep(within);
         Failure::Other(format!("the host has not shut down within {within:?}"))
     });

@@ -32,6 +32,7 @@ static LOCK: Mutex<Option<Lock>> = Mutex::new(None);
 /// True if `paxosctl` has closed the connection.
 static HAS_ENDED: AtomicBool = AtomicBool::new(false);
 
+/// Answers requests from stdin until the connection ends. Returns the exit code.
 pub fn run(
     rights: Rights,
     deploy_dir: PathBuf,
@@ -43,6 +44,7 @@ pub fn run(
     write_all(&[format!("\n{GREETING} {VERSION}\n").as_bytes()])?;
     let mut input = BufReader::with_capacity(PIECE_BYTES, io::stdin());
     loop {
+        // Only the holder of the lock must not stay silent. Zero means no time limit.
         end_after(if held_lock().is_some() { SILENCE_MAX } else { Duration::ZERO });
         let mut line = String::new();
         input.read_line(&mut line).cannot("read a request")?;
@@ -52,8 +54,8 @@ pub fn run(
         let request: AnyRequest = serde_json::from_str(&line).cannot("read a request")?;
         let within = request.within() + GRACE;
         end_after(within);
-        let bytes = if let AnyRequest::Put(put) = &request { put.bytes } else { 0 };
-        let mut payload = Payload { input: &mut input, within }.take(bytes);
+        let payload_bytes = if let AnyRequest::Put(put) = &request { put.bytes } else { 0 };
+        let mut payload = Payload { input: &mut input, within }.take(payload_bytes);
         let answer = match &mut site {
             Ok(site) => answer(site, request, &mut payload),
             Err(failure) => Err(failure.clone()),
@@ -104,7 +106,7 @@ impl Read for Payload<'_> {
     }
 }
 
-/// Returns the last frame of the answer, as a line.
+/// Carries out one request. Returns the last frame of the answer, as a line.
 fn answer(site: &mut Site, request: AnyRequest, payload: &mut (dyn Read + Send)) -> Result<String> {
     // These two requests may come with the rights of the login, and use no file of the node.
     if !matches!(request, AnyRequest::Exec(Exec { as_node: false, .. }) | AnyRequest::Bootstrap(_))
@@ -216,6 +218,7 @@ fn write_all(parts: &[&[u8]]) -> Result<()> {
     written.and_then(|()| stdout.flush()).cannot("answer paxosctl")
 }
 
+/// Sends the last `lines` lines of the audit log to `paxosctl`.
 fn send_audit(site: &Site, lines: usize) -> Result<()> {
     let text = match site.deploy.read_end(layout::AUDIT, AUDIT_BYTES_MAX) {
         Err(error) if is_missing(&error) => return Ok(()),
@@ -246,6 +249,7 @@ fn test_lock(site: &Site) -> Result<()> {
     }
 }
 
+/// Runs a shell line under the account of the node, or else under that of this process.
 fn exec(site: &Site, Exec { line, as_node, seconds }: &Exec) -> Result<Output> {
     let run = |command: &mut Command| {
         process::run(command.args(["-c", line]), "", Duration::from_secs(*seconds))

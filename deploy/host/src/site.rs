@@ -42,6 +42,8 @@ pub(crate) struct Site {
 }
 
 impl Site {
+    /// Finds the accounts for the two folders. If root has given them to another account, this process
+    /// switches to that account.
     /// Call this before the process starts a thread. Call [`Site::pin`] before each request.
     pub(crate) fn enter(rights: Rights, deploy_dir: PathBuf, data_dir: PathBuf) -> Result<Site> {
         let mut owner = Account::own();
@@ -127,10 +129,11 @@ impl Site {
     }
 }
 
+/// Returns the name of the account that runs the node, gateway or monitor of this folder.
 /// Each kind of service has its own account, so that it cannot read the files of a node on its machine.
 fn account_name(deploy: &Dir) -> &'static str {
-    let mark = deploy.read(layout::COMPANION).ok().flatten().unwrap_or_default();
-    match mark.split(' ').next() {
+    let companion_text = deploy.read(layout::COMPANION).ok().flatten().unwrap_or_default();
+    match companion_text.split(' ').next() {
         Some("gateway") => "paxos-gateway",
         Some("monitor") => "paxos-monitor",
         _ => NODE_ACCOUNT,

@@ -21,6 +21,7 @@ pub(crate) struct Mount<'a> {
     pub(crate) options: Vec<&'a str>,
 }
 
+/// Parses a table in the format of `/etc/fstab`.
 pub(crate) fn mounts(table: &str) -> Vec<Mount<'_>> {
     let mut found = Vec::new();
     for line in table.lines().filter(|line| !line.trim_start().starts_with('#')) {
@@ -47,6 +48,7 @@ pub(crate) fn volatile(folder: &Path) -> Option<Volatile> {
     links.chain([folder]).find_map(|place| why_volatile(&real_path(place), &mounts))
 }
 
+/// Returns why a reboot or a power cut can lose the files in `path`. `None` if they are safe.
 fn why_volatile(path: &Path, mounts: &[Mount<'_>]) -> Option<Volatile> {
     let mount = holder(path, mounts)?;
     // An overlay writes to its upper folder. A container does not see this folder.

@@ -34,6 +34,7 @@ pub(crate) fn start(
         }
     })?;
     if restarts || trial.is_some() || old_pid.is_none() {
+        // A new node will start, so an earlier trial of a watcher is over.
         turn.abandon()?;
     }
     let has_watcher = report(site, &Order::Report)?.is_some();
@@ -73,10 +74,10 @@ fn verified_watcher(site: &Site, deployment: &Deployment) -> Result<Installation
 
 /// Sends an order that starts a node, and waits until this node has a process.
 fn await_node(site: &Site, order: &Order) -> Result<Running> {
-    let mut now = report(site, order)?;
+    let mut latest = report(site, order)?;
     let mut poll = Poll::within(STARTS_WITHIN, ASK_EVERY);
     loop {
-        match now {
+        match latest {
             Some(Report { node: Some(node), .. }) if !node.is_ending => return Ok(node),
             Some(Report { waits_for: Some(folder), .. }) => {
                 return fail(format!(
@@ -92,11 +93,12 @@ fn await_node(site: &Site, order: &Order) -> Result<Running> {
         if !poll.next_try_blocking() {
             return ends_at_once(site);
         }
-        now = report(site, &Order::Report)?;
+        latest = report(site, &Order::Report)?;
     }
 }
 
-/// Keeps the deployment that runs on trial. Returns `None` on success, or else why the trial failed.
+/// Keeps the deployment that runs on trial. Returns `None` if it is the confirmed one now, or else why
+/// the trial failed.
 pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
     let mut turn = Turn::take(site);
     turn.go_back_if_failed()?;
@@ -112,13 +114,14 @@ pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>>
         turn.keep()?;
         return Ok(None);
     }
-    forbid(site, trial);
-    let reported = report.and_then(|it| it.failed.clone()).filter(|it| it.trial == *trial);
-    if let Some(failed) = turn.failure_of(trial).or(reported) {
+    forbid_trial(site, trial);
+    let reported_failure = report.and_then(|it| it.failed.clone()).filter(|it| it.trial == *trial);
+    if let Some(failed) = turn.failure_of(trial).or(reported_failure) {
         return Ok(Some(failed));
     }
     let returned_to = State::read(&site.deploy)?.deployment()?.clone();
     let why = "the trial has ended, because the host or its watcher was restarted".to_owned();
+    // If the host has returned to the tried deployment itself, nothing has failed.
     Ok((returned_to != trial.deployment).then(|| FailedTrial {
         trial: trial.clone(),
         why,
@@ -130,6 +133,7 @@ pub(crate) fn confirm(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>>
 pub(crate) fn undo(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
     let mut turn = Turn::take(site);
     let answer = report(site, &Order::Undo(trial.clone()));
+    // The watcher is on trial too, so the confirmed watcher must come back.
     if turn.is_open(trial) {
         turn.go_back_if_failed()?;
         turn.go_back("the new watcher (paxos-host) did not end its trial")?;
@@ -139,18 +143,19 @@ pub(crate) fn undo(site: &Site, trial: &Trial) -> Result<Option<FailedTrial>> {
         failed => failed,
     };
     if failed.is_some() {
-        forbid(site, trial);
+        forbid_trial(site, trial);
         await_node(site, &Order::Report)?;
     }
     Ok(failed)
 }
 
 /// Keeps the node from beginning a failed trial again. An error is ignored, because the disk may be full.
-fn forbid(site: &Site, trial: &Trial) {
+fn forbid_trial(site: &Site, trial: &Trial) {
     let _ =
         State::change(&site.deploy, |state| drop(state.allowed_trial.take_if(|it| it == trial)));
 }
 
+/// Ends the node and its watcher, and records that they stay down after a reboot.
 pub(crate) fn stop(site: &Site) -> Result<Stopped> {
     let mut turn = Turn::take(site);
     // Stop the node even on a full disk.

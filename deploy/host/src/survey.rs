@@ -23,6 +23,7 @@ const NO_RELEASE: &str = "000000000000";
 /// The exit code of the node's program if it cannot load its settings.
 const BAD_SETTINGS: i32 = 78;
 
+/// Collects what is installed, what runs, and what the data folder holds.
 pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     let deploy = &site.deploy;
     let mut report = node::report(site, &Order::Report)?;
@@ -33,6 +34,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         node.trial.take_if(|trial| state.allowed_trial.as_ref() != Some(trial));
     }
     let running = report.as_ref().and_then(|report| report.node.as_ref());
+    // During a trial, the tried deployment counts as current, and the confirmed one as former.
     let (current, former) = match running.and_then(|node| node.trial.as_ref()) {
         Some(trial) if state.current.is_some() => (Some(&trial.deployment), &state.current),
         _ => (state.current.as_ref(), &state.previous),
@@ -78,8 +80,8 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     }
     if let Some(members) = members(site)? {
         survey.digests.insert(layout::MEMBERS.to_owned(), digest::of_bytes(members.as_bytes()));
-        let id = |line: &str| line.strip_prefix("id = ")?.trim().parse::<u32>().ok();
-        survey.enrolled = members.lines().filter_map(id).collect();
+        let id_in_line = |line: &str| line.strip_prefix("id = ")?.trim().parse::<u32>().ok();
+        survey.enrolled = members.lines().filter_map(id_in_line).collect();
     }
     survey.process = running.and_then(|node| process(site, node, &survey.releases));
     if let Page::Text(page) = node::status(site, running)? {
@@ -89,8 +91,9 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         survey.inventory = deploy.read(layout::INVENTORY)?;
     }
     survey.data = data::examine(site, &readable(&survey))?;
-    let is_intact = current.is_some_and(|current| survey.releases.contains(&current.release));
-    if is_intact && matches!(survey.data.content, Data::Identity(_)) {
+    let is_release_intact =
+        current.is_some_and(|current| survey.releases.contains(&current.release));
+    if is_release_intact && matches!(survey.data.content, Data::Identity(_)) {
         // The program first loads its settings, as it does at a start.
         match data::crashes(site) {
             Ok(Output { status: 0, stdout, .. }) => survey.crashes = Some(stdout),
@@ -145,12 +148,14 @@ fn members(site: &Site) -> Result<Option<String>> {
 
 /// Describes the running node. Its release is named by the digest of the program that really runs.
 /// Returns `None` if the process has ended since the report.
-fn process(site: &Site, node: &Running, intact: &[String]) -> Option<Process> {
+fn process(site: &Site, node: &Running, intact_releases: &[String]) -> Option<Process> {
     let Running { pid, deployment, uptime_seconds, .. } = node.clone();
     let installed = site.deploy.path.join(layout::release(&deployment.release));
     let program = format!("/proc/{pid}/exe");
     let name_of_program = || {
-        if intact.contains(&deployment.release) && is_same_file(&installed, Path::new(&program)) {
+        if intact_releases.contains(&deployment.release)
+            && is_same_file(&installed, Path::new(&program))
+        {
             return Ok(Some(deployment.release.clone()));
         }
         Ok(match fs::File::open(&program).and_then(|file| digest::of_program(&file)) {
@@ -163,6 +168,7 @@ fn process(site: &Site, node: &Running, intact: &[String]) -> Option<Process> {
     Some(Process { pid, uptime_seconds, release, deployment })
 }
 
+/// Describes how the node is supervised now. [`describe_watcher`] fills in the remaining fields.
 fn supervisor(
     site: &Site,
     state: &State,

@@ -48,25 +48,26 @@ impl Tail {
         let (metadata, mut lines) = (self.file.metadata()?, VecDeque::new());
         let modified = metadata.modified()?;
         let age = since.and_then(|since| since.duration_since(modified).ok());
+        // Skip the file if no line is wanted, or if its last write was before `since`.
         if count == 0 || age.is_some_and(|age| age > FILE_TIME_ERROR) {
             self.position = metadata.len();
             return Ok(lines);
         }
         self.file.seek(SeekFrom::Start(self.position))?;
-        let (mut from, mut line) = (BufReader::new(&self.file), Vec::new());
+        let (mut reader, mut line) = (BufReader::new(&self.file), Vec::new());
         loop {
             line.clear();
-            let length = (&mut from).take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? as u64;
+            let length = (&mut reader).take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? as u64;
             if length < LINE_BYTES_MAX && !line.ends_with(b"\n") {
                 return Ok(lines);
             }
             self.position += length;
             let text = String::from_utf8_lossy(&line);
             let text = text.trim_end_matches('\n');
-            if let Some(first) = since
+            if let Some(earliest) = since
                 && let Some(time) = time_of(text)
             {
-                if time < first {
+                if time < earliest {
                     lines.clear();
                     continue;
                 }

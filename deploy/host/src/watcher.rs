@@ -116,6 +116,7 @@ pub fn run(deploy_dir: &Path, is_on_trial: bool) -> Result<u8, Failure> {
 }
 
 impl Watcher {
+    /// The main loop: handles exits of the node, signals and orders. Returns the watcher's exit code.
     async fn watch(mut self, listener: std::os::unix::net::UnixListener) -> io::Result<u8> {
         listener.set_nonblocking(true)?;
         let listener = UnixListener::from_std(listener)?;
@@ -244,6 +245,7 @@ impl Watcher {
         self.waits_for_disk_since.get_or_insert_with(Instant::now).elapsed() < DISK_WITHIN
     }
 
+    /// Starts the node with a new output file. The kernel kills the node when the watcher ends.
     fn spawn(&self, deployment: &Deployment) -> io::Result<tokio::process::Child> {
         let program = self.deploy.join(&layout::release(&deployment.release));
         let mut command = tokio::process::Command::new(program);
@@ -256,11 +258,11 @@ impl Watcher {
             command.stdout(output.try_clone()?).stderr(output);
         }
         let nofile = Installation::read(&self.deploy, deployment).and_then(|it| it.setup.nofile);
-        let watcher = rustix::process::getpid();
+        let watcher_pid = rustix::process::getpid();
         let prepare = move || {
             rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
             // The watcher may have ended before the signal was set.
-            if rustix::process::getppid() != Some(watcher) {
+            if rustix::process::getppid() != Some(watcher_pid) {
                 return Err(ErrorKind::Interrupted.into());
             }
             if nofile.is_some() {
@@ -291,30 +293,32 @@ impl Watcher {
         let _ = self.output().map(|mut output| output.write_all(line.as_bytes()));
     }
 
+    /// Decides what follows the end of the node: a restart, a failed trial, or the watcher's own end.
     fn on_exit(&mut self, status: ExitStatus) {
         let node = self.node.take().expect("only a running node can end");
-        let what = match (status.code(), status.signal()) {
+        let how_it_ended = match (status.code(), status.signal()) {
             (Some(code), _) => format!("the process ended with exit code {code}"),
             (None, signal) => format!("the process was killed by signal {}", signal.unwrap_or(0)),
         };
         self.start_at = Instant::now();
+        // A node that has run this long is not in a crash loop.
         if node.began.elapsed() > PAUSE_MAX {
             self.pause = PAUSE_MIN;
         }
         match (node.trial, status.code()) {
             // The watcher has asked for this end.
             _ if node.kill_at.is_some() => {}
-            (Some(timed), _) => self.fail_trial(timed, &format!("{what} during its trial")),
+            (Some(timed), _) => self.fail_trial(timed, &format!("{how_it_ended} during its trial")),
             (None, Some(0)) if self.data.as_ref().is_some_and(|it| it.has(layout::TOMBSTONE)) => {
                 self.log("the node was removed from the cluster, so it stays down");
                 self.exit_code = Some(0);
             }
             (None, Some(0)) => self.start_later("the process has stopped without `paxosctl stop`"),
             (None, Some(code)) if FINAL_EXITS.contains(&code) => {
-                self.log(&format!("{what}, so a restart does not help"));
+                self.log(&format!("{how_it_ended}, so a restart does not help"));
                 self.exit_code = u8::try_from(code).ok();
             }
-            (None, _) => self.start_later(&what),
+            (None, _) => self.start_later(&how_it_ended),
         }
     }
 
@@ -324,6 +328,7 @@ impl Watcher {
         self.pause = (2 * self.pause).min(PAUSE_MAX);
     }
 
+    /// Logs why the trial has failed, and keeps this reason for the next report.
     fn fail_trial(&mut self, TimedTrial { trial, .. }: TimedTrial, why: &str) {
         let output = self.data.as_ref().and_then(|data| data.read_end(layout::OUTPUT, 4096).ok());
         let returned_to = self.state.current.clone().expect("a trial needs a confirmed deployment");
@@ -376,17 +381,18 @@ impl Watcher {
         if ![0, own_uid()].contains(&stream.peer_cred()?.uid()) {
             return Ok(());
         }
-        let (from, mut to) = stream.split();
-        let mut from = BufReader::new(from.take(link::MESSAGE_BYTES_MAX));
+        let (reader, mut writer) = stream.split();
+        let mut reader = BufReader::new(reader.take(link::MESSAGE_BYTES_MAX));
         let mut line = String::new();
-        timeout(ORDER_WITHIN, from.read_line(&mut line)).await??;
+        timeout(ORDER_WITHIN, reader.read_line(&mut line)).await??;
         let order: Order = serde_json::from_str(&line)?;
         self.obey(&order);
         self.do_due_work();
         let report = serde_json::to_string(&self.report())? + "\n";
-        timeout(ORDER_WITHIN, to.write_all(report.as_bytes())).await??;
+        timeout(ORDER_WITHIN, writer.write_all(report.as_bytes())).await??;
         if let Order::AwaitConfirmation = order {
-            let _ = timeout(CONFIRMATION_WITHIN, from.read_line(&mut line)).await;
+            // The client writes its confirmation to the state file, and then closes the connection.
+            let _ = timeout(CONFIRMATION_WITHIN, reader.read_line(&mut line)).await;
             self.read_state();
             let confirmed = self.state.current.as_ref();
             if let Some(node) = self.node.as_mut().filter(|it| Some(&it.deployment) == confirmed) {
@@ -396,6 +402,7 @@ impl Watcher {
         Ok(())
     }
 
+    /// Applies an order. A start is only scheduled here: `do_due_work` runs it.
     fn obey(&mut self, order: &Order) {
         match order {
             Order::Report | Order::AwaitConfirmation => {}
@@ -418,18 +425,18 @@ impl Watcher {
     }
 
     fn report(&self) -> Report {
-        let running = |node: &Node| Running {
+        let describe = |node: &Node| Running {
             pid: node.pid,
             deployment: node.deployment.clone(),
             uptime_seconds: node.began.elapsed().as_secs(),
             trial: node.trial.as_ref().map(|timed| timed.trial.clone()),
             is_ending: node.kill_at.is_some(),
         };
-        let awaited = self.data.as_ref().filter(|_| self.waits_for_disk_since.is_some());
+        let awaited_folder = self.data.as_ref().filter(|_| self.waits_for_disk_since.is_some());
         Report {
-            node: self.node.as_ref().map(running),
+            node: self.node.as_ref().map(describe),
             failed: self.failed.clone(),
-            waits_for: awaited.map(|data| data.path.display().to_string()),
+            waits_for: awaited_folder.map(|data| data.path.display().to_string()),
         }
     }
 }

@@ -108,8 +108,8 @@ fn remove_unused(cache: &Path) {
         let is_release = digest::is_name(name);
         // If a copy was interrupted, the folder contains no program. In this case, use the age of
         // the folder.
-        let used = fs::metadata(folder.join("paxos-node")).or_else(|_| fs::metadata(&folder));
-        let age = used.and_then(|file| file.modified()).map(|time| time.elapsed());
+        let metadata = fs::metadata(folder.join("paxos-node")).or_else(|_| fs::metadata(&folder));
+        let age = metadata.and_then(|file| file.modified()).map(|time| time.elapsed());
         if is_release && matches!(age, Ok(Ok(age)) if age > KEPT_UNUSED) {
             let _ = fs::remove_dir_all(&folder);
         }
@@ -121,7 +121,7 @@ fn own_file() -> io::Result<File> {
     File::open("/proc/self/exe")
 }
 
-/// Walks the trailers from the end of the file.
+/// Returns all builds of the program `wanted` in `file`. Reads the trailers from the end of the file.
 fn builds_in(file: &File, wanted: &str) -> Vec<Carried> {
     let mut builds = Vec::new();
     let mut end = file.metadata().map_or(0, |file| file.len());

@@ -70,6 +70,7 @@ pub fn table(inventory: &Inventory, host: &Host, installed: Option<&ClientTls>) 
     Ok(choose(tls, host, installed)?.settings(tls.allow_plain).to_toml())
 }
 
+/// Returns the certificate and key that the host should have: the installed ones, or new ones.
 fn choose(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Result<Pair> {
     let installed = installed.and_then(|installed| Pair::parse(installed).ok());
     let chosen = match &tls.certificates {
@@ -130,6 +131,7 @@ fn issued_names<'a>(tls: &'a Tls, host: &'a Host) -> Vec<&'a str> {
     names
 }
 
+/// Returns the operator's own certificate with its key. A new one must be valid for `names`.
 fn from_files(
     ca: Option<&Path>,
     certificate: &Path,
@@ -191,12 +193,21 @@ pub(crate) fn describe(pem: &str) -> String {
 
 /// Returns the digest of a `node.toml` for a saved plan. Leaves out a certificate that this plan has
 /// issued, because it is another one each time.
-pub(crate) fn pin(inventory: &Inventory, node_toml: &str, before: Option<&ClientTls>) -> String {
-    let issues = inventory.tls.as_ref().is_some_and(|tls| tls.certificates.authority().is_some());
-    let is_new =
-        |tls: &ClientTls| before.is_none_or(|before| before.certificate != tls.certificate);
+pub(crate) fn pin(
+    inventory: &Inventory,
+    node_toml: &str,
+    installed_before: Option<&ClientTls>,
+) -> String {
+    let has_own_ca =
+        inventory.tls.as_ref().is_some_and(|tls| tls.certificates.authority().is_some());
+    let is_new = |tls: &ClientTls| {
+        installed_before
+            .is_none_or(|installed_before| installed_before.certificate != tls.certificate)
+    };
     let pinned = match installed(node_toml) {
-        Some(tls) if issues && is_new(&tls) => node_toml.replace(&tls.to_toml(), "new certificate"),
+        Some(tls) if has_own_ca && is_new(&tls) => {
+            node_toml.replace(&tls.to_toml(), "new certificate")
+        }
         _ => node_toml.to_owned(),
     };
     digest::of_bytes(pinned.as_bytes())
@@ -212,7 +223,7 @@ pub(crate) struct Checked {
 /// Checks the certificate that a host has after the next `up`, and the operator's files for it.
 pub(crate) fn check(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Result<Checked> {
     let Pair { chain, .. } = choose(tls, host, installed)?;
-    let (days, remedy) = match &tls.certificates {
+    let (warning_days, remedy) = match &tls.certificates {
         Certificates::Issued { ca, ca_key } => {
             if ca_key.exists() {
                 Authority::load(ca, ca_key)?;
@@ -236,5 +247,5 @@ pub(crate) fn check(tls: &Tls, host: &Host, installed: Option<&ClientTls>) -> Re
     let (trust, mut names) = (Trust::of(tls.certificates.ca())?, issued_names(tls, host));
     names.retain(|name| trust.verify(&chain, &[name], *NOW).is_ok());
     let description = format!("for {}, expires {}", names.join(" and "), rfc3339(expiry(&chain)));
-    Ok(Checked { description, warning: expires_within(&chain, days).then_some(remedy) })
+    Ok(Checked { description, warning: expires_within(&chain, warning_days).then_some(remedy) })
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use crate::error::{Error, Result};
 
+/// Reads the lines `NAME=value` of a file.
 /// Returns `None` if this machine lacks the file, as that of a second operator may.
 pub(crate) fn read(path: &Path) -> Result<Option<BTreeMap<String, String>>> {
     let error = || Error::usage(format!("cannot read the variables in {}", path.display()));
@@ -31,6 +32,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<BTreeMap<String, String>>> {
 
 /// Parses `NAME=value`. Refuses a value that a shell would read differently. The operator loads the
 /// same file into a shell to fetch a backup, and would notice a different password only then.
+/// The error is a hint for the operator.
 fn variable(line: &str) -> Result<(&str, &str), &'static str> {
     let is_name = |name: &str| {
         name.starts_with(|c: char| !c.is_ascii_digit())
@@ -41,13 +43,13 @@ fn variable(line: &str) -> Result<(&str, &str), &'static str> {
     if name == "PATH" {
         return Err("remove PATH, and write the full path of the program into `send`");
     }
-    let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
-    let (value, special) = match (inside('\''), inside('"')) {
+    let unquote = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+    let (value, forbidden) = match (unquote('\''), unquote('"')) {
         (Some(value), _) => (value, "'\0"),
         (_, Some(value)) => (value, "\"$`\\\0"),
         _ => (value, "'\"$`\\ \t;&|<>()~\0"),
     };
-    match value.contains(|c| special.contains(c)) {
+    match value.contains(|c| forbidden.contains(c)) {
         true => Err("write a value with special characters as NAME='value', and nothing behind it"),
         false => Ok((name, value)),
     }

@@ -78,17 +78,17 @@ pub(crate) struct HostProgram {
 /// Returns the `paxos-host` for a host with the architecture `arch`: the one that comes with this
 /// `paxosctl`, or else the one beside the node program of the inventory. Reads each program only once.
 pub(crate) fn host_program(binary: &hosts::Binary, arch: &str) -> Result<Arc<HostProgram>> {
-    static KNOWN: Mutex<BTreeMap<String, Arc<HostProgram>>> = Mutex::new(BTreeMap::new());
-    let mut known = KNOWN.lock().expect("no holder of this lock panics");
-    if let Some(program) = known.get(arch) {
+    static CACHE: Mutex<BTreeMap<String, Arc<HostProgram>>> = Mutex::new(BTreeMap::new());
+    let mut cache = CACHE.lock().expect("no holder of this lock panics");
+    if let Some(program) = cache.get(arch) {
         return Ok(program.clone());
     }
     let beside = std::env::current_exe().into_iter().chain(binary.file().cloned());
     let beside = beside.filter_map(|path| std::fs::read(path.with_file_name(layout::PROGRAM)).ok());
     let carried = carried::find(layout::PROGRAM, arch).and_then(|carried| carried.read());
-    let fits =
+    let is_for_arch =
         |bytes: &Vec<u8>| bytes.first_chunk().is_some_and(|head| elf_machine(head) == Ok(arch));
-    let Some(bytes) = carried.into_iter().chain(beside).find(fits) else {
+    let Some(bytes) = carried.into_iter().chain(beside).find(is_for_arch) else {
         let arch = harmless(&format!("{arch:.20}"));
         return Err(Error::usage("there is no paxos-host program for this host")
             .because(format!("the host has the architecture {arch}"))
@@ -96,7 +96,7 @@ pub(crate) fn host_program(binary: &hosts::Binary, arch: &str) -> Result<Arc<Hos
             .hint(FOR_BOTH_PROCESSORS));
     };
     let program = Arc::new(HostProgram { digest: digest::of_bytes(&bytes), bytes });
-    known.insert(arch.to_owned(), program.clone());
+    cache.insert(arch.to_owned(), program.clone());
     Ok(program)
 }
 
@@ -116,6 +116,7 @@ fn read(path: &Path, hint: &str) -> Result<(String, Release)> {
 }
 
 /// Returns the architecture in an ELF header, as `uname -m` names it.
+/// Bytes 18 and 19 are the field `e_machine`.
 fn elf_machine(head: &[u8; 20]) -> Result<&'static str, String> {
     if head[..4] != *b"\x7fELF" {
         return Err("the file is not a Linux program (it has no ELF header)".to_owned());

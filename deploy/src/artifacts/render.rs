@@ -12,8 +12,9 @@ use paxos_host::protocol::{Identity, Setup};
 use crate::digest;
 use crate::error::{Error, Kind, Result};
 
-/// The name of the unit includes the cluster, because one machine may run nodes of several clusters.
-/// Two of them may have the same name, but never the same data folder.
+/// Returns how the host supervises its process: the name of the unit, the supervisors and the limits.
+/// One machine may run several clusters, even with the same name. So the unit is named after the
+/// cluster, and after the digest of the data folder unless this is the default one.
 pub fn setup(inventory: &hosts::Inventory, host: &hosts::Host) -> Setup {
     let (cluster, name) = (&inventory.cluster.name, &host.name);
     let data_dir = host.data_dir.display().to_string();
@@ -35,6 +36,7 @@ pub fn setup(inventory: &hosts::Inventory, host: &hosts::Host) -> Setup {
     }
 }
 
+/// Returns the `node.toml` of a host.
 /// The text lacks its last table, [`crate::artifacts::certificates::table`], which depends on the state of the host.
 pub fn node_toml(
     inventory: &hosts::Inventory,
@@ -64,6 +66,8 @@ pub fn node_toml(
     Ok(node.to_toml())
 }
 
+/// Returns the `members.toml` with all hosts of the inventory. Its store version is the newest one that
+/// all nodes support.
 pub fn members_toml(
     inventory: &hosts::Inventory,
     cluster_uuid: &str,
@@ -105,6 +109,7 @@ pub fn preset_file(inventory: &hosts::Inventory) -> Result<Option<String>> {
     }
 }
 
+/// Loads the preset or the settings file that the inventory names.
 fn behaviour(inventory: &hosts::Inventory) -> Result<Behaviour> {
     let name = match &inventory.cluster.config {
         hosts::ConfigChoice::Preset(name) => name.clone(),

@@ -105,6 +105,7 @@ impl<'a> Run<'a> {
         (guard::voters(hosts, &later.by_node(), max_lag_slots, now.chosen_slot()), later)
     }
 
+    /// Returns the error for a refusal of the quorum guard to stop or remove `nodes`.
     fn refused(&self, doing: &str, refusal: String, nodes: &BTreeSet<u32>) -> Error {
         let is_up = self.plan.goal == Goal::Inventory && self.plan.change.is_none();
         let wait = "run the command again when the other nodes have caught up; `paxosctl status` \
@@ -136,12 +137,12 @@ impl<'a> Run<'a> {
         hosts: &[&HostPlan],
         work: impl AsyncFn(&Run<'_>, &Member, &HostPlan) -> Result<()>,
     ) -> Result<()> {
-        let planned = |id: u32| hosts.iter().find(|host| host.id == id);
+        let plan_of = |id: u32| hosts.iter().find(|host| host.id == id);
         let work = async |member: Member| {
-            let plan = planned(member.host.id).expect("the plan contains each chosen host");
+            let plan = plan_of(member.host.id).expect("the plan contains each chosen host");
             work(self, &member, plan).await
         };
-        let (done, errors) = self.fleet.gather_from(|host| planned(host.id).is_some(), work).await;
+        let (done, errors) = self.fleet.gather_from(|host| plan_of(host.id).is_some(), work).await;
         self.done.fetch_add(done.len(), Ordering::SeqCst);
         Error::merge(errors)
     }

@@ -58,7 +58,7 @@ pub async fn findings(fleet: &Fleet) -> Vec<Finding> {
     findings
 }
 
-/// Fails unless a node that can scrub has whole files in the end.
+/// Lets the node check and repair its files. Fails if damage remains, or if the check takes too long.
 pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
     let name = &member.host.name;
     match scrub(member, run.healthy_within.max(SCRUB_WITHIN)).await? {
@@ -80,18 +80,19 @@ pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
     Ok(())
 }
 
+/// Orders a check of all files, and waits for its end and for the repairs.
 /// Returns `None` if the node cannot scrub: it is down or frozen, crashes, has no data folder, or runs release 0.1.
 async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
     let poll = Poll::within(within, BETWEEN_READINGS);
-    let Some(first) = read(member).await? else { return Ok(None) };
+    let Some(before) = read(member).await? else { return Ok(None) };
     let answer = admin::request(member, &["scrub"]).await?.ok();
     let Some(awaited_count) = answer.and_then(|it| it["finished_count"].as_u64()) else {
         return Ok(None);
     };
-    let mut last = first;
-    while last.finished_count < awaited_count || last.damaged_count > 0 {
+    let mut latest = before;
+    while latest.finished_count < awaited_count || latest.damaged_count > 0 {
         if !poll.next_try().await {
-            let count = last.damaged_count;
+            let count = latest.damaged_count;
             return Ok(Some(if count > 0 {
                 Scrubbed::Damaged(count)
             } else {
@@ -100,15 +101,17 @@ async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
         }
         match read(member).await? {
             // A new process knows nothing of the request.
-            Some(now) if (now.finished_count, now.age_ms) < (last.finished_count, last.age_ms) => {
+            Some(now)
+                if (now.finished_count, now.age_ms) < (latest.finished_count, latest.age_ms) =>
+            {
                 return Ok(None);
             }
-            Some(now) => last = now,
-            None if last.damaged_count == 0 => return Ok(None),
+            Some(now) => latest = now,
+            None if latest.damaged_count == 0 => return Ok(None),
             None => {}
         }
     }
-    let count = last.repaired_count.saturating_sub(first.repaired_count);
+    let count = latest.repaired_count.saturating_sub(before.repaired_count);
     Ok(Some(if count > 0 { Scrubbed::Repaired(count) } else { Scrubbed::Whole }))
 }
 

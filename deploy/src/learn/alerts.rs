@@ -23,6 +23,7 @@ pub(crate) enum WantedSecrets {
     Unknown(Error),
 }
 
+/// Reads the secrets of the alert receivers from the operator's file `environment`.
 /// Takes only the variables that the receivers name, because the file may have those for backups too.
 pub(crate) fn wanted_secrets(Alerts { receivers, environment }: &Alerts) -> Result<WantedSecrets> {
     let Some(path) = environment.as_ref().filter(|_| receivers.variables().next().is_some()) else {

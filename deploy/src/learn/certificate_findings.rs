@@ -31,7 +31,7 @@ pub fn findings(inventory: &Inventory, facts: &AllFacts) -> Vec<Finding> {
     findings
 }
 
-/// Returns the notes for a plan: certificates that it cannot repair.
+/// Returns a note for the plan about each host whose certificate has a warning or a failure.
 pub(crate) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let mut notes = Vec::new();
     for Finding { node, result, message, .. } in findings(inventory, facts) {

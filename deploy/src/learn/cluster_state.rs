@@ -74,6 +74,7 @@ async fn read_page(member: &Member) -> Result<Page> {
     member.ask("read the status of the node", ReadStatus).await
 }
 
+/// Asks a host for the status of its node. An invalid page counts as no answer.
 pub(crate) async fn read_one(member: Member) -> Result<NodeReport> {
     Ok(match read_page(&member).await? {
         Page::Stopped => NodeReport::Stopped,
@@ -133,6 +134,7 @@ pub enum NodeState {
     Unasked,
 }
 
+/// Returns whether a node has caught up, or else why it does not help the quorum.
 /// A node has caught up if it is at most `slack` slots behind the slot `goal`. The nodes are read at
 /// slightly different times while clients write. So with a `slack` of 0, take `goal` from an earlier
 /// reading.
@@ -213,13 +215,14 @@ impl ClusterState {
 
     /// Returns whether every member, also every learner, has the removal of node `id` on its disk.
     pub fn all_know_removal_of(&self, id: u32) -> bool {
-        let knows = |member: u32| {
+        let knows_removal = |member: u32| {
             // Ask only the host of this member, because another host could answer in its name.
             let reports = self.hosts.iter().filter(|(it, _)| it.host.id == member);
             let mut known = reports.filter_map(|(_, report)| Some(&report.status()?.configuration));
             known.any(|known| known.removed.contains(&id) && !known.change_under_way)
         };
-        self.configuration().is_some_and(|newest| newest.members.iter().all(|it| knows(it.id)))
+        self.configuration()
+            .is_some_and(|newest| newest.members.iter().all(|it| knows_removal(it.id)))
     }
 
     pub fn chosen_slot(&self) -> Option<u64> {
@@ -287,13 +290,15 @@ pub fn explain(error: Error, reports: &BTreeMap<u32, NodeReport>, unasked: &[Err
 }
 
 /// Returns whether a node without a report may lead.
+/// This is so if another node follows it, or if most voters gave no report.
 fn may_hide_a_leader(reports: &BTreeMap<u32, NodeReport>) -> bool {
     let statuses = || reports.values().filter_map(NodeReport::status);
     // Without a running node, it is not even known which hosts are voters.
     let Some(configuration) = status::newest_configuration(statuses()) else { return true };
-    let is_followed = statuses().filter_map(|it| it.leader).any(|id| !reports.contains_key(&id));
+    let is_leader_unasked =
+        statuses().filter_map(|it| it.leader).any(|id| !reports.contains_key(&id));
     let missing = configuration.voters().filter(|voter| !reports.contains_key(&voter.id));
-    is_followed || 2 * missing.count() > configuration.voters().count()
+    is_leader_unasked || 2 * missing.count() > configuration.voters().count()
 }
 
 #[cfg(test)]

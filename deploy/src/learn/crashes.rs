@@ -56,6 +56,7 @@ fn has_applied(found: &Facts, position: Position) -> bool {
     recorded.max(running).is_some_and(|slot| slot >= position.slot)
 }
 
+/// Returns whether node `id` has applied or skipped the request at `position`.
 pub(crate) fn stage(id: u32, position: Position, facts: &AllFacts) -> Stage {
     let Some(found) = facts.get(&id) else { return Stage::Unknown("its host cannot be read") };
     // Without a crash, an interrupted run has already made this check.
@@ -109,6 +110,7 @@ fn applied_by(host: &Host, position: Position) -> String {
     )
 }
 
+/// Returns the refusal of `skip` if the node `name` may have executed the request.
 pub(crate) fn unknown(name: &str, why: &str) -> Error {
     Error::new(Kind::Guard, DOING)
         .because(format!("it is unknown whether {name} has executed the request: {why}"))
@@ -130,6 +132,7 @@ pub struct Advice {
     pub is_skip: bool,
 }
 
+/// Returns what the operator can do about a request that crashes nodes.
 /// Returns `None` if no request crashes a node.
 pub fn advice(inventory: &Inventory, facts: &AllFacts) -> Option<Advice> {
     if half_skipped(facts).is_some() {

@@ -65,9 +65,9 @@ impl Values {
     /// Reads the text of a `node.toml`. Accepts unknown keys, because a newer release may have
     /// written the file. A damaged file has no values.
     pub fn parse(node_toml: &str) -> Values {
-        if let Some(named) = role::settings::named_values(node_toml) {
+        if let Some(of_service) = role::settings::named_values(node_toml) {
             let entry = |(name, value): (&str, String)| (Key::Setting(name.into()), value.into());
-            return Values(named.into_iter().map(entry).collect());
+            return Values(of_service.into_iter().map(entry).collect());
         }
         let mut settings: toml::Table = toml::from_str(node_toml).unwrap_or_default();
         let mut values = BTreeMap::new();
@@ -79,7 +79,7 @@ impl Values {
             values.insert(Key::Setting("tls".into()), clients.into());
             values.insert(Key::Certificate, certificates::describe(&tls.certificate).into());
         }
-        let mut set = |key: String, value: &toml::Value| {
+        let mut add_setting = |key: String, value: &toml::Value| {
             values.insert(Key::Setting(key.into()), value.to_string().into());
         };
         for (name, value) in &settings {
@@ -87,10 +87,10 @@ impl Values {
                 Some(table) => {
                     // Cut the name, because a host could fill the memory with its repetitions.
                     for (key, value) in table {
-                        set(format!("{name:.50}.{key}"), value);
+                        add_setting(format!("{name:.50}.{key}"), value);
                     }
                 }
-                None => set(name.clone(), value),
+                None => add_setting(name.clone(), value),
             }
         }
         Values(values)

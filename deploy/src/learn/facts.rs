@@ -181,9 +181,9 @@ impl Facts {
 
     /// Returns the name of a part of the installation that was changed, if there is one.
     pub fn changed_part(&self) -> Option<&'static str> {
-        let runs_another =
+        let runs_other_release =
             self.process.as_ref().is_some_and(|it| it.release != it.deployment.release);
-        if self.has_changed_program() || runs_another {
+        if self.has_changed_program() || runs_other_release {
             Some("program")
         } else if self.supervisor.is_changed {
             Some("watcher")
@@ -252,6 +252,7 @@ impl Facts {
     }
 }
 
+/// Asks one host for its current state.
 pub async fn read(member: &Member) -> Result<Facts> {
     let doing = "read the state of the host";
     let supervisor = member.host.supervisor;
@@ -261,10 +262,10 @@ pub async fn read(member: &Member) -> Result<Facts> {
     };
     let mut survey = member.ask(doing, request).await?;
     // The status page of a gateway or a monitor has another format than that of a node.
-    let page = survey.status.take_if(|_| !member.host.is_node());
+    let service_page = survey.status.take_if(|_| !member.host.is_node());
     let facts = validate(survey)
         .map_err(|cause| member.session.error(Kind::Remote, doing).because(cause))?;
-    Ok(Facts { service_status: page.as_deref().and_then(service::Status::parse), ..facts })
+    Ok(Facts { service_status: service_page.as_deref().and_then(service::Status::parse), ..facts })
 }
 
 /// Returns the facts, and one error for each host that could not be reached or read.
@@ -292,18 +293,19 @@ pub fn by_node(facts: &AllFacts) -> BTreeMap<u32, NodeReport> {
     cluster_state::by_node(facts.iter().map(|(id, facts)| (*id, facts.report())))
 }
 
+/// Converts the untrusted answer of a host into facts.
 /// Hints contain commands with words of the survey, so no word may have a meaning in a shell.
 fn validate(survey: Survey) -> Result<Facts, String> {
-    let word = |text: String| harmless(&text);
+    let harmless_word = |text: String| harmless(&text);
     if let Some(name) = survey.releases.iter().find(|name| !digest::is_name(name)) {
         return Err(format!("the host names the invalid release {:?}", harmless_text(name)));
     }
     let mut facts = Facts {
-        arch: word(survey.arch),
+        arch: harmless_word(survey.arch),
         machine: survey.machine,
-        user: word(survey.user),
-        init: word(survey.init),
-        offered_watcher: word(survey.offered_watcher),
+        user: harmless_word(survey.user),
+        init: harmless_word(survey.init),
+        offered_watcher: harmless_word(survey.offered_watcher),
         refuses_settings: survey.refuses_settings,
         releases: survey.releases,
         current: survey.current,
@@ -314,7 +316,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         former: survey.former.map(|(deployment, text)| Former { deployment, text }),
         former_store_versions: survey.former_store_versions,
         stored_versions: survey.stored_versions,
-        data_left_in: survey.data.left_in.map(word),
+        data_left_in: survey.data.left_in.map(harmless_word),
         process: survey.process,
         supervisor: survey.supervisor,
         data: match survey.data.content {
@@ -322,10 +324,10 @@ fn validate(survey: Survey) -> Result<Facts, String> {
             Data::Broken { said } => Data::Broken { said: harmless_text(&said) },
             other => other,
         },
-        backup: survey.data.backup.map(word),
-        missing_backup: survey.data.missing_backup.map(word),
-        replaced_by: survey.data.replaced_by.into_iter().map(word).collect(),
-        old_data: survey.data.old_data.into_iter().map(word).collect(),
+        backup: survey.data.backup.map(harmless_word),
+        missing_backup: survey.data.missing_backup.map(harmless_word),
+        replaced_by: survey.data.replaced_by.into_iter().map(harmless_word).collect(),
+        old_data: survey.data.old_data.into_iter().map(harmless_word).collect(),
         is_removed: survey.data.has_tombstone,
         enrolled: survey.enrolled,
         data_disk: survey.data_disk,

@@ -95,12 +95,12 @@ impl History {
         for group in [None, Some(Key::Release), Some(Key::Watcher), Some(Key::Certificate)] {
             let mut changes = Vec::new();
             for Change { author, differences, .. } in &self.changes {
-                let own = differences.iter().filter(|it| group_of(&it.key) == group);
-                changes.push((author, own.collect::<Vec<_>>()));
+                let in_group = differences.iter().filter(|it| group_of(&it.key) == group);
+                changes.push((author, in_group.collect::<Vec<_>>()));
             }
             changes.retain(|(_, differences)| !differences.is_empty());
-            for first in 0..changes.len() {
-                undone.extend(undone_if_missed(&changes[first..], present, wanted));
+            for first_missed in 0..changes.len() {
+                undone.extend(undone_if_missed(&changes[first_missed..], present, wanted));
             }
         }
         let rolled_back = self.rolled_back();
@@ -108,8 +108,8 @@ impl History {
         undone
     }
 
-    /// Returns the parts of all rollbacks whose old value no later change has installed again.
-    /// [`History::undone`] leaves them out.
+    /// Returns the differences that rollbacks have made. Omits one if a later change has installed its
+    /// old value again.
     pub fn rolled_back(&self) -> Vec<(&Author, &Difference)> {
         let mut parts: Vec<(&Author, &Difference)> = Vec::new();
         for Change { author, differences, is_rollback } in &self.changes {
@@ -131,26 +131,26 @@ fn undone_if_missed<'a>(
     present: &Values,
     wanted: &Values,
 ) -> Vec<(&'a Author, &'a Difference)> {
-    let mut before = BTreeMap::new();
+    let mut value_before = BTreeMap::new();
     for difference in missed.iter().flat_map(|(_, differences)| differences) {
-        before.entry(&difference.key).or_insert(difference.old.as_ref());
+        value_before.entry(&difference.key).or_insert(difference.old.as_ref());
     }
-    let is_as_before = |key: &Key| wanted.get(key) == before[key];
-    let stays = |key: &Key| wanted.get(key) == present.get(key);
-    let is_kept = |it: &&Difference| stays(&it.key) && !is_as_before(&it.key);
+    let wants_old = |key: &Key| wanted.get(key) == value_before[key];
+    let wants_present = |key: &Key| wanted.get(key) == present.get(key);
+    let is_kept = |it: &&Difference| wants_present(&it.key) && !wants_old(&it.key);
     if missed.iter().any(|(_, differences)| differences.iter().all(is_kept)) {
         return Vec::new();
     }
     let mut undone = Vec::new();
     // The keys that have the wanted value after the newer changes are undone.
-    let mut reached = BTreeSet::new();
+    let mut reverted = BTreeSet::new();
     for (author, differences) in missed.iter().rev() {
         for &difference in differences {
             let key = &difference.key;
-            if is_as_before(key) && !stays(key) && !reached.contains(key) {
+            if wants_old(key) && !wants_present(key) && !reverted.contains(key) {
                 undone.push((*author, difference));
                 if difference.old.as_ref() == wanted.get(key) {
-                    reached.insert(key);
+                    reverted.insert(key);
                 }
             }
         }

@@ -24,15 +24,16 @@ pub(crate) fn has_booted(before: &Machine, now: &Machine) -> bool {
 }
 
 /// Returns the port or folder that both nodes would use. Returns `None` if they can run side by side.
+/// Hosts with different boot ids, or with unknown namespaces, count as different machines.
 fn conflict(
-    (own, machine): (&Host, &Machine),
-    (theirs, other): (&Host, &Machine),
+    (own, own_machine): (&Host, &Machine),
+    (theirs, their_machine): (&Host, &Machine),
 ) -> Option<String> {
-    if machine.boot_id != other.boot_id || machine.mounts.is_empty() {
+    if own_machine.boot_id != their_machine.boot_id || own_machine.mounts.is_empty() {
         return None;
     }
     let ports = own.shared_ports(theirs);
-    if machine.network == other.network
+    if own_machine.network == their_machine.network
         && own.listens_clash(theirs)
         && let Some((.., port)) = ports.first()
     {
@@ -43,7 +44,7 @@ fn conflict(
         theirs.iter().any(|theirs| own.starts_with(theirs) || theirs.starts_with(own))
     };
     let shared = [&own.deploy_dir, &own.data_dir].into_iter().find(is_shared);
-    let shared = shared.filter(|_| machine.mounts == other.mounts)?;
+    let shared = shared.filter(|_| own_machine.mounts == their_machine.mounts)?;
     Some(format!("the folder {}", shared.display()))
 }
 
@@ -51,12 +52,12 @@ fn conflict(
 /// machine, and a description of this conflict.
 pub fn find_conflict<'a>(machines: &[(&'a Host, &Machine)]) -> Option<(&'a Host, String)> {
     for (position, (host, machine)) in machines.iter().enumerate() {
-        for (before, other) in &machines[..position] {
-            if let Some(what) = conflict((host, machine), (before, other)) {
+        for (earlier, its_machine) in &machines[..position] {
+            if let Some(what) = conflict((host, machine), (earlier, its_machine)) {
                 let why = format!(
                     "the addresses {} ({}) and {} ({}) lead to the same machine, and both nodes \
                      would use {what}",
-                    before.address, before.name, host.address, host.name
+                    earlier.address, earlier.name, host.address, host.name
                 );
                 return Some((host, why));
             }

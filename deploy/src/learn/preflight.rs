@@ -63,12 +63,13 @@ struct Examined {
 const SAMPLES: usize = 4;
 const SYNCS: usize = 200;
 
+/// Reads the clock and the facts of a host, and lets it test its ports and its disk.
 async fn examine(member: Member) -> Result<Examined> {
-    let mut clock = read_clock(&member).await?;
+    let mut best_reading = read_clock(&member).await?;
     for _ in 1..SAMPLES {
-        clock = clock.min(read_clock(&member).await?);
+        best_reading = best_reading.min(read_clock(&member).await?);
     }
-    let (clock_doubt_ms, clock_offset_ms) = clock;
+    let (clock_doubt_ms, clock_offset_ms) = best_reading;
     let ports = member.host.ports().into_iter().map(|(_, port)| port).collect();
     let syncs = if member.host.is_node() { SYNCS } else { 0 };
     let request = RunProbe { listen: member.host.listen, ports, syncs };
@@ -94,12 +95,17 @@ pub async fn check(
     allows_volatile: bool,
     fleet: &Fleet,
 ) -> (Vec<Finding>, AllFacts) {
-    let (mut findings, mut probes) = (Vec::new(), Vec::new());
+    let (mut findings, mut examined_hosts) = (Vec::new(), Vec::new());
     for (member, outcome) in fleet.each(|_| true, examine).await {
         match outcome {
-            Ok(probe) => {
-                findings.extend(judge::host(&member.host, architectures, allows_volatile, &probe));
-                probes.push((member.host.clone(), probe));
+            Ok(examined) => {
+                findings.extend(judge::host(
+                    &member.host,
+                    architectures,
+                    allows_volatile,
+                    &examined,
+                ));
+                examined_hosts.push((member.host.clone(), examined));
             }
             Err(error) => findings.push(Finding::new(
                 &member.host.name,
@@ -109,14 +115,17 @@ pub async fn check(
             )),
         }
     }
-    findings.extend(judge::together(&probes));
+    findings.extend(judge::together(&examined_hosts));
     findings.extend(backups::check(inventory, fleet).await);
     findings.extend(reach::check(inventory, fleet).await);
-    let place = |finding: &Finding| {
+    let inventory_order = |finding: &Finding| {
         inventory.hosts.iter().position(|host| host.name == finding.node).unwrap_or(usize::MAX)
     };
-    findings.sort_by_key(place);
-    (findings, probes.into_iter().map(|(host, examined)| (host.id, examined.facts)).collect())
+    findings.sort_by_key(inventory_order);
+    (
+        findings,
+        examined_hosts.into_iter().map(|(host, examined)| (host.id, examined.facts)).collect(),
+    )
 }
 
 fn now_ms() -> i64 {

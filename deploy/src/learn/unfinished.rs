@@ -59,20 +59,23 @@ pub async fn up(member: &Member) -> Result<Option<String>> {
         return Ok(None);
     }
     let found = facts::read(member).await?;
-    let waits = found.supervisor.is_stopped || !found.files.contains_key(layout::MEMBERS);
-    Ok(waits.then(|| hint.to_owned()))
+    let awaits_start = found.supervisor.is_stopped || !found.files.contains_key(layout::MEMBERS);
+    Ok(awaits_start.then(|| hint.to_owned()))
 }
 
-/// Returns the hint for an interrupted `restore` or `recover`, if the node of this host waits for it.
+/// Returns a hint if an interrupted `restore` or `recover` has left this node unstarted. Changes
+/// nothing.
 pub async fn restore(member: &Member) -> Result<Option<String>> {
     let entries = audit::read(member, COMMANDS).await?;
     let Some(entry) = last_unfinished(&entries, Audited::Restore) else { return Ok(None) };
     // The node may have started although the command has failed. Then it has newer data than the
     // backup, and must not be restored again.
     let found = facts::read(member).await?;
-    let has_backup = found.backup.as_deref().is_some_and(is_of_restore);
+    let has_unloaded_backup = found.backup.as_deref().is_some_and(is_of_restore);
     let option = if sets_aside(entry) { " --set-aside" } else { "" };
-    Ok((has_backup || !found.files.contains_key("members.toml")).then(|| {
+    // A node cannot start without `members.toml`, and removes the backup at its first start.
+    let awaits_start = has_unloaded_backup || !found.files.contains_key("members.toml");
+    Ok(awaits_start.then(|| {
         format!(
             "a `restore` or `recover` has begun, but has not finished. If it no longer runs, \
              `paxosctl restore{option} FILE` finishes it. FILE is the same backup as before, or the \
@@ -115,8 +118,8 @@ fn sets_aside(restore: &Entry) -> bool {
     restore.what.split(' ').nth(1) == Some("--set-aside")
 }
 
-/// Returns the last command that has chosen the release or the data of the nodes, if it is `verb`
-/// and has not succeeded.
+/// Returns the newest entry of `verb` that has not succeeded. Returns `None` if a later command has
+/// chosen the release or the data of the nodes since.
 fn last_unfinished(entries: &[Entry], verb: Audited) -> Option<&Entry> {
     for entry in entries.iter().rev() {
         let command = Audited::of(entry);

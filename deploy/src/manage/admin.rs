@@ -73,15 +73,16 @@ async fn request_with(
     answer.map_err(|cause| member.session.error(Kind::Remote, &doing).because(cause))
 }
 
+/// Waits until a node leads, and returns its host and its status.
 pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeStatus)> {
     let poll = cluster_state::poll(LEADERLESS_FOR);
     loop {
-        let now = cluster_state::read(fleet).await;
-        if let Some((leader, status)) = now.leader() {
+        let state = cluster_state::read(fleet).await;
+        if let Some((leader, status)) = state.leader() {
             return Ok((leader.clone(), status.clone()));
         }
         if !poll.next_try().await {
-            return Err(now.no_leader(doing));
+            return Err(state.no_leader(doing));
         }
     }
 }
@@ -121,7 +122,7 @@ pub async fn change(
                 .because("the leader has accepted this change, but does not show it")
                 .hint("`paxosctl status -o wide` shows the current state"));
         }
-        let Err(said) = request_with(&leader, words, options).await? else {
+        let Err(new_refusal) = request_with(&leader, words, options).await? else {
             first_accepted.get_or_insert_with(Instant::now);
             refusal = None;
             continue;
@@ -129,11 +130,12 @@ pub async fn change(
         // Try again, because the cause of the refusal may be temporary, such as a concurrent change
         // or a new leader.
         let since = refusal.map_or_else(Instant::now, |(since, _)| since);
-        refusal = Some((since, said));
+        refusal = Some((since, new_refusal));
         tokio::time::sleep(cluster_state::BETWEEN_READINGS).await;
     }
 }
 
+/// Asks the leader for the current membership, in the form of `members.toml`.
 pub async fn members(leader: &Member) -> Result<Members> {
     let doing = "read the membership from the leader";
     let error = || leader.session.error(Kind::Remote, doing);
@@ -154,28 +156,27 @@ pub struct Transfer {
     pub took_ms: Option<u64>,
 }
 
-/// Transfers leadership to the node `to`. If `to` is `None`, the leader chooses the next leader.
-/// The call does nothing if `to` leads already, or if the node `not`, which should not lead, is not
-/// the leader.
+/// Transfers leadership to the node `to`, or else to a node that the leader chooses. Does nothing if
+/// `to` leads already. Without `to`, does nothing if `away_from` names a node that does not lead.
 pub async fn transfer_leadership(
     fleet: &Fleet,
     to: Option<u32>,
-    not: Option<u32>,
+    away_from: Option<u32>,
 ) -> Result<Transfer> {
     let doing = "transfer leadership";
     let poll = cluster_state::poll(REFUSED_FOR);
     let mut first_leader: Option<String> = None;
     loop {
         let (leader, status) = await_leader(fleet, doing).await?;
-        let name = status.configuration.name_of(status.id);
-        let from = first_leader.get_or_insert_with(|| name.clone()).clone();
-        let is_done = match (to, not) {
+        let leader_name = status.configuration.name_of(status.id);
+        let from = first_leader.get_or_insert_with(|| leader_name.clone()).clone();
+        let is_done = match (to, away_from) {
             (Some(to), _) => status.id == to,
-            (None, Some(not)) => status.id != not,
-            (None, None) => from != name,
+            (None, Some(away_from)) => status.id != away_from,
+            (None, None) => from != leader_name,
         };
         if is_done {
-            return Ok(Transfer { from, to: name, took_ms: None });
+            return Ok(Transfer { from, to: leader_name, took_ms: None });
         }
         let id = to.map(|to| to.to_string());
         let words: Vec<&str> = ["transfer"].into_iter().chain(id.as_deref()).collect();

@@ -56,16 +56,16 @@ pub async fn take(
         }
     }
     progress.warn(warnings);
-    let now = cluster_state::read(fleet).await;
-    let Some((leader, status)) = now.leader() else {
-        let error = now.no_leader(doing);
+    let state = cluster_state::read(fleet).await;
+    let Some((leader, status)) = state.leader() else {
+        let error = state.no_leader(doing);
         return Err(match crashes::advice(inventory, &found) {
             Some(advice) => error.hint(advice.text),
             None => error,
         });
     };
-    let below = acknowledged_below(leader, doing).await?;
-    let mut followers: Vec<_> = now
+    let first_unchosen = acknowledged_below(leader, doing).await?;
+    let mut followers: Vec<_> = state
         .hosts
         .iter()
         .filter_map(|(member, report)| Some((member, report.status()?)))
@@ -78,13 +78,13 @@ pub async fn take(
     let source = first_unchanged(sources, &found, progress).unwrap_or(leader);
     let mut attempt = 1;
     loop {
-        let covered = snapshot(source, below, progress).await?;
-        let arguments = vec!["backup".to_owned(), "send".to_owned(), covered.to_string()];
-        let show = progress.transfer(&source.host.name, "copy");
+        let snapshot_end = snapshot(source, first_unchosen, progress).await?;
+        let arguments = vec!["backup".to_owned(), "send".to_owned(), snapshot_end.to_string()];
+        let show_progress = progress.transfer(&source.host.name, "copy");
         let has_data = AtomicBool::new(false);
         let on_received = |done, all| {
             has_data.store(true, Ordering::Relaxed);
-            show(done, all);
+            show_progress(done, all);
         };
         let received = source.session.download(doing, arguments, out, &on_received).await;
         // Do not try again if `out` already has data, because the data would then be there twice.
@@ -162,9 +162,9 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
         let (percent, why_unfinished) =
             match admin::request(source, &["snapshot", &below.to_string()]).await? {
                 Ok(answer) => {
-                    let covered = answer["below"].as_u64().unwrap_or(0);
-                    if covered >= below {
-                        return Ok(covered);
+                    let snapshot_end = answer["below"].as_u64().unwrap_or(0);
+                    if snapshot_end >= below {
+                        return Ok(snapshot_end);
                     }
                     let percent = answer["percent"].as_u64().unwrap_or(0);
                     progress.tick(name, format!("write a snapshot {percent} %"));

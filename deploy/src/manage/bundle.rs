@@ -37,6 +37,7 @@ pub async fn collect(fleet: &Fleet) -> Vec<Item> {
     hosts.into_iter().flat_map(|(_, items)| items).collect()
 }
 
+/// Reads all items of the bundle from one host. An unreadable item has the error in place of a text.
 async fn collect_one(member: &Member) -> Vec<Item> {
     let (mut items, mut bytes_left) = (Vec::new(), HOST_BYTES_MAX);
     for (file, _) in ITEMS {

@@ -139,10 +139,11 @@ pub fn without_data(facts: &AllFacts) -> Vec<LostMember> {
 
 /// Returns the members of the former cluster whose hosts are not in the inventory.
 pub fn outside(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
-    let found: BTreeSet<u32> = facts.values().filter_map(|f| Some(f.identity()?.id)).collect();
+    let ids_on_disks: BTreeSet<u32> =
+        facts.values().filter_map(|f| Some(f.identity()?.id)).collect();
     let addresses: Vec<String> = inventory.hosts.iter().map(Host::peer_endpoint).collect();
     let is_inside =
-        |host: &Host| found.contains(&host.id) || addresses.contains(&host.peer_endpoint());
+        |host: &Host| ids_on_disks.contains(&host.id) || addresses.contains(&host.peer_endpoint());
     former_hosts(facts, |host| !is_inside(host))
 }
 
@@ -150,8 +151,8 @@ pub fn outside(inventory: &Inventory, facts: &AllFacts) -> Vec<LostMember> {
 /// The copy on the host of a removed node may be outdated, so it is ignored.
 fn former_hosts(facts: &AllFacts, which: impl Fn(&Host) -> bool) -> Vec<LostMember> {
     let copies = facts.values().filter(|facts| !facts.is_removed);
-    let known = copies.flat_map(|facts| hosts::hosts_of_copy(&facts.former_inventory));
-    let lost = known.filter(which).map(|host| {
+    let saved_hosts = copies.flat_map(|facts| hosts::hosts_of_copy(&facts.former_inventory));
+    let lost = saved_hosts.filter(which).map(|host| {
         let others = [&*host.peer_endpoint(), &host.client_endpoint()];
         (host.id, LostMember::new(&host.name, &host.http_endpoint(), others))
     });
@@ -171,10 +172,10 @@ pub async fn refuse_living(
     hint: &str,
 ) -> Result<Vec<String>> {
     // The value is true for an HTTP port, where the status page is read too.
-    let pages = lost.iter().map(|member| (member.http.clone(), true));
+    let http_ports = lost.iter().map(|member| (member.http.clone(), true));
     let others = lost.iter().flat_map(|member| member.others.iter().cloned());
     let addresses: BTreeMap<String, bool> =
-        others.map(|address| (address, false)).chain(pages).collect();
+        others.map(|address| (address, false)).chain(http_ports).collect();
     if addresses.is_empty() {
         return Ok(Vec::new());
     }
@@ -189,14 +190,14 @@ pub async fn refuse_living(
     let ask = async |member: Member| {
         member.ask("look for nodes that still run", Connect(targets.clone())).await
     };
-    let (asked, from_here) =
+    let (from_hosts, from_here) =
         tokio::join!(fleet.all(|_| true, ask), connect_from_here(targets.clone()));
-    let asked = asked?;
+    let from_hosts = from_hosts?;
     let mut reports = to_reports("this machine", &targets, &from_here);
-    for (member, reach) in &asked {
+    for (member, reach) in &from_hosts {
         reports.extend(to_reports(&member.host.name, &targets, &reach.connections));
     }
-    let machines = asked.len() + 1;
+    let machines = from_hosts.len() + 1;
     judge(lost, &reports, machines, former, stopped).map_err(|(name, report, program)| {
         let Report { by, address, .. } = report;
         let error = Error::new(Kind::Guard, doing).on(name);
@@ -269,6 +270,7 @@ fn judge<'a>(
                     unknown_program.get_or_insert((&*member.name, *report, Program::Unknown));
                 }
                 (_, Some(_)) => {}
+                // All reports are refusals. An address without a report gave no answer.
                 (_, None) => {
                     found_down_count += usize::from(reports.len() == member.addresses().count())
                 }
@@ -281,6 +283,7 @@ fn judge<'a>(
     unknown_program.map_or(Ok(may_run), Err)
 }
 
+/// Returns a report for each target that has accepted or refused the connection from the machine `by`.
 fn to_reports(by: &str, targets: &[Target], connections: &[Connection]) -> Vec<Report> {
     let report = |(target, connection): (&Target, &Connection)| {
         let answer = match connection {

@@ -39,31 +39,31 @@ pub async fn survey(fleet: &Fleet, ids: &[u32], trusted: &[u32]) -> Vec<(Member,
 /// its data, because the cluster can then continue. A voter with a damaged disk does not count for
 /// this majority, because its node may refuse to start. Neither do the nodes `refusing`, which have
 /// already refused their data: the files of a fenced node are whole.
-pub fn lost(found: &[(u32, &Survey)], refusing: &[u32]) -> Result<Vec<LostMember>> {
-    let newest = found.iter().max_by_key(|(_, survey)| survey.configuration);
+pub fn lost(disks: &[(u32, &Survey)], refusing: &[u32]) -> Result<Vec<LostMember>> {
+    let newest = disks.iter().max_by_key(|(_, survey)| survey.configuration);
     let (_, newest) = newest.expect("at least one disk was read");
-    let disk = |id: u32| found.iter().find(|(other, _)| *other == id).map(|(_, survey)| *survey);
+    let disk_of = |id: u32| disks.iter().find(|(other, _)| *other == id).map(|(_, survey)| *survey);
     let is_whole = |member: &&SurveyedMember| {
-        !refusing.contains(&member.id) && disk(member.id).is_some_and(|d| d.damage.is_none())
+        !refusing.contains(&member.id) && disk_of(member.id).is_some_and(|d| d.damage.is_none())
     };
     let voters: Vec<&SurveyedMember> = newest.members.iter().filter(|m| m.votes).collect();
-    let left: Vec<&str> =
+    let intact_voters: Vec<&str> =
         voters.iter().copied().filter(is_whole).map(|member| member.name.as_str()).collect();
-    if 2 * left.len() > voters.len() {
+    if 2 * intact_voters.len() > voters.len() {
         return Err(Error::new(Kind::Guard, "cannot recover the cluster")
             .because(format!(
                 "{} of {} voters still have their data. This is a majority, so nothing is lost",
-                left.len(),
+                intact_voters.len(),
                 voters.len()
             ))
             .hint(format!(
                 "`paxosctl start -n {}` starts these voters; `paxosctl member replace` replaces the \
                  voters that have lost their data. If the voters stop because their data differs, \
                  `paxosctl recover --from NODE` keeps the data of one node",
-                left.join(",")
+                intact_voters.join(",")
             )));
     }
-    let lost = newest.members.iter().filter(|member| disk(member.id).is_none());
+    let lost = newest.members.iter().filter(|member| disk_of(member.id).is_none());
     Ok(lost.map(|m| LostMember::new(&m.name, &m.http, [&m.peer, &m.client])).collect())
 }
 
@@ -98,18 +98,18 @@ async fn merge_on(
     out: &mut (dyn AsyncWrite + Unpin + Send),
     progress: &Progress,
 ) -> Result<(Copied, Merged)> {
-    let path = |name: &str| base.host.data_dir.join(name).display().to_string();
-    let result = path(&format!("{}/snapshots", layout::RECOVERY));
-    let mut arguments = backup(&["merge", "--into", &result]);
+    let in_data_dir = |name: &str| base.host.data_dir.join(name).display().to_string();
+    let merged_dir = in_data_dir(&format!("{}/snapshots", layout::RECOVERY));
+    let mut arguments = backup(&["merge", "--into", &merged_dir]);
     for (member, _) in found.iter().filter(|(member, _)| member.host.id != base.host.id) {
         copy_log((member, base), survey.snapshot_below, local, progress).await?;
-        arguments.push(path(&layout::recovered_log(member.host.id)));
+        arguments.push(in_data_dir(&layout::recovered_log(member.host.id)));
     }
     let doing = "combine the data of the disks";
     progress.step(&base.host.name, doing);
     let merged: Merged = base.ask_node(doing, arguments, READ_SECONDS_MAX).await?;
     let doing = "copy the recovered data";
-    let arguments = backup(&["send", &merged.below.to_string(), "--dir", &result]);
+    let arguments = backup(&["send", &merged.below.to_string(), "--dir", &merged_dir]);
     let on_received = progress.transfer(&base.host.name, "copy");
     let received = base.session.download(doing, arguments, out, &on_received).await?;
     Ok((copied(doing, base, received)?, merged))

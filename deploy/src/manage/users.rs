@@ -107,10 +107,10 @@ impl<N: Node> Nodes<N> {
         let mut answers = BTreeMap::<usize, Result<T>>::new();
         while let Some((index, answer)) = asking.next().await {
             answers.remove(&index);
-            let may_change = match &answer {
+            let is_worth_retry = match &answer {
                 Ok(value) => {
-                    let others = answers.values().flatten().filter(|other| *other == value);
-                    if others.count() + 1 >= self.witnesses() {
+                    let agreeing = answers.values().flatten().filter(|other| *other == value);
+                    if agreeing.count() + 1 >= self.witnesses() {
                         return answer;
                     }
                     true
@@ -119,13 +119,14 @@ impl<N: Node> Nodes<N> {
             };
             answers.insert(index, answer);
             let has_enough_nodes = asking.len() + 1 >= self.witnesses();
-            if may_change && has_enough_nodes && began.elapsed() < self.patience {
+            if is_worth_retry && has_enough_nodes && began.elapsed() < self.patience {
                 asking.push(ask_after(BETWEEN_ATTEMPTS, index));
             }
         }
         Err(self.no_agreement(doing, answers.into_values().map(Result::err).collect()))
     }
 
+    /// Returns the error for too few equal answers, with one cause for each node.
     /// `errors` has the last error of each node, or `None` if the node has answered.
     fn no_agreement(&self, doing: &str, errors: Vec<Option<Error>>) -> Error {
         let answered = errors.iter().filter(|error| error.is_none()).count();
@@ -133,8 +134,8 @@ impl<N: Node> Nodes<N> {
         let unreached = errors.iter().flatten().filter(is_of_ssh).count();
         let mut error = match answered {
             0 if unreached == errors.len() => {
-                let first = errors.iter().flatten().find(|error| !error.hints.is_empty());
-                let hints = first.map(|error| error.hints.clone()).unwrap_or_default();
+                let with_hints = errors.iter().flatten().find(|error| !error.hints.is_empty());
+                let hints = with_hints.map(|error| error.hints.clone()).unwrap_or_default();
                 Error { hints, ..Error::new(Kind::Ssh, doing) }
             }
             0 => Error::new(Kind::Unavailable, doing)
@@ -147,9 +148,11 @@ impl<N: Node> Nodes<N> {
                 ))
                 .hint("if you trust one host alone, select it with `-n NODE`"),
         };
-        for (node, own) in self.all.iter().zip(errors) {
-            error = match own {
-                Some(own) => error.because_on(node.name(), Error { host: None, ..own }),
+        for (node, node_error) in self.all.iter().zip(errors) {
+            error = match node_error {
+                Some(node_error) => {
+                    error.because_on(node.name(), Error { host: None, ..node_error })
+                }
                 None => error.because_on(node.name(), "no other node confirms its answer"),
             };
         }
@@ -177,6 +180,7 @@ async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
     }
 }
 
+/// Returns whether `list` shows this change, or another change of the same user.
 /// Returns `None` if the user is still as before the change.
 fn judge(change: &Change, list: &UserList) -> Option<Verdict> {
     let user = list.users.iter().find(|user| user.name == change.name);
@@ -195,6 +199,7 @@ async fn users_at(node: &impl Node) -> Result<UsersAtNode> {
     answer.map_err(|refusal| Error::new(Kind::Unavailable, refusal.said))
 }
 
+/// Runs `paxos-node admin user` with `words`. Returns `Ok(Err(refusal))` if the node refuses.
 async fn request(node: &impl Node, words: Vec<String>) -> Result<Result<UsersAtNode, Refusal>> {
     let output = node.run([vec!["admin".to_owned(), "user".to_owned()], words].concat()).await?;
     if let Some(refusal) = Refusal::of(&output) {

@@ -27,14 +27,15 @@ impl Addresses {
     }
 
     pub fn with_ports_of(&self, other: &Addresses) -> Addresses {
-        let join = |own: &str, other: &str| match (own.rsplit_once(':'), other.rsplit_once(':')) {
-            (Some((host, _)), Some((_, port))) => format!("{host}:{port}"),
-            _ => own.to_owned(),
-        };
+        let with_port_of =
+            |own: &str, other: &str| match (own.rsplit_once(':'), other.rsplit_once(':')) {
+                (Some((host, _)), Some((_, port))) => format!("{host}:{port}"),
+                _ => own.to_owned(),
+            };
         Addresses {
-            peer: join(&self.peer, &other.peer),
-            client: join(&self.client, &other.client),
-            http: join(&self.http, &other.http),
+            peer: with_port_of(&self.peer, &other.peer),
+            client: with_port_of(&self.client, &other.client),
+            http: with_port_of(&self.http, &other.http),
         }
     }
 
@@ -48,17 +49,17 @@ impl Addresses {
 /// runs, the addresses come from the inventory that the last `up` has saved on the hosts.
 pub(super) fn known(live: Option<&Configuration>, facts: &AllFacts) -> BTreeMap<u32, Addresses> {
     let Some(live) = live else {
-        let own = |(id, facts): (&u32, &Facts)| {
+        let from_saved_inventory = |(id, facts): (&u32, &Facts)| {
             let hosts = hosts::hosts_of_copy(&facts.former_inventory);
             hosts.iter().find(|host| host.id == *id).map(|host| (*id, Addresses::of(host)))
         };
-        return facts.iter().filter_map(own).collect();
+        return facts.iter().filter_map(from_saved_inventory).collect();
     };
     // If the address of a member is not known, do not plan to change it.
-    let is_known = |member: &&Member| {
+    let has_all_addresses = |member: &&Member| {
         [&member.peer, &member.client, &member.http].iter().all(|address| !address.is_empty())
     };
-    let members = live.members.iter().filter(is_known).cloned();
+    let members = live.members.iter().filter(has_all_addresses).cloned();
     members
         .map(|Member { id, peer, client, http, .. }| (id, Addresses { peer, client, http }))
         .collect()
@@ -73,13 +74,13 @@ pub(super) fn change(
     facts: &Facts,
     restarts: bool,
 ) -> Option<[Addresses; 3]> {
-    let (from, to) = (known.get(&host.id)?.clone(), Addresses::of(host));
-    let now = match restarts {
-        true if needs_ipv6(host, facts) => from.clone(),
-        true => to.with_ports_of(&listens_on(facts).unwrap_or_else(|| from.clone())),
-        false => to.clone(),
+    let (in_log, wanted) = (known.get(&host.id)?.clone(), Addresses::of(host));
+    let until_restart = match restarts {
+        true if needs_ipv6(host, facts) => in_log.clone(),
+        true => wanted.with_ports_of(&listens_on(facts).unwrap_or_else(|| in_log.clone())),
+        false => wanted.clone(),
     };
-    (from != to || now != to).then_some([from, now, to])
+    (in_log != wanted || until_restart != wanted).then_some([in_log, until_restart, wanted])
 }
 
 /// Returns whether the node must listen on IPv6, but its process accepts only IPv4. Then its new
@@ -89,6 +90,7 @@ pub(super) fn needs_ipv6(host: &Host, facts: &Facts) -> bool {
     host.listen.is_ipv6() && listens_on(facts).is_some_and(is_ipv4)
 }
 
+/// Returns the addresses on which the node listens, according to its settings.
 /// Returns `None` if the node is down, or runs with other settings than the current ones of its host.
 fn listens_on(facts: &Facts) -> Option<Addresses> {
     let is_current = Some(&facts.process.as_ref()?.deployment) == facts.current.as_ref();
@@ -101,6 +103,8 @@ fn listens_on(facts: &Facts) -> Option<Addresses> {
     Some(Addresses { peer: address("peer")?, client: address("client")?, http: address("http")? })
 }
 
+/// Returns the plan line for new addresses. The log has `from`. It gets `now` until the restart of the
+/// node, and `to` after it.
 pub(super) fn show(from: &Addresses, now: &Addresses, to: &Addresses) -> String {
     let (what, to) = match from == to {
         true => ("write the former ports into the log until the node restarts", now),

@@ -11,22 +11,22 @@ use crate::digest;
 use crate::error::Result;
 use crate::learn::facts::{AllFacts, Facts};
 
-/// Returns the step that gives a host the settings of the inventory, if the host has others.
+/// Returns the step that gives a host the backup settings of the inventory, if it has others.
 pub(super) fn step(inventory: &Inventory, facts: &Facts) -> Result<Option<Step>> {
-    let found = &facts.backup_job;
+    let installed = &facts.backup_job;
     let Some(backup) = &inventory.backup else {
-        return Ok((*found != BackupDigests::default()).then_some(Step::StopBackups));
+        return Ok((*installed != BackupDigests::default()).then_some(Step::StopBackups));
     };
-    let environment = match backup_job::environment(backup)? {
+    let environment_digest = match backup_job::environment(backup)? {
         // The command would fail without its variables. The plan gets a note instead.
-        BackupEnvironment::Keep if found.environment.is_none() => return Ok(None),
-        BackupEnvironment::Keep => found.environment.clone(),
+        BackupEnvironment::Keep if installed.environment.is_none() => return Ok(None),
+        BackupEnvironment::Keep => installed.environment.clone(),
         BackupEnvironment::Remove => None,
         BackupEnvironment::Replace(secret) => Some(digest::of_bytes(secret.0.as_bytes())),
     };
-    let changes_environment = environment != found.environment;
-    let settings = digest::of_bytes(backup_job::settings(backup, None).as_bytes());
-    let differs = changes_environment || found.settings != Some(settings);
+    let changes_environment = environment_digest != installed.environment;
+    let settings_digest = digest::of_bytes(backup_job::settings(backup, None).as_bytes());
+    let differs = changes_environment || installed.settings != Some(settings_digest);
     Ok(differs.then(|| Step::SetUpBackups {
         every: duration(backup.every.as_millis() as u64),
         send: backup.send.clone(),
@@ -42,15 +42,17 @@ pub(super) fn add_test(host: &mut HostPlan) {
     }
 }
 
-/// Names the hosts that lack the variables of the command, if this machine lacks them too.
+/// Names the voters that lack the variables for the backup command, if this machine lacks them too.
 pub(super) fn note(inventory: &Inventory, facts: &AllFacts) -> Option<Message> {
     let backup @ Backup { environment: Some(path), .. } = inventory.backup.as_ref()? else {
         return None;
     };
-    let lacks = |id| facts.get(&id).is_some_and(|found| found.backup_job.environment.is_none());
-    let names = Vec::from_iter(inventory.voters().filter(|it| lacks(it.id)).map(|it| &*it.name));
-    let is_missing = matches!(backup_job::environment(backup), Ok(BackupEnvironment::Keep));
-    (is_missing && !names.is_empty()).then(|| {
+    let lacks_variables =
+        |id| facts.get(&id).is_some_and(|found| found.backup_job.environment.is_none());
+    let names =
+        Vec::from_iter(inventory.voters().filter(|it| lacks_variables(it.id)).map(|it| &*it.name));
+    let is_missing_here = matches!(backup_job::environment(backup), Ok(BackupEnvironment::Keep));
+    (is_missing_here && !names.is_empty()).then(|| {
         format!(
             "backups are not set up on {}, because this machine cannot read {}: run `paxosctl up` \
              on a machine that has this file",

@@ -44,6 +44,7 @@ pub fn change(
     })
 }
 
+/// Returns a warning if the new settings make leases unsafe.
 fn notes(settings: ClusterSettings) -> Vec<Message> {
     let mut notes = Vec::new();
     if settings.drift_percent.is_some_and(|percent| percent < DRIFT_PERCENT_OF_NTP) {

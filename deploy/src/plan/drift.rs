@@ -9,6 +9,8 @@ use super::{Membership, membership_of, newest_configuration};
 use crate::learn::facts::AllFacts;
 use crate::reach::diagnosis;
 
+/// Returns notes for the operator about hosts that differ from the inventory: in their membership, by
+/// missing variables for backups, or by damaged files and folders.
 pub(super) fn notes(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let mut notes = match newest_configuration(facts) {
         Some(live) => notes_by_log(inventory, facts, live),
@@ -31,16 +33,19 @@ pub fn warnings(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     notes
 }
 
+/// Returns a note for each difference between the inventory and the current membership `live`.
 fn notes_by_log(inventory: &Inventory, facts: &AllFacts, live: &Configuration) -> Vec<Message> {
     let difference = |host: &Host| match membership_of(host.id, facts) {
         Membership::Removed => Some(membership::removed(&host.name, host.id)),
         _ => difference(host, live),
     };
-    let others = live.members.iter().filter(|member| inventory.host_by_id(member.id).is_none());
+    let unlisted_members =
+        live.members.iter().filter(|member| inventory.host_by_id(member.id).is_none());
     let notes = inventory.hosts.iter().filter_map(difference);
-    notes.chain(others.map(membership::not_in_inventory)).collect()
+    notes.chain(unlisted_members.map(membership::not_in_inventory)).collect()
 }
 
+/// Returns a note if the host is not in the membership `live` as the inventory describes it.
 pub fn difference(host: &Host, live: &Configuration) -> Option<Message> {
     let wanted = match host.member_role {
         hosts::MemberRole::Voter => MemberRole::Voter,
@@ -49,7 +54,7 @@ pub fn difference(host: &Host, live: &Configuration) -> Option<Message> {
     membership::difference(&host.name, host.id, Some(wanted), live)
 }
 
-/// Returns notes based on the files on the hosts, for a cluster without any running node.
+/// Returns a note for each host that is no member, judged by files because no node runs.
 fn notes_by_disks(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
     let note = |host: &Host| {
         let (name, id) = (&host.name, host.id);

@@ -32,8 +32,8 @@ pub fn voters(
     goal: Option<u64>,
 ) -> Vec<Voter> {
     let statuses = || reports.values().filter_map(NodeReport::status);
-    let chosen = statuses().map(|status| status.chosen_slot).max().unwrap_or(0);
-    let (goal, slack) = goal.map_or((chosen, max_lag_slots), |goal| (goal, 0));
+    let highest_chosen = statuses().map(|status| status.chosen_slot).max().unwrap_or(0);
+    let (goal, allowed_lag) = goal.map_or((highest_chosen, max_lag_slots), |goal| (goal, 0));
     let members: Vec<(u32, String)> = match status::newest_configuration(statuses()) {
         Some(newest) => newest.voters().map(|m| (m.id, newest.name_of(m.id))).collect(),
         None => hosts
@@ -42,13 +42,13 @@ pub fn voters(
             .map(|host| (host.id, host.name.clone()))
             .collect(),
     };
-    let is_led = statuses().any(|status| status.leader.is_some());
+    let has_leader = statuses().any(|status| status.leader.is_some());
     let older_copies = status::older_copies(statuses());
     let voter = |(id, name)| {
         let state = match reports.get(&id) {
             None => NodeState::Unasked,
             Some(NodeReport::Running(_)) if older_copies.contains(&id) => NodeState::OlderCopy,
-            Some(report) => judge(report, goal, slack, is_led),
+            Some(report) => judge(report, goal, allowed_lag, has_leader),
         };
         Voter { id, name, state }
     };
@@ -74,8 +74,8 @@ pub fn voters_in_facts(inventory: &hosts::Inventory, facts: &AllFacts) -> Vec<Vo
 /// that are down may always be stopped. A voter that lags or does not answer does not count as
 /// down, because the cluster may need its vote.
 pub fn may_stop(voters: &[Voter], nodes: &BTreeSet<u32>) -> Result<(), String> {
-    let may_be_of_use = |v: &Voter| nodes.contains(&v.id) && v.state != NodeState::Down;
-    if !voters.iter().any(may_be_of_use) {
+    let is_selected_and_may_run = |v: &Voter| nodes.contains(&v.id) && v.state != NodeState::Down;
+    if !voters.iter().any(is_selected_and_may_run) {
         return Ok(());
     }
     keeps_quorum(voters, nodes, 0, voters.len(), "stopping")
@@ -99,19 +99,19 @@ fn keeps_quorum(
     count: usize,
     verb: &str,
 ) -> Result<(), String> {
-    let (taken, others): (Vec<_>, Vec<_>) = voters.iter().partition(|v| nodes.contains(&v.id));
-    let weak: Vec<_> = others.iter().filter(|v| v.state != NodeState::CaughtUp).collect();
-    let left = others.len() - weak.len() + joining;
+    let (leaving, staying): (Vec<_>, Vec<_>) = voters.iter().partition(|v| nodes.contains(&v.id));
+    let unhealthy: Vec<_> = staying.iter().filter(|v| v.state != NodeState::CaughtUp).collect();
+    let left = staying.len() - unhealthy.len() + joining;
     let needed = count / 2 + 1;
     if left >= needed {
         return Ok(());
     }
-    let weak: String = weak.iter().map(|v| format!("{} {}; ", v.name, v.state)).collect();
-    let taken: Vec<&str> = taken.iter().map(|voter| voter.name.as_str()).collect();
+    let unhealthy: String = unhealthy.iter().map(|v| format!("{} {}; ", v.name, v.state)).collect();
+    let leaving: Vec<&str> = leaving.iter().map(|voter| voter.name.as_str()).collect();
     let plural = if left == 1 { "" } else { "s" };
     Err(format!(
-        "{weak}{verb} {} leaves {left} caught-up voter{plural} of {count}, but a quorum needs {needed}",
-        taken.join(" and ")
+        "{unhealthy}{verb} {} leaves {left} caught-up voter{plural} of {count}, but a quorum needs {needed}",
+        leaving.join(" and ")
     ))
 }
 
@@ -134,14 +134,15 @@ impl Redundancy {
 
 const REDUNDANT_WITHIN: Duration = Duration::from_secs(10);
 
+/// Returns how many voters are healthy.
 /// Waits until every voter has caught up, for at most `REDUNDANT_WITHIN`, because a dead voter
 /// never catches up.
 pub async fn redundancy(fleet: &Fleet) -> Redundancy {
     let poll = cluster_state::poll(REDUNDANT_WITHIN);
-    let mut goal = None;
+    let mut previous_chosen_slot = None;
     loop {
         let now = cluster_state::read(fleet).await;
-        let voters = voters(&[], &now.by_node(), 0, goal);
+        let voters = voters(&[], &now.by_node(), 0, previous_chosen_slot);
         let is_caught_up = |voter: &&Voter| voter.state == NodeState::CaughtUp;
         let missing = voters.iter().filter(|voter| !is_caught_up(voter));
         let found = Redundancy {
@@ -150,11 +151,12 @@ pub async fn redundancy(fleet: &Fleet) -> Redundancy {
             has_leader: now.leader().is_some(),
             missing: missing.map(|v| (v.name.clone(), v.state.to_string())).collect(),
         };
-        let is_whole = found.has_leader && found.caught_up == found.voters && goal.is_some();
-        if is_whole || !poll.next_try().await {
+        let all_have_caught_up =
+            found.has_leader && found.caught_up == found.voters && previous_chosen_slot.is_some();
+        if all_have_caught_up || !poll.next_try().await {
             return found;
         }
-        goal = now.chosen_slot();
+        previous_chosen_slot = now.chosen_slot();
     }
 }
 

@@ -16,6 +16,7 @@ use crate::error::{Error, Kind, Result};
 use crate::learn::cluster_state::NodeReport;
 use crate::learn::facts::{AllFacts, Data, Facts, Former};
 
+/// Returns the plan that starts the stopped nodes of `hosts`. Nodes that seem frozen get a note.
 pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
     let mut plan =
         plan(inventory, hosts, facts, Goal::Started, |host, facts| match facts.process {
@@ -35,15 +36,17 @@ pub fn restart(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Resu
     Ok(plan)
 }
 
+/// Returns the steps that restart a process, or start it if it is down. Fails if its installed files
+/// were changed.
 pub(super) fn restart_steps(host: &Host, facts: &Facts) -> Result<Vec<Step>> {
     if facts.process.is_none() || facts.changed_part().is_some() {
         return check_installed(host, facts).map(|()| vec![Step::Start]);
     }
     // An interrupted run may have restarted the node on trial. Confirm the trial first, because
     // otherwise the host returns to the former release and settings.
-    let trial = facts.supervisor.trial.as_ref().map(|_| Step::Confirm);
+    let confirm = facts.supervisor.trial.as_ref().map(|_| Step::Confirm);
     let restart = Step::Restart { because: Vec::new() };
-    Ok(trial.into_iter().chain([restart]).collect())
+    Ok(confirm.into_iter().chain([restart]).collect())
 }
 
 /// Returns the plan that gives the nodes of `hosts` the release and settings that they had
@@ -54,15 +57,18 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
     let former = |host: &Host| {
         facts.get(&host.id).filter(|f| !is_rollback_on_trial(f)).and_then(rollback_target)
     };
-    let versions: BTreeSet<_> = facts.values().filter_map(present).collect();
+    let versions_in_use: BTreeSet<_> = facts.values().filter_map(present).collect();
     let returns_to_version_in_use =
-        |host: &Host| former(host).is_some_and(|f| versions.contains(&version_of(f)));
+        |host: &Host| former(host).is_some_and(|f| versions_in_use.contains(&version_of(f)));
     // If a selected node is on trial after an interrupted rollback, only finish that rollback. Do
     // not take the other nodes to an even older release.
-    let continues = hosts.iter().any(|host| facts.get(&host.id).is_some_and(is_rollback_on_trial));
-    let only_some = continues || hosts.iter().any(|host| returns_to_version_in_use(host));
-    let target =
-        |host: &Host| former(host).filter(|_| !only_some || returns_to_version_in_use(host));
+    let resumes_rollback =
+        hosts.iter().any(|host| facts.get(&host.id).is_some_and(is_rollback_on_trial));
+    let only_to_version_in_use =
+        resumes_rollback || hosts.iter().any(|host| returns_to_version_in_use(host));
+    let target = |host: &Host| {
+        former(host).filter(|_| !only_to_version_in_use || returns_to_version_in_use(host))
+    };
     same_version(hosts, facts, target)?;
     let mut plan = plan(inventory, hosts, facts, Goal::Restarted, |host, facts| {
         if is_rollback_on_trial(facts) {
@@ -99,18 +105,21 @@ pub fn roll_back(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Re
         operators::record_rollback(host, facts);
     }
     plan.refuse_unfit_releases(facts)?;
-    let others = hosts.iter().filter(|host| former(host).is_some() && target(host).is_none());
-    let others = others.map(|host| host.name.as_str()).collect::<Vec<_>>().join(",");
-    if !others.is_empty() {
+    let not_rolled_back =
+        hosts.iter().filter(|host| former(host).is_some() && target(host).is_none());
+    let not_rolled_back =
+        not_rolled_back.map(|host| host.name.as_str()).collect::<Vec<_>>().join(",");
+    if !not_rolled_back.is_empty() {
         plan.notes.push(message!(
-            "the present release stays on {others}. To return to the former release there too, run \
-             `paxosctl rollback -n {others}`"
+            "the present release stays on {not_rolled_back}. To return to the former release there too, run \
+             `paxosctl rollback -n {not_rolled_back}`"
         ));
     }
     plan.confirm_trials_of_others(hosts, facts);
     Ok(plan)
 }
 
+/// Returns the steps that select `former`, and run it. A restart confirms its trial by itself.
 pub(super) fn rollback_steps(facts: &Facts, former: &Former) -> Vec<Step> {
     let (from, to) = (facts.runs().map(str::to_owned), former.deployment.release.clone());
     let deploy = Step::Deploy { from, to, activation: Activation::Rollback };
@@ -135,13 +144,13 @@ fn same_version<'a>(
         let Some(found) = facts.get(&host.id) else { continue };
         let former = target(host).map(version_of);
         let Some(after) = former.or_else(|| present(found)) else { continue };
-        let (other, first) = expected.get_or_insert((host, after.clone()));
+        let (first_host, first) = expected.get_or_insert((host, after.clone()));
         if *first != after {
             return Err(Error::new(Kind::Guard, "cannot return all nodes to the same release")
                 .on(&*host.name)
                 .because(format!(
                     "the nodes would have different releases or settings: {} on {}, {} on {}",
-                    first.release, other.name, after.release, host.name
+                    first.release, first_host.name, after.release, host.name
                 ))
                 .hint(
                     "select the nodes to roll back with `-n`. To install another release on the \
@@ -181,13 +190,14 @@ fn version(release: &str, watcher: &str, settings: &str) -> Version {
 
 /// Splits `node.toml` into the settings of this node, such as its ports, and the settings that all
 /// nodes share.
+/// The own settings are those before the first table, and the table `[listen]`.
 fn split_settings(settings: &str) -> (String, String) {
-    let mut is_own = true;
+    let mut is_in_own_section = true;
     settings.lines().partition(|line| {
         if line.starts_with('[') {
-            is_own = *line == "[listen]";
+            is_in_own_section = *line == "[listen]";
         }
-        is_own
+        is_in_own_section
     })
 }
 
@@ -199,6 +209,7 @@ pub(super) fn rollback_target(facts: &Facts) -> Option<&Former> {
     (!is_present && facts.releases.contains(&former.deployment.release)).then_some(former)
 }
 
+/// Fails unless the host has all that a start needs: unchanged program and settings, watcher and data.
 pub(super) fn check_installed(host: &Host, facts: &Facts) -> Result<()> {
     let up = || Verb::Up.on(&host.name);
     let role = host.role();

@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::layout;
 use crate::learn::facts::{AllFacts, Data, Facts};
 
-/// Returns the next step, if most of the `host_count` hosts were read and none of them holds data.
+/// Returns advice for the operator, if most of the `host_count` hosts were read and none holds data.
 pub fn advice(host_count: usize, facts: &AllFacts) -> Option<String> {
     if 2 * facts.len() <= host_count || !facts.values().all(is_empty) {
         return None;
@@ -70,9 +70,10 @@ pub(super) fn explain(error: Error, inventory: &Inventory, facts: &AllFacts) -> 
 /// Returns a risk if `plan` creates an empty cluster where one has been. `is_recorded` is true if the
 /// operator's machine knows that the cluster of this inventory was created.
 pub fn risk(plan: &Plan, facts: &AllFacts, is_recorded: bool) -> Option<Risk> {
-    let has = |which: fn(&Step) -> bool| plan.hosts.iter().any(|it| it.steps.iter().any(which));
-    let is_empty_cluster = has(|step| *step == Step::WriteInitialMembers)
-        && !has(|step| matches!(step, Step::CopyBackup(_)))
+    let has_step =
+        |which: fn(&Step) -> bool| plan.hosts.iter().any(|it| it.steps.iter().any(which));
+    let is_empty_cluster = has_step(|step| *step == Step::WriteInitialMembers)
+        && !has_step(|step| matches!(step, Step::CopyBackup(_)))
         && facts.values().all(is_empty);
     let has_existed = is_recorded || has_orphaned_boot_entry(facts);
     let effect = "creates an empty cluster in the place of one whose data is gone";

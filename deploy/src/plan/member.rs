@@ -86,8 +86,8 @@ pub fn remove(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resul
             ))
         })?;
     }
-    let steps = planner.last_steps(&departing, true);
-    Ok(planner.plan(vec![steps], Some(departing)))
+    let host_plan = planner.last_steps(&departing, true);
+    Ok(planner.plan(vec![host_plan], Some(departing)))
 }
 
 /// Returns the plan that replaces a voter with a host of the inventory, in one log entry.
@@ -96,6 +96,7 @@ pub fn replace(desired: &DesiredState<'_>, facts: &AllFacts, old: &str, new: &st
     replacement(&planner, old, new)
 }
 
+/// Plans that the host `new` joins the cluster, and takes the vote of the member `old`.
 fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<Plan> {
     let host = planner.host(new)?;
     planner.refuse_learner(host, Verb::MemberReplace.with(old).with(new))?;
@@ -108,9 +109,9 @@ fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<
         )));
     }
     planner.refuse_taken(host, Some(departing.id))?;
-    let mut steps = planner.plan_join(host)?;
-    let is_voter = planner.live.is_voter(host.id);
-    if departing.is_voter && is_voter {
+    let mut new_host = planner.plan_join(host)?;
+    let new_is_voter = planner.live.is_voter(host.id);
+    if departing.is_voter && new_is_voter {
         let cause = format!("{new} and {old} are both voters already");
         return Err(planner.error(Kind::Usage, new, cause).hint(format!(
             "to remove {old} without a replacement, run `paxosctl member remove {old}`"
@@ -121,13 +122,13 @@ fn replacement(planner: &MembershipPlanner<'_>, old: &str, new: &str) -> Result<
             error.hint("first start or repair the other nodes; `paxosctl status` shows their state")
         })?;
         let (old, old_name) = (departing.id, departing.name.clone());
-        steps.steps.push(Step::ReplaceVoter { old, old_name });
-    } else if !is_voter {
+        new_host.steps.push(Step::ReplaceVoter { old, old_name });
+    } else if !new_is_voter {
         // An earlier run has already removed the old voter, so only the new node must be promoted.
-        steps.steps.push(Step::Promote);
+        new_host.steps.push(Step::Promote);
     }
-    let last_steps = planner.last_steps(&departing, false);
-    Ok(planner.plan(vec![steps, last_steps], Some(departing)))
+    let old_host = planner.last_steps(&departing, false);
+    Ok(planner.plan(vec![new_host, old_host], Some(departing)))
 }
 
 impl<'a> MembershipPlanner<'a> {
@@ -180,13 +181,15 @@ impl<'a> MembershipPlanner<'a> {
         let (peer, client) = (host.peer_endpoint(), host.client_endpoint());
         let http = host.http_endpoint();
         for other in self.live.members.iter().filter(|m| m.id != id && Some(m.id) != leaves) {
-            let shared = [
+            let must_differ = [
                 ("name", name, &other.name),
                 ("peer address", &peer, &other.peer),
                 ("client address", &client, &other.client),
                 ("http address", &http, &other.http),
             ];
-            if let Some((what, value, _)) = shared.iter().find(|(_, own, theirs)| own == theirs) {
+            if let Some((what, value, _)) =
+                must_differ.iter().find(|(_, own, theirs)| own == theirs)
+            {
                 let cause = format!(
                     "{name} (id {id}) has the same {what} as the member {} (id {}): {value}",
                     other.name, other.id
@@ -202,9 +205,10 @@ impl<'a> MembershipPlanner<'a> {
 
     /// Finds the member to remove by its name in the log or the inventory, or by an id such as `3`.
     /// `3` and `n3` also find a member that an interrupted command has removed.
+    /// It never finds the id `new`, which belongs to the successor of the member.
     fn departing(&self, name: &str, new: Option<u32>) -> Result<DepartingMember> {
         let live = self.live;
-        let is_other = |id: &u32| Some(*id) != new;
+        let is_not_new = |id: &u32| Some(*id) != new;
         let inventory = self.desired.inventory;
         // A hostile node could give its own name to another host, so that this host is removed.
         let fits_inventory = |id: &u32| match (inventory.host(name), inventory.host_by_id(*id)) {
@@ -212,19 +216,19 @@ impl<'a> MembershipPlanner<'a> {
             _ => true,
         };
         let named = live.members.iter().filter(|m| m.name == name).map(|m| m.id);
-        let by_log = named.filter(fits_inventory).find(is_other);
-        let by_inventory = || inventory.host(name).map(|host| host.id).filter(is_other);
-        let number = |text: &str| text.parse::<u32>().ok().filter(is_other);
+        let by_log = named.filter(fits_inventory).find(is_not_new);
+        let by_inventory = || inventory.host(name).map(|host| host.id).filter(is_not_new);
+        let parse_id = |text: &str| text.parse::<u32>().ok().filter(is_not_new);
         let by_number = || {
             // `n3` selects no current member by its id, because the member 3 may have another name.
-            let member = number(name).filter(|id| live.member(*id).is_some());
-            let removed = number(name.strip_prefix('n').unwrap_or(name));
+            let member = parse_id(name).filter(|id| live.member(*id).is_some());
+            let removed = parse_id(name.strip_prefix('n').unwrap_or(name));
             member.or(removed.filter(|id| live.removed.contains(id)))
         };
         // A hostile node could invent a member whose name is its own id, so that it stays a member.
         if inventory.host(name).is_none()
             && let Some((id, host)) =
-                by_log.zip(number(name).and_then(|it| inventory.host_by_id(it)))
+                by_log.zip(parse_id(name).and_then(|it| inventory.host_by_id(it)))
             && id != host.id
         {
             let other = &host.name;
@@ -263,6 +267,7 @@ impl<'a> MembershipPlanner<'a> {
             .map_err(|refusal| self.error(Kind::Guard, &departing.name, refusal))
     }
 
+    /// Returns the plan that makes the host a member, and also a voter if the inventory says so.
     fn admit(&self, host: &Host) -> Result<Plan> {
         self.refuse_taken(host, None)?;
         let mut plan = self.plan_join(host)?;
@@ -284,20 +289,20 @@ impl<'a> MembershipPlanner<'a> {
         usable_folders(&[host], self.facts)?;
         self.refuse_spent_id(host)?;
         self.refuse_data(host, facts, is_member)?;
-        let former = self.former_process(host, facts)?;
-        let mut found = facts.clone();
-        if former.is_some() {
-            found.process = None;
+        let former_pid = self.former_process(host, facts)?;
+        let mut new_node = facts.clone();
+        if former_pid.is_some() {
+            new_node.process = None;
         }
         let cluster = Cluster { uuid: &self.leader.cluster_uuid, is_running: true };
-        let mut plan = host_plan(self.desired, host, &found, Some(cluster))?;
-        if found.process.is_some() {
+        let mut plan = host_plan(self.desired, host, &new_node, Some(cluster))?;
+        if new_node.process.is_some() {
             // Only finish an interrupted run. The release and settings of a running node are changed
             // by `up`.
-            let is_first_set_up = |step: &Step| {
-                matches!(step, Step::SetUpBackups { .. }) && found.backup_job.settings.is_none()
+            let is_first_backup_setup = |step: &Step| {
+                matches!(step, Step::SetUpBackups { .. }) && new_node.backup_job.settings.is_none()
             };
-            plan.steps.retain(|step| *step == Step::CopyInventory || is_first_set_up(step));
+            plan.steps.retain(|step| *step == Step::CopyInventory || is_first_backup_setup(step));
         } else {
             super::store_version::refuse_unfit_release(&plan, self.facts)?;
             operators::record_update(&mut plan, self.facts);
@@ -305,11 +310,11 @@ impl<'a> MembershipPlanner<'a> {
                 plan.steps.push(Step::WriteCurrentMembers);
             }
         }
-        plan.steps.extend(former.map(|pid| Step::StopFormer { pid }));
+        plan.steps.extend(former_pid.map(|pid| Step::StopFormer { pid }));
         if !is_member {
             plan.steps.push(Step::AddLearner);
         }
-        if !self.has_caught_up(host, &found) {
+        if !self.has_caught_up(host, &new_node) {
             plan.steps.push(Step::CatchUp);
         }
         Ok(plan)
@@ -318,7 +323,7 @@ impl<'a> MembershipPlanner<'a> {
     /// Returns the pid of a former node that still runs on this host, under another id.
     fn former_process(&self, host: &Host, facts: &Facts) -> Result<Option<u32>> {
         let Some(process) = &facts.process else { return Ok(None) };
-        let is_own = match &facts.status {
+        let has_id_of_host = match &facts.status {
             Some(status) => status.id == host.id,
             // The node does not answer, so its files must show its id. It has the id of this host
             // if its `node.toml` matches the inventory, or if the data folder has an identity.
@@ -330,16 +335,19 @@ impl<'a> MembershipPlanner<'a> {
                 process.deployment.settings == digest::name(&wanted) || facts.identity().is_some()
             }
         };
-        Ok((!is_own).then_some(process.pid))
+        Ok((!has_id_of_host).then_some(process.pid))
     }
 
     fn has_caught_up(&self, host: &Host, facts: &Facts) -> bool {
         let Some(status) = &facts.status else { return false };
-        let behind = self.leader.chosen_slot.saturating_sub(status.applied_slot);
-        let knows = status.configuration.member(host.id).is_some();
-        status.id == host.id && knows && behind <= self.desired.inventory.guard.max_lag_slots
+        let lag_slots = self.leader.chosen_slot.saturating_sub(status.applied_slot);
+        let knows_it_is_member = status.configuration.member(host.id).is_some();
+        status.id == host.id
+            && knows_it_is_member
+            && lag_slots <= self.desired.inventory.guard.max_lag_slots
     }
 
+    /// Fails if the host has the id of a removed member.
     fn refuse_spent_id(&self, host: &Host) -> Result<()> {
         let id = host.id;
         if !self.live.removed.contains(&id) && membership_of(id, self.facts) != Membership::Removed
@@ -436,11 +444,12 @@ impl<'a> MembershipPlanner<'a> {
     /// Returns a warning if other members will not learn of the removal at once. For such a member,
     /// the removed one still counts for a quorum, so it cannot tell forged entries from real ones.
     fn missed_removal(&self, departing: &DepartingMember) -> Option<String> {
-        let follows = |id: u32| {
+        let follows_leader = |id: u32| {
             let status = self.facts.get(&id).and_then(|facts| facts.status.as_ref());
             status.is_some_and(|status| status.leader == Some(self.leader.id))
         };
-        let absent = self.live.members.iter().filter(|m| m.id != departing.id && !follows(m.id));
+        let absent =
+            self.live.members.iter().filter(|m| m.id != departing.id && !follows_leader(m.id));
         let names = absent.map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ");
         let name = &departing.name;
         (!names.is_empty()).then(|| {
@@ -452,6 +461,8 @@ impl<'a> MembershipPlanner<'a> {
         })
     }
 
+    /// Returns the notes for the operator in a plan that changes members. `leaves` is the removed
+    /// member.
     fn notes(&self, leaves: Option<&DepartingMember>) -> Vec<Message> {
         let mut notes = Vec::new();
         if let Some(departing) = leaves {
@@ -477,8 +488,9 @@ impl<'a> MembershipPlanner<'a> {
             voters.remove(&departing.id);
         }
         for host in &hosts {
-            let votes = |step: &Step| matches!(step, Step::Promote | Step::ReplaceVoter { .. });
-            if host.steps.iter().any(votes) {
+            let makes_voter =
+                |step: &Step| matches!(step, Step::Promote | Step::ReplaceVoter { .. });
+            if host.steps.iter().any(makes_voter) {
                 voters.insert(host.id, host.name.clone());
             }
         }
@@ -491,8 +503,8 @@ impl<'a> MembershipPlanner<'a> {
                 && membership_of(host.id, self.facts) == Membership::Member
                 && hosts.iter().all(|plan| plan.id != host.id)
             {
-                let record = HostPlan::untouched(host, facts);
-                hosts.push(HostPlan { steps: vec![Step::CopyInventory], ..record });
+                let untouched = HostPlan::untouched(host, facts);
+                hosts.push(HostPlan { steps: vec![Step::CopyInventory], ..untouched });
             }
         }
         Plan {

@@ -33,17 +33,22 @@ pub(super) fn has_started(facts: &AllFacts) -> bool {
 /// reached counts as a member. This is harmless, because the plan has no steps for such a host.
 pub fn membership_of(id: u32, facts: &AllFacts) -> Membership {
     let found = facts.get(&id);
-    let own_tombstone = found.is_some_and(|f| f.is_removed && may_hold_data_of(f, id));
+    let disk_says_removed = found.is_some_and(|f| f.is_removed && may_hold_data_of(f, id));
     match newest_configuration(facts) {
         Some(live) if live.member(id).is_some() => Membership::Member,
-        Some(live) if live.removed.contains(&id) || own_tombstone => Membership::Removed,
+        Some(live) if live.removed.contains(&id) || disk_says_removed => Membership::Removed,
         Some(_) => Membership::Newcomer,
-        None if own_tombstone => Membership::Removed,
+        None if disk_says_removed => Membership::Removed,
         None if !has_started(facts) || found.is_none() => Membership::Member,
         None => {
-            let enrolled = found.is_some_and(|facts| facts.files.contains_key("members.toml"));
-            let is_named = facts.values().any(|facts| facts.enrolled.contains(&id));
-            if enrolled || is_named { Membership::Member } else { Membership::Newcomer }
+            let has_member_list =
+                found.is_some_and(|facts| facts.files.contains_key("members.toml"));
+            let is_in_a_member_list = facts.values().any(|facts| facts.enrolled.contains(&id));
+            if has_member_list || is_in_a_member_list {
+                Membership::Member
+            } else {
+                Membership::Newcomer
+            }
         }
     }
 }

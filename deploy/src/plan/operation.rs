@@ -103,6 +103,7 @@ impl<'a> Request<'a> {
         self.selected.iter().copied().filter(|host| host.is_node()).collect()
     }
 
+    /// Returns the groups that get a plan in this stage: all nodes together, or each service alone.
     pub fn groups(&self, stage: Stage) -> Vec<Group<'a>> {
         match stage {
             Stage::Nodes if !self.selected_nodes().is_empty() => vec![Group::Nodes],
@@ -117,6 +118,7 @@ impl<'a> Request<'a> {
         }
     }
 
+    /// Returns whether the operation also acts on the gateways and the monitor.
     fn reaches_services(&self) -> bool {
         use Operation::*;
         match self.operation {
@@ -231,6 +233,7 @@ impl<'a> Request<'a> {
     }
 }
 
+/// Fails if the inputs of `plan` differ from `saved_pins`, their digests in a saved plan.
 fn refuse_outdated(plan: &Plan, saved_pins: &BTreeMap<String, String>) -> Result<()> {
     let changes = plan.changes_since(saved_pins).join(", ");
     if changes.is_empty() {

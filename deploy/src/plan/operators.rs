@@ -62,6 +62,8 @@ pub(super) fn record_rollback(plan: &mut HostPlan, facts: &AllFacts) {
     record(plan, present, wanted, facts);
 }
 
+/// Stores the change from `present` to `wanted` in the plan. If they differ, adds the step that writes
+/// this change into the history of the host.
 fn record(plan: &mut HostPlan, present: Values, wanted: Values, facts: &AllFacts) {
     let current = facts[&plan.id].current.as_ref();
     let present = present.with_watcher_of(current);
@@ -77,7 +79,8 @@ fn record(plan: &mut HostPlan, present: Values, wanted: Values, facts: &AllFacts
 }
 
 impl Plan {
-    /// Sets [`Plan::undone`]. Call this after [`Plan::limit_to`].
+    /// Finds the changes that this plan would undo and that `operator` has not made, and stores them in
+    /// [`Plan::undone`]. Call this after [`Plan::limit_to`].
     pub fn find_undone(&mut self, operator: &str, facts: &AllFacts) {
         let operator = Text::from(operator);
         let mut undone: BTreeMap<&Author, BTreeSet<Difference>> = BTreeMap::new();
@@ -117,11 +120,12 @@ impl Plan {
 
     /// Returns whether this plan changes a value that `shown` has not named.
     pub(super) fn changes_more_than(&self, shown: &Plan) -> bool {
-        let is_named = |host: &HostPlan| {
-            let known = shown.hosts.iter().find(|known| known.id == host.id);
-            let named = known.map(|known| known.transition.differences()).unwrap_or_default();
-            host.transition.differences().is_subset(&named)
+        let has_only_shown_changes = |host: &HostPlan| {
+            let shown_host = shown.hosts.iter().find(|it| it.id == host.id);
+            let shown_changes =
+                shown_host.map(|it| it.transition.differences()).unwrap_or_default();
+            host.transition.differences().is_subset(&shown_changes)
         };
-        !self.hosts.iter().all(is_named)
+        !self.hosts.iter().all(has_only_shown_changes)
     }
 }

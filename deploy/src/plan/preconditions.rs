@@ -56,12 +56,13 @@ pub(super) fn is_prepared(found: &Facts) -> bool {
 
 /// Returns an error if a `restore` was interrupted, because some nodes would start without data.
 pub(super) fn no_unfinished_restore(inventory: &Inventory, facts: &AllFacts) -> Result<()> {
-    let backup = |host: &Host| facts.get(&host.id).and_then(|facts| facts.backup.as_deref());
+    let backup_name_on =
+        |host: &Host| facts.get(&host.id).and_then(|facts| facts.backup.as_deref());
     let has_members = has_members(facts);
-    let first_backup = inventory.hosts.iter().find_map(backup);
+    let first_backup = inventory.hosts.iter().find_map(backup_name_on);
     let lacks_backup = |host: &&Host| {
-        backup(host) == Some(UNFINISHED_BACKUP)
-            || (first_backup.is_some() && !has_members && backup(host) != first_backup)
+        backup_name_on(host) == Some(UNFINISHED_BACKUP)
+            || (first_backup.is_some() && !has_members && backup_name_on(host) != first_backup)
     };
     let Some(host) = inventory.hosts.iter().find(lacks_backup) else { return Ok(()) };
     Err(Error::new(Kind::Guard, "cannot start the nodes")
@@ -187,15 +188,18 @@ pub(super) fn own_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     let Some((host, identity)) = disks.find(|(host, identity)| identity.id != host.id) else {
         return Ok(());
     };
-    let (held, stated) = (identity.id, host.id);
-    let cause = format!("the data belongs to node id {held}, but the inventory says id {stated}");
+    let (id_on_disk, id_in_inventory) = (identity.id, host.id);
+    let cause = format!(
+        "the data belongs to node id {id_on_disk}, but the inventory says id {id_in_inventory}"
+    );
     let mut disks = self::disks(hosts, facts);
-    let owner = disks.find(|(other, identity)| other.id == held && identity.id == stated);
-    Err(unusable(host, cause).hint(match (has_started(facts), owner) {
-        (true, Some((owner, _))) => format!(
+    let swapped_with =
+        disks.find(|(other, identity)| other.id == id_on_disk && identity.id == id_in_inventory);
+    Err(unusable(host, cause).hint(match (has_started(facts), swapped_with) {
+        (true, Some((swapped_with, _))) => format!(
             "{} has the data of {}: swap their `address` in the inventory, or their `data_dir` if \
              both are on one machine",
-            owner.name, host.name
+            swapped_with.name, host.name
         ),
         (true, None) => OTHER_FOLDER.to_owned(),
         // This host was formatted for another node, because the inventory had a wrong address.
@@ -231,12 +235,12 @@ pub(super) fn one_cluster(hosts: &[&Host], facts: &AllFacts) -> Result<Option<St
         );
         return Err(unusable(other, cause).hint(OTHER_FOLDER));
     }
-    let confirms = |facts: &Facts| {
+    let proves_ownership = |facts: &Facts| {
         let is_installed =
             [facts::SETTINGS, layout::INVENTORY].iter().any(|f| facts.files.contains_key(*f));
         is_installed && facts.identity().is_some_and(|other| other.cluster_uuid == *cluster_uuid)
     };
-    if facts.values().any(confirms) {
+    if facts.values().any(proves_ownership) {
         return Ok(Some(cluster_uuid.clone()));
     }
     let (name, deploy_dir) = (&host.name, host.deploy_dir.display());
@@ -277,7 +281,7 @@ pub(super) fn data_is_not_elsewhere(members: &[&Host], facts: &AllFacts) -> Resu
         let Some(facts) = facts.get(&host.id) else { continue };
         let Some(old) = &facts.data_left_in else { continue };
         let (name, new) = (&host.name, host.data_dir.display());
-        let aside = match facts.data {
+        let how_to_empty = match facts.data {
             Data::Blank => String::new(),
             _ => format!("Empty the new folder with {}. ", set_aside_command(host)),
         };
@@ -286,7 +290,7 @@ pub(super) fn data_is_not_elsewhere(members: &[&Host], facts: &AllFacts) -> Resu
             .because(format!("the data of the node is still in {old}, not in {new}"))
             .hint(format!(
                 "stop the node with `paxosctl stop -n {name}`. If {new} is missing, create it as root, \
-                 and give it to the account of the node. {aside}Move the data with \
+                 and give it to the account of the node. {how_to_empty}Move the data with \
                  `paxosctl exec --within 1h -n {name} --as-node -- 'cp -a OLD/. {new} && sync && rm \
                  OLD/identity'`, where OLD is the former data_dir of your inventory. Then run \
                  `paxosctl up -n {name}`, and delete OLD"
@@ -307,7 +311,7 @@ pub(super) fn no_lost_disk(
             facts.files.contains_key("members.toml") || facts.process.is_some()
         })
     };
-    let Some(witness) = inventory.hosts.iter().find(has_started) else { return Ok(()) };
+    let Some(started_host) = inventory.hosts.iter().find(has_started) else { return Ok(()) };
     let is_blank =
         |host: &&Host| facts.get(&host.id).is_some_and(|facts| facts.data == Data::Blank);
     let Some(lost) = members.iter().copied().find(is_blank) else { return Ok(()) };
@@ -317,7 +321,7 @@ pub(super) fn no_lost_disk(
     let mut error = Error::new(Kind::Guard, doing).on(&*lost.name).because(format!(
         "{} holds no data of this node, but the cluster already exists: {} is a member",
         lost.data_dir.display(),
-        witness.name
+        started_host.name
     ));
     if is_member {
         error = error.because(format!(

@@ -73,6 +73,7 @@ fn machine_of(
     Ok(lowest)
 }
 
+/// Fails unless the host would start its node by itself after a reboot.
 fn starts_at_boot(host: &Host, found: &Facts) -> Result<()> {
     if let Some(trouble) = found.troubles.iter().find(|it| diagnosis::prevents_start(it)) {
         return Err(diagnosis::of(host, trouble).refusal());

@@ -18,14 +18,16 @@ impl Plan {
                     .because("the node is not installed, or the inventory changes its addresses")
                     .hint("leave out `--no-restart`, or select the other nodes with `-n`"));
             }
-            let writes = host.steps.iter().any(|step| matches!(step, Step::WriteAccess { .. }));
-            let write = Step::WriteAccess { reloads: found.process.is_some() };
+            let changes_access =
+                host.steps.iter().any(|step| matches!(step, Step::WriteAccess { .. }));
+            let write_access = Step::WriteAccess { reloads: found.process.is_some() };
             host.steps.retain(|step| match step {
                 Step::TryBackup => found.process.is_some(),
                 step => matches!(step, Step::SetUpBackups { .. } | Step::StopBackups),
             });
-            host.steps.extend(writes.then_some(write));
-            host.node_toml = found.settings.clone() + config::split_node_toml(&host.node_toml).1;
+            host.steps.extend(changes_access.then_some(write_access));
+            let (_, new_access) = config::split_node_toml(&host.node_toml);
+            host.node_toml = found.settings.clone() + new_access;
             host.release = None;
             host.deployment = None;
             operators::record_update(host, facts);

@@ -31,12 +31,12 @@ pub fn restore(
     let is_ready = |found: &Facts| {
         found.backup == Some(file.name()) && found.files.contains_key("members.toml")
     };
-    let started = |ready: &Facts| found().any(|other| has_started(other, ready));
+    let cluster_has_started = |ready: &Facts| found().any(|other| has_started(other, ready));
     let all_are_ready = || found().all(|other| other.process.is_some() || is_ready(other));
-    let continues = found().any(|ready| is_ready(ready) && started(ready));
-    if continues || found().any(is_ready) && all_are_ready() {
+    let is_partly_started = found().any(|ready| is_ready(ready) && cluster_has_started(ready));
+    if is_partly_started || found().any(is_ready) && all_are_ready() {
         let mut plan = up_without_backup(desired, facts)?;
-        if continues {
+        if is_partly_started {
             let name = file.name();
             let note = message!(
                 "nodes have already started from this backup. They keep their newer data, and the \
@@ -48,7 +48,7 @@ pub fn restore(
         return Ok(plan);
     }
     let mut prepared = facts.clone();
-    let (mut moved, mut notes) = (Vec::new(), Vec::new());
+    let (mut set_aside_ids, mut notes) = (Vec::new(), Vec::new());
     for host in &desired.inventory.hosts {
         let Some(found) = prepared.get_mut(&host.id) else { continue };
         if found.process.is_some() {
@@ -60,21 +60,21 @@ pub fn restore(
                      nodes too. Otherwise stop the cluster with `paxosctl stop --all` first",
                 ));
         }
-        let has_begun = found.data != Data::Blank || found.files.contains_key("members.toml");
+        let has_node_state = found.data != Data::Blank || found.files.contains_key("members.toml");
         // True if files of a former node would prevent the start of the new node.
         let has_leftovers = found.files.contains_key("wiping")
             || found.data_left_in.is_some()
             || found.backup.as_deref().is_some_and(|name| !is_of_restore(name));
         // True if an interrupted run has already copied the same backup.
         let has_backup = found.backup == Some(file.name());
-        if set_aside && (has_begun || has_leftovers) {
+        if set_aside && (has_node_state || has_leftovers) {
             if let Some(folder) = &found.data_left_in {
                 let name = &host.name;
                 notes.push(message!("the former data of {name} stays in {folder}").about(name));
             }
-            moved.push(host.id);
+            set_aside_ids.push(host.id);
             *found = without_data(found);
-        } else if has_begun && !has_backup {
+        } else if has_node_state && !has_backup {
             return Err(holds_data(host, found));
         }
         found.backup = Some(file.name());
@@ -83,10 +83,10 @@ pub fn restore(
     plan.notes.extend(notes);
     for host in &mut plan.hosts {
         let has_backup = facts[&host.id].backup == Some(file.name());
-        if !has_backup || moved.contains(&host.id) {
+        if !has_backup || set_aside_ids.contains(&host.id) {
             host.steps.push(Step::CopyBackup(file.clone()));
         }
-        if moved.contains(&host.id) {
+        if set_aside_ids.contains(&host.id) {
             host.steps.push(Step::SetAside);
         }
     }
@@ -122,19 +122,19 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
             continue;
         };
         let cluster = Cluster { uuid: &identity.cluster_uuid, is_running: false };
-        let all = host_plan(desired, host, found, Some(cluster))?;
-        let deploys = all.activation() == Some(Activation::AtOnce);
-        let is_missing = |step: &Step| match step {
+        let full_install = host_plan(desired, host, found, Some(cluster))?;
+        let deploys = full_install.activation() == Some(Activation::AtOnce);
+        let is_needed_to_read = |step: &Step| match step {
             Step::Upload { .. } => deploys || found.has_changed_program(),
             Step::Deploy { .. } => deploys,
             Step::WriteAccess { .. } => !found.has_settings(),
             Step::SetUpSupervisor { .. } => true,
             _ => false,
         };
-        planned.steps.extend(all.steps.into_iter().filter(is_missing));
-        planned.release = all.release;
-        planned.deployment = all.deployment;
-        planned.node_toml = all.node_toml;
+        planned.steps.extend(full_install.steps.into_iter().filter(is_needed_to_read));
+        planned.release = full_install.release;
+        planned.deployment = full_install.deployment;
+        planned.node_toml = full_install.node_toml;
     }
     Ok(plan)
 }
@@ -277,6 +277,7 @@ fn without_data(found: &Facts) -> Facts {
     }
 }
 
+/// Returns the error that refuses a restore, because the host has data or belongs to a cluster.
 fn holds_data(host: &Host, found: &Facts) -> Error {
     let data_dir = host.data_dir.display();
     let what = match &found.data {

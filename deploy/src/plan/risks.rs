@@ -97,6 +97,8 @@ impl Plan {
         self.risks = risks.into_iter().collect();
     }
 
+    /// Returns a risk if the plan starts nodes that an operator has stopped, unless they are `named` by
+    /// `-n`.
     fn start_of_held_nodes(&self, facts: &AllFacts, named: &[String]) -> Option<Risk> {
         let (mut held, mut others) = (Vec::new(), Vec::new());
         for host in &self.hosts {
@@ -129,19 +131,22 @@ fn change_of_another_operator(Undone { author, changes }: &Undone) -> Risk {
     )
 }
 
+/// Returns a risk if the running node has another cluster name, or a uuid that no majority shares.
 /// A copied inventory may still list a host of its original. This is only a question, because a hostile
 /// host must not be able to prevent a `stop`.
 fn foreign_node_risk(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -> Option<Risk> {
     let own = facts.get(&host.id).filter(|own| own.process.is_some())?;
     let running = facts.values().filter(|found| found.process.is_some());
-    let uuids = Vec::from_iter(running.filter_map(|found| Some(&found.identity()?.cluster_uuid)));
-    let lacks_majority =
-        |uuid: &&String| 2 * uuids.iter().filter(|it| *it == uuid).count() <= uuids.len();
+    let running_uuids =
+        Vec::from_iter(running.filter_map(|found| Some(&found.identity()?.cluster_uuid)));
+    let lacks_majority = |uuid: &&String| {
+        2 * running_uuids.iter().filter(|it| *it == uuid).count() <= running_uuids.len()
+    };
     let other_uuid = own.identity().map(|it| &it.cluster_uuid).filter(lacks_majority);
     let other_name = own.values.setting("cluster").filter(|name| *name != inventory.cluster.name);
-    let other = other_name.or(other_uuid.map(String::as_str))?;
+    let other_cluster = other_name.or(other_uuid.map(String::as_str))?;
     Some(RiskKind::OtherCluster.risk(
-        format!("acts on {}, whose node belongs to cluster {other}", host.name),
+        format!("acts on {}, whose node belongs to cluster {other_cluster}", host.name),
         "check the name of the cluster and the addresses of the hosts in the inventory",
     ))
 }
@@ -152,16 +157,17 @@ fn storage_risks(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Ve
     let (Some(host), Some(found)) = (plan.host(inventory), facts.get(&plan.id)) else {
         return Vec::new();
     };
-    let moves = plan.activation().is_some() && !preconditions::has_data_dir_of(host, found);
-    let (does, remedy) = if plan.reboots() {
+    let changes_data_dir =
+        plan.activation().is_some() && !preconditions::has_data_dir_of(host, found);
+    let (verb, remedy) = if plan.reboots() {
         ("reboots", "first move the node to a disk, or select the other hosts with `-n`")
-    } else if moves || plan.steps.contains(&Step::Format) {
+    } else if changes_data_dir || plan.steps.contains(&Step::Format) {
         ("installs", diagnosis::CHOOSE_A_DISK)
     } else {
         return Vec::new();
     };
     let risk = |folder| {
-        RiskKind::VolatileStorage.risk(format!("{does} {}, whose {folder}", host.name), remedy)
+        RiskKind::VolatileStorage.risk(format!("{verb} {}, whose {folder}", host.name), remedy)
     };
     found.volatile_folders(host).into_iter().map(risk).collect()
 }
@@ -179,15 +185,15 @@ fn installation_risks(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) 
     let own = &facts[&host.id];
     let mut risks = rejected_by_rollback(own, &wanted, facts);
     // Clients expect the same of a new node as of the other members.
-    let mut models = Vec::from_iter(facts.keys().filter(|id| has_served(**id, facts)));
+    let mut ids_to_compare = Vec::from_iter(facts.keys().filter(|id| has_served(**id, facts)));
     if has_served(host.id, facts) {
-        models = vec![&host.id];
+        ids_to_compare = vec![&host.id];
     }
     if has_served(host.id, facts) || host.host(inventory).is_some_and(|it| !it.is_node()) {
         risks.extend(client_port_risks(&own.values, &wanted));
         risks.extend(opened_ports_risk(&own.values, &wanted));
     }
-    for id in models {
+    for id in ids_to_compare {
         risks.extend(tls_risks(inventory, &facts[id], host));
         risks.extend(rename_risk(&facts[id].values, &inventory.cluster.name));
         risks.extend(security_risks(&facts[id].values, &wanted));
@@ -202,25 +208,26 @@ fn has_served(id: u32, facts: &AllFacts) -> bool {
         && membership_of(id, facts) == Membership::Member
 }
 
+/// Returns a risk for each value in `wanted` that is new to the host `own`, and was rolled back before.
 /// A rollback on any host counts, because a change is often tried on one node only.
 fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<Risk> {
     let values_of = |found: &Facts| {
         found.values.clone().with_release(found.runs()).with_watcher_of(found.current.as_ref())
     };
     let changes = values_of(own).differences_to(wanted);
-    let mut rejected = BTreeMap::new();
+    let mut rolled_back_by = BTreeMap::new();
     for found in facts.values() {
         let present = values_of(found);
         for (author, Difference { key, old, .. }) in found.history.rolled_back() {
             // A host that still has the value has not completed its rollback.
             if present.get(key) != old.as_ref() {
-                rejected.insert((key, old), author);
+                rolled_back_by.insert((key, old), author);
             }
         }
     }
     let risk = |Difference { key, new, .. }: &Difference| {
-        let Author { who, when } = rejected.get(&(key, new))?;
-        let (what, lasting) = match (key, new) {
+        let Author { who, when } = rolled_back_by.get(&(key, new))?;
+        let (what, lasting_remedy) = match (key, new) {
             (Key::Release, Some(name)) => (
                 format!("release {name}"),
                 "use the `paxosctl` of a good release, or name your own file of it as `binary`",
@@ -236,7 +243,7 @@ fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<R
             format!("installs {what}, which {who} has rolled back at {when}"),
             format!(
                 "`paxosctl up --no-restart` only renews certificates and changes access settings. \
-                 For other changes, {lasting}"
+                 For other changes, {lasting_remedy}"
             ),
         ))
     };
@@ -245,6 +252,8 @@ fn rejected_by_rollback(own: &Facts, wanted: &Values, facts: &AllFacts) -> Vec<R
 
 const CORRECT_SETTINGS: &str = "first write the former settings into your files";
 
+/// Returns the risks for clients that expect the present TLS settings of the host `model`, when `host`
+/// gets those of the inventory.
 fn tls_risks(inventory: &Inventory, model: &Facts, host: &HostPlan) -> Vec<Risk> {
     let mut risks = Vec::new();
     let served_plain = model.tls.as_ref().is_none_or(|tls| tls.allow_plain);
@@ -295,14 +304,15 @@ fn rename_risk(present: &Values, new: &str) -> Option<Risk> {
     ))
 }
 
+/// Returns a risk for each change under `[security]` that lowers the protection or locks clients out.
 fn security_risks(present: &Values, wanted: &Values) -> Vec<Risk> {
     let mut risks = Vec::new();
-    let changes = [
+    let risky_to_leave = [
         ("clients", "auth", RiskKind::LessSecurity, "lets clients in without a password"),
         ("clients", "open", RiskKind::Lockout, "locks out all clients without a password"),
         ("peers", "tls", RiskKind::LessSecurity, "turns TLS off between the nodes"),
     ];
-    for (key, old, kind, effect) in changes {
+    for (key, old, kind, effect) in risky_to_leave {
         let name = format!("security.{key}");
         if present.setting(&name) == Some(old) && wanted.setting(&name) != Some(old) {
             let remedy = format!("to keep this setting, write {key} = \"{old}\" under [security]");
@@ -331,6 +341,7 @@ fn client_port_risks(present: &Values, wanted: &Values) -> Vec<Risk> {
 
 const CORRECT_LISTEN: &str = "to keep the address, correct `listen` in the inventory";
 
+/// Returns a risk if a process that listens on one IP address would listen on all of them.
 fn opened_ports_risk(present: &Values, wanted: &Values) -> Option<Risk> {
     let ip = |values: &Values| {
         let listen = values.setting("listen.client").or(values.setting("listen.prometheus"))?;

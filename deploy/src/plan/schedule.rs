@@ -27,25 +27,26 @@ fn names<S: Serializer>(hosts: &[&HostPlan], to: S) -> Result<S::Ok, S::Error> {
 
 impl Plan {
     /// Returns all steps in the order of their execution.
+    /// Hosts do equal steps together, but restart one by one.
     pub fn schedule(&self) -> Vec<Scheduled<'_>> {
-        let mut together: BTreeMap<&Step, Vec<&HostPlan>> = BTreeMap::new();
+        let mut hosts_by_step: BTreeMap<&Step, Vec<&HostPlan>> = BTreeMap::new();
         for host in &self.hosts {
             for step in &host.steps {
-                together.entry(step).or_default().push(host);
+                hosts_by_step.entry(step).or_default().push(host);
             }
         }
         if self.awaits_health() {
-            together.insert(&Step::WaitHealthy, Vec::new());
+            hosts_by_step.insert(&Step::WaitHealthy, Vec::new());
         }
         let (mut schedule, mut restarts) = (Vec::new(), Vec::new());
-        let mut restarts_at = 0;
-        for (step, hosts) in together {
+        let mut restarts_index = 0;
+        for (step, hosts) in hosts_by_step {
             if let Step::Restart { .. } = step {
-                restarts_at = schedule.len();
+                restarts_index = schedule.len();
                 restarts
                     .extend(hosts.into_iter().map(|host| Scheduled { step, hosts: vec![host] }));
             } else if let Step::Reboot { .. } = step {
-                restarts_at = schedule.len();
+                restarts_index = schedule.len();
                 restarts.push(Scheduled { step, hosts });
             } else {
                 schedule.push(Scheduled { step, hosts });
@@ -58,10 +59,11 @@ impl Plan {
             let is_stopped = it.hosts.iter().all(|host| host.stays_out);
             (!is_on_trial, !is_stopped, it.hosts.iter().any(|host| host.is_leader), it.hosts[0].id)
         });
-        schedule.splice(restarts_at..restarts_at, restarts);
+        schedule.splice(restarts_index..restarts_index, restarts);
         schedule
     }
 
+    /// Returns whether the plan needs the step [`Step::WaitHealthy`].
     /// A restart waits for healthy nodes by itself, and a new member has its own step for this.
     fn awaits_health(&self) -> bool {
         let needs_wait = |host: &HostPlan| {
@@ -75,21 +77,22 @@ impl Plan {
     /// refuse. The guard still decides before each restart, because a voter may recover or fail.
     pub fn foresee_quorum(&mut self, inventory: &Inventory, facts: &AllFacts) {
         let mut voters = guard::voters_in_facts(inventory, facts);
-        let mut risk = None;
+        let mut first_refusal = None;
         for Scheduled { step, hosts } in self.schedule() {
             let ids: BTreeSet<u32> =
                 hosts.iter().filter(|host| !host.stays_out).map(|host| host.id).collect();
             match step {
                 Step::Restart { .. } | Step::Reboot { .. } => {
-                    risk = risk.or(guard::may_stop(&voters, &ids).err())
+                    first_refusal = first_refusal.or(guard::may_stop(&voters, &ids).err())
                 }
                 Step::Start | Step::Confirm => {}
                 _ => continue,
             }
+            // Assume that the nodes are healthy after this step.
             for voter in voters.iter_mut().filter(|voter| ids.contains(&voter.id)) {
                 voter.state = NodeState::CaughtUp;
             }
         }
-        self.quorum_risk = risk;
+        self.quorum_risk = first_refusal;
     }
 }

@@ -16,57 +16,58 @@ use crate::learn::facts::{AllFacts, Data, Facts};
 use crate::reach::diagnosis;
 use crate::{digest, layout, role};
 
+/// Returns the plan for one gateway or monitor.
 /// The `hosts` of the request's inventory must be only the members. `all` has the facts of `host`.
 pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result<Plan> {
     let (inventory, facts) = (request.desired.inventory, &all[&host.id]);
     let is_claimed = check_deploy_dir(inventory, host, facts)?;
-    let mut own = HostPlan::untouched(host, facts);
+    let mut host_plan = HostPlan::untouched(host, facts);
     let goal = match request.operation {
         Operation::Up { .. } => {
             if let Some(trouble) = facts.troubles.first() {
                 return Err(diagnosis::of(host, trouble).refusal());
             }
             check_data_dir(host, facts)?;
-            own = up::host_plan(&request.desired, host, facts, None)?;
-            own.steps.extend((!is_claimed).then_some(Step::Claim));
-            own.steps.extend(secrets_step(inventory, host, facts)?);
-            operators::record_update(&mut own, all);
+            host_plan = up::host_plan(&request.desired, host, facts, None)?;
+            host_plan.steps.extend((!is_claimed).then_some(Step::Claim));
+            host_plan.steps.extend(secrets_step(inventory, host, facts)?);
+            operators::record_update(&mut host_plan, all);
             Goal::Inventory
         }
         Operation::Reload | Operation::Member(_) => {
-            send_access(&mut own, inventory, host, all)?;
+            send_access(&mut host_plan, inventory, host, all)?;
             Goal::Reloaded
         }
         Operation::Restore { .. } => {
-            send_access(&mut own, inventory, host, all)?;
+            send_access(&mut host_plan, inventory, host, all)?;
             // A restore also undoes the `stop --all` before it.
             if facts.has_settings() && !facts.supervisor.is_held {
-                own.steps.extend(start_step(host, facts)?);
+                host_plan.steps.extend(start_step(host, facts)?);
             }
             Goal::Reloaded
         }
         Operation::Start => {
-            own.steps.extend(start_step(host, facts)?);
+            host_plan.steps.extend(start_step(host, facts)?);
             Goal::Started
         }
         Operation::Restart => {
-            own.steps = restart_steps(host, facts)?;
+            host_plan.steps = restart_steps(host, facts)?;
             Goal::Restarted
         }
         Operation::RollBack => {
-            roll_back(&mut own, all)?;
+            roll_back(&mut host_plan, all)?;
             Goal::Restarted
         }
         Operation::Stop { .. } => {
-            own.steps.extend(needs_stop(facts).then_some(Step::Stop));
+            host_plan.steps.extend(needs_stop(facts).then_some(Step::Stop));
             request.goal_of_stop()
         }
         Operation::Destroy => {
             if is_claimed {
                 check_data_dir(host, facts)?;
                 let incarnation = facts.identity().map(|identity| identity.incarnation.clone());
-                own.steps.extend(needs_stop(facts).then_some(Step::Stop));
-                own.steps.push(Step::Wipe { incarnation, old_data: Vec::new() });
+                host_plan.steps.extend(needs_stop(facts).then_some(Step::Stop));
+                host_plan.steps.push(Step::Wipe { incarnation, old_data: Vec::new() });
             }
             Goal::Stopped
         }
@@ -78,8 +79,8 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
     Ok(Plan {
         role: host.role(),
         goal,
-        notes: Vec::from_iter(problem.filter(|_| own.steps.is_empty()).map(note)),
-        hosts: vec![own],
+        notes: Vec::from_iter(problem.filter(|_| host_plan.steps.is_empty()).map(note)),
+        hosts: vec![host_plan],
         quorum: Quorum::MayBeLost,
         ..Plan::empty(inventory)
     })
@@ -115,6 +116,7 @@ fn start_step(host: &Host, facts: &Facts) -> Result<Option<Step>> {
     Ok(Some(Step::Start))
 }
 
+/// Adds the steps that return a service to its former release, or finish an interrupted rollback.
 fn roll_back(own: &mut HostPlan, all: &AllFacts) -> Result<()> {
     let facts = &all[&own.id];
     if is_rollback_on_trial(facts) {
@@ -138,10 +140,11 @@ fn secrets_step(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<Opt
 }
 
 /// Returns true if the folder belongs to this gateway or monitor, and false if it is unused.
+/// Fails if it belongs to something else.
 fn check_deploy_dir(inventory: &Inventory, host: &Host, facts: &Facts) -> Result<bool> {
-    let own = digest::of_bytes(role::settings::mark(inventory, host).as_bytes());
+    let own_mark = digest::of_bytes(role::settings::mark(inventory, host).as_bytes());
     match facts.files.get(layout::COMPANION) {
-        Some(mark) if *mark == own => Ok(true),
+        Some(mark) if *mark == own_mark => Ok(true),
         None if facts.files.is_empty() && facts.process.is_none() => Ok(false),
         _ => Err(Error::new(Kind::Guard, format!("cannot use {}", host.deploy_dir.display()))
             .because(format!("this folder belongs to no {} of this cluster", host.role()))
@@ -149,7 +152,7 @@ fn check_deploy_dir(inventory: &Inventory, host: &Host, facts: &Facts) -> Result
     }
 }
 
-/// `destroy` empties the folder, so it must have no files of another program.
+/// Fails unless the data folder is empty or belongs to a service, because `destroy` empties it.
 fn check_data_dir(host: &Host, facts: &Facts) -> Result<()> {
     let cause = match &facts.data {
         Data::Blank => return Ok(()),
@@ -162,7 +165,7 @@ fn check_data_dir(host: &Host, facts: &Facts) -> Result<()> {
         .hint("choose an empty folder as data_dir in the inventory"))
 }
 
-/// Returns the risks that [`Plan::find_risks`] cannot know, because no node has them in this form.
+/// Returns the risks that only a gateway or a monitor has. [`Plan::find_risks`] finds the others.
 pub(super) fn risks(
     request: &Request<'_>,
     host: &Host,
@@ -171,13 +174,13 @@ pub(super) fn risks(
 ) -> Vec<Risk> {
     let mut risks = Vec::new();
     // With all other operations, the operator asks for this very stop.
-    let is_side_effect = match request.operation {
+    let stop_is_side_effect = match request.operation {
         Operation::Up { .. } => true,
         Operation::Restart => !request.has_selection,
         _ => false,
     };
     let stops = own.restarts() || own.steps.contains(&Step::Stop);
-    if is_side_effect
+    if stop_is_side_effect
         && stops
         && role::restart_disconnects(host.role(), facts.service_status.as_ref())
     {
@@ -202,17 +205,20 @@ pub(super) fn risks(
     risks
 }
 
+/// Returns whether the service has nodes, but none of them is in the inventory.
 /// A copied inventory may still list the services of its original.
 fn works_for_other_nodes(request: &Request<'_>, facts: &Facts) -> bool {
-    let nodes = match (&facts.service_status, request.operation) {
+    let node_addresses = match (&facts.service_status, request.operation) {
         (Some(status), _) => &status.nodes,
         // These operations give a stopped service other nodes on purpose.
         (None, Operation::Member(_) | Operation::Restore { .. }) => return false,
         (None, _) => &facts.configured_nodes,
     };
-    let is_named =
-        |it: &Host| nodes.contains(&it.client_endpoint()) || nodes.contains(&it.http_endpoint());
-    !nodes.is_empty() && !request.desired.inventory.hosts.iter().any(is_named)
+    let is_used_by_service = |it: &Host| {
+        node_addresses.contains(&it.client_endpoint())
+            || node_addresses.contains(&it.http_endpoint())
+    };
+    !node_addresses.is_empty() && !request.desired.inventory.hosts.iter().any(is_used_by_service)
 }
 
 impl Plan {

@@ -29,6 +29,7 @@ impl Plan {
         self.lines_with_names().into_iter().map(|line| line.text).collect()
     }
 
+    /// Returns the plan as text with host names: changed settings, new members, steps, then warnings.
     pub fn lines_with_names(&self) -> Vec<Line> {
         let mut lines = Vec::new();
         for group in self.named_changes() {
@@ -178,6 +179,7 @@ impl Change {
 }
 
 impl HostPlan {
+    /// Returns whether the plan adds this host, only stops or removes something on it, or updates it.
     fn sign(&self) -> Sign {
         if self.steps.iter().any(|step| matches!(step, Step::Format | Step::AddLearner)) {
             Sign::Add

@@ -9,6 +9,7 @@ use crate::error::{Error, Kind, Result};
 use crate::learn::crashes::{self, DOING, Stage};
 use crate::learn::facts::AllFacts;
 
+/// Returns the plan that lets the members leave out the request in which nodes crash repeatedly.
 /// `unchecked` names the nodes for which the operator needs no proof that they lack the request.
 pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Result<Plan> {
     let Some(position) = crashes::target(facts) else {
@@ -19,9 +20,9 @@ pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Re
     let is_member = |host: &&Host| membership_of(host.id, facts) == Membership::Member;
     let mut members: Vec<&Host> = inventory.hosts.iter().filter(is_member).collect();
     crashes::refuse_applied(&members, position, unchecked, facts)?;
-    let absent =
+    let unreadable =
         members.extract_if(.., |host| facts.get(&host.id).is_none_or(|it| it.crashes.is_none()));
-    let absent: Vec<&Host> = absent.collect();
+    let unreadable: Vec<&Host> = unreadable.collect();
     let mut plan = installed::plan(inventory, &members, facts, Goal::Started, |host, found| {
         installed::check_installed(host, found)?;
         Ok(match crashes::stage(host.id, position, facts) {
@@ -36,7 +37,7 @@ pub fn skip(inventory: &Inventory, facts: &AllFacts, unchecked: &[String]) -> Re
     plan.quorum = Quorum::MayBeLost;
     let crash = crashes::latest(facts).filter(|crash| crash.position == position);
     plan.notes.extend(crash.map(|crash| message!("nodes are {crash}")));
-    for Host { id, name, .. } in absent {
+    for Host { id, name, .. } in unreadable {
         if facts.get(id).is_some_and(|found| found.process.is_some() || found.supervisor.is_watched)
         {
             return Err(Error::new(Kind::Guard, DOING)
@@ -67,11 +68,16 @@ impl Plan {
     /// a request that the others leave out.
     pub fn refuse_half_skipped(&self, facts: &AllFacts) -> Result<()> {
         let steps = || self.hosts.iter().flat_map(|host| &host.steps);
-        let settles_it = steps().any(|it| matches!(it, Step::SkipRequest { .. } | Step::SetAside));
+        let skips_or_replaces_data =
+            steps().any(|it| matches!(it, Step::SkipRequest { .. } | Step::SetAside));
         // `skip` stops all nodes first. So one hostile host cannot block starts in a running cluster.
-        let is_stopped = facts.values().all(|found| found.process.is_none());
+        let all_are_stopped = facts.values().all(|found| found.process.is_none());
         let starts = steps().any(|step| *step == Step::Start);
-        if starts && is_stopped && !settles_it && crashes::half_skipped(facts).is_some() {
+        if starts
+            && all_are_stopped
+            && !skips_or_replaces_data
+            && crashes::half_skipped(facts).is_some()
+        {
             return Err(Error::new(Kind::Guard, "cannot start the nodes")
                 .because("only some nodes leave out a request, because a command was interrupted")
                 .hint("`paxosctl skip` finishes its work, and starts the nodes"));

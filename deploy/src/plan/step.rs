@@ -134,6 +134,7 @@ pub struct Words {
 }
 
 impl Step {
+    /// Returns how this step is shown for a host with this role.
     pub fn words(&self, role: Role) -> Words {
         use Sign::{Add, Remove, Update};
         let words = |sign, title: &str, text: &str| Words {
@@ -340,6 +341,7 @@ impl Step {
     }
 }
 
+/// Returns the plan line for the change from the release `from` to the release `to`.
 fn deployment(from: Option<&str>, to: &str, activation: Activation) -> String {
     let trial = if activation == Activation::OnTrial { ", on trial" } else { "" };
     match (from, activation) {

@@ -84,27 +84,28 @@ impl Plan {
     }
 }
 
+/// Fails if the plan selects a release that lacks a store version which this node may have to apply.
 pub(super) fn refuse_unfit_release(host: &HostPlan, facts: &AllFacts) -> Result<()> {
     let (Some(_), Some(deployment)) = (host.activation(), &host.deployment) else { return Ok(()) };
-    let applies = match host.goes_back() {
+    let supported = match host.goes_back() {
         true => facts[&host.id].former_store_versions,
         false => host.release.as_ref().and_then(|release| release.store_versions),
     };
     // A program without a marker is not a node. Its trial shows that.
-    let Some((applies, needed)) = applies.zip(needed_by(host.id, facts)) else { return Ok(()) };
+    let Some((supported, needed)) = supported.zip(needed_by(host.id, facts)) else { return Ok(()) };
     let StoreVersions { oldest, newest } = needed;
     let has_version = format!("the cluster has store version {newest}");
-    let (but, remedy) = if applies.newest < newest {
+    let (conflict, remedy) = if supported.newest < newest {
         let remedy = format!(
             "a finished update has no way back. Use a release with store version {newest}, or \
              let the former release restore a backup from before the update"
         );
         (has_version, remedy)
-    } else if applies.oldest > newest {
+    } else if supported.oldest > newest {
         let next = newest + 1;
-        let is_installed =
+        let all_support_next =
             facts::statuses(facts).map(|it| it.store_version_newest).min() >= Some(next);
-        let remedy = match is_installed {
+        let remedy = match all_support_next {
             true => "first finish the last update with `paxosctl up --finish`".to_owned(),
             false => format!(
                 "an update cannot skip a store version. First run `paxosctl up` and `paxosctl up \
@@ -112,7 +113,7 @@ pub(super) fn refuse_unfit_release(host: &HostPlan, facts: &AllFacts) -> Result<
             ),
         };
         (has_version, remedy)
-    } else if applies.oldest > oldest {
+    } else if supported.oldest > oldest {
         let remedy = "start stopped nodes with `paxosctl start`, then finish the last update with \
                       `paxosctl up --finish`";
         (format!("a node still needs store version {oldest} to replay its log"), remedy.to_owned())
@@ -121,20 +122,21 @@ pub(super) fn refuse_unfit_release(host: &HostPlan, facts: &AllFacts) -> Result<
     };
     Err(Error::new(Kind::Guard, format!("cannot use release {}", deployment.release))
         .on(&*host.name)
-        .because(format!("it applies only {applies}, but {but}"))
+        .because(format!("it applies only {supported}, but {conflict}"))
         .hint(format!("nothing was changed; {remedy}")))
 }
 
 /// Returns the versions of the log entries that node `id` may have to apply: from its own disk, or from a
 /// running member. `None` for a new cluster.
 fn needed_by(id: u32, facts: &AllFacts) -> Option<StoreVersions> {
-    let own = facts[&id].stored_versions;
+    let own_disk = facts[&id].stored_versions;
     let Some(live) = newest_configuration(facts) else {
         let newest = facts.values().filter_map(|it| Some(it.stored_versions?.newest)).max()?;
-        return Some(StoreVersions { oldest: own.map_or(newest, |own| own.oldest), newest });
+        return Some(StoreVersions { oldest: own_disk.map_or(newest, |it| it.oldest), newest });
     };
     let members = facts::statuses(facts).filter(|status| live.member(status.id).is_some());
-    let on_disks = members.map(|it| it.store_version_on_disk).chain(own.map(|own| own.oldest));
-    let newest = live.store_version.max(own.map_or(0, |own| own.newest));
-    Some(StoreVersions { oldest: on_disks.fold(newest, u32::min), newest })
+    let oldest_on_disks =
+        members.map(|it| it.store_version_on_disk).chain(own_disk.map(|it| it.oldest));
+    let newest = live.store_version.max(own_disk.map_or(0, |it| it.newest));
+    Some(StoreVersions { oldest: oldest_on_disks.fold(newest, u32::min), newest })
 }

@@ -72,8 +72,8 @@ pub fn up(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
         if let Some([from, now, to]) = addresses::change(host, &known_addresses, found, restarts) {
             host_plan.steps.push(Step::ChangeAddresses { from, now, to });
         }
-        let rendered = certificates::pin(inventory, &host_plan.node_toml, found.tls.as_ref());
-        plan.pins.insert(format!("node.toml of {}", host.name), rendered);
+        let settings_pin = certificates::pin(inventory, &host_plan.node_toml, found.tls.as_ref());
+        plan.pins.insert(format!("node.toml of {}", host.name), settings_pin);
         if let Some(step) = backups::step(inventory, found)? {
             plan.pins.insert(format!("backups of {}", host.name), step.words(plan.role).text);
         }
@@ -101,35 +101,35 @@ pub(super) fn host_plan(
     let uuid = cluster.map(|it| it.uuid);
     let node_toml = role::settings_toml(desired.inventory, host, facts.tls.as_ref(), uuid)?;
     let (settings, access) = config::split_node_toml(&node_toml);
-    let name = release.name();
+    let release_name = release.name();
     let settings = digest::name(&digest::of_bytes(settings.as_bytes())).to_owned();
     let deployment = Deployment {
-        release: name.to_owned(),
+        release: release_name.to_owned(),
         settings,
         watcher: facts.offered_watcher.clone(),
         setup: render::setup(desired.inventory, host).name(),
     };
     let mut steps = Vec::new();
-    if !facts.releases.iter().any(|there| there == name) {
-        steps.push(Step::Upload { release: name.to_owned(), bytes: release.bytes });
+    if !facts.releases.iter().any(|installed| installed == release_name) {
+        steps.push(Step::Upload { release: release_name.to_owned(), bytes: release.bytes });
     }
     let is_cut_off = is_cut_off(host, facts);
-    let stops = is_cut_off || runs_with_lost_files(host, facts);
-    if stops {
+    let must_stop_first = is_cut_off || runs_with_lost_files(host, facts);
+    if must_stop_first {
         steps.push(Step::Stop);
     }
     steps.extend(preparation_steps(desired.inventory, host, facts, cluster)?);
-    let running = facts.process.as_ref().filter(|_| !stops);
+    let running = facts.process.as_ref().filter(|_| !must_stop_first);
     let activation = if is_deployed(facts, running, &deployment) {
         None
-    } else if running.is_some() || (!stops && can_return(host, facts, &node_toml)) {
+    } else if running.is_some() || (!must_stop_first && can_return(host, facts, &node_toml)) {
         Some(Activation::OnTrial)
     } else {
         Some(Activation::AtOnce)
     };
     if let Some(activation) = activation {
         let from = facts.current.as_ref().map(|current| current.release.clone());
-        steps.push(Step::Deploy { from, to: name.to_owned(), activation });
+        steps.push(Step::Deploy { from, to: release_name.to_owned(), activation });
     }
     steps.extend(match running {
         Some(process) => steps_if_running(facts, process, &deployment, access),
@@ -163,12 +163,14 @@ fn release_for<'a>(desired: &DesiredState<'a>, host: &Host, facts: &Facts) -> Re
     })
 }
 
+/// Returns whether a running process has lost its settings, or a running service its data.
 /// Such a process needs `Stop` and `Start`, because a trial needs the present files to return to them.
 fn runs_with_lost_files(host: &Host, facts: &Facts) -> bool {
     let is_service_without_data = !host.is_node() && facts.data == Data::Blank;
     facts.process.is_some() && (!facts.has_settings() || is_service_without_data)
 }
 
+/// Returns whether the node moves to IPv6, and has already lost contact with the cluster.
 /// If the former IPv4 addresses are gone, the nodes find each other only after all of them listen
 /// on IPv6. They need `Stop` and `Start`, because restarts one by one would never find a leader.
 fn is_cut_off(host: &Host, facts: &Facts) -> bool {
@@ -176,6 +178,8 @@ fn is_cut_off(host: &Host, facts: &Facts) -> bool {
     addresses::needs_ipv6(host, facts) && facts.status.as_ref().is_some_and(is_alone)
 }
 
+/// Returns the steps for what the host lacks before a start: supervisor, formatted disk, list of
+/// members.
 fn preparation_steps(
     inventory: &Inventory,
     host: &Host,

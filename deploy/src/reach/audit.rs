@@ -47,6 +47,7 @@ impl Entry {
         })
     }
 
+    /// Records the result and the duration of the command.
     pub fn end<T>(&mut self, outcome: &Result<T>, duration: Duration) {
         self.result = match outcome {
             Ok(_) => OK.to_owned(),
@@ -72,13 +73,14 @@ pub async fn append(fleet: &Fleet, entry: &Entry) -> Vec<String> {
 }
 
 /// Returns the last `count` commands in the audit log of one host, oldest first.
+/// A command has up to two lines, and the line of its end replaces that of its beginning.
 pub async fn read(member: &Member, count: usize) -> Result<Vec<Entry>> {
     /// A longer line is forged. Parsing it would take many times its length in memory.
     const LINE_BYTES_MAX: usize = 256 << 10;
-    let said = member.session.collect("read the audit log", ReadAudit { lines: 2 * count }).await?;
+    let log = member.session.collect("read the audit log", ReadAudit { lines: 2 * count }).await?;
     let mut entries: Vec<Entry> = Vec::new();
     // A hostile host may send more lines, and the search below would then take minutes.
-    let lines = said.lines().take(2 * count).filter(|line| line.len() <= LINE_BYTES_MAX);
+    let lines = log.lines().take(2 * count).filter(|line| line.len() <= LINE_BYTES_MAX);
     for entry in lines.filter_map(|line| parse_harmless::<Entry>(line).ok()) {
         match entries.iter_mut().find(|known| known.id == entry.id) {
             Some(known) => *known = entry,

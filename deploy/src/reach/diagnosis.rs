@@ -24,13 +24,14 @@ pub fn of(host: &Host, trouble: &Trouble) -> Diagnosis {
     explain(&host.name, folder, trouble)
 }
 
+/// Returns the cause and the remedy for a trouble with a folder.
 /// `name` is the name of the host, and `path` is the folder in the inventory.
 pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
     let (folder, place) =
         (path.display().to_string(), harmless(&format!("{:.200}", trouble.place)));
     // A host must not choose the words of a command for root. So a remedy names only folders above ours.
     let mut above = path.ancestors().filter_map(Path::to_str);
-    let known = above.find(|above| *above == place).unwrap_or("FOLDER");
+    let safe_place = above.find(|above| *above == place).unwrap_or("FOLDER");
     let as_root = |command: String| message!("run `{command}` as root on the host");
     let or_move = ", or choose another folder in the inventory";
     let (cause, remedy) = match trouble.cause {
@@ -41,7 +42,7 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
         Cause::ReadOnly => (
             format!("{folder} is read-only: {place} is mounted with the option `ro`"),
             message!(
-                as_root(format!("mount -o remount,rw {known}")),
+                as_root(format!("mount -o remount,rw {safe_place}")),
                 ". If `dmesg` shows disk errors, the kernel has made the disk read-only: replace \
                  the disk",
                 match trouble.folder {
@@ -52,7 +53,7 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
         ),
         Cause::NoExec => (
             format!("no program can run in {folder}: {place} is mounted with the option `noexec`"),
-            as_root(format!("mount -o remount,exec {known}"))
+            as_root(format!("mount -o remount,exec {safe_place}"))
                 .and(" and remove `noexec` from /etc/fstab")
                 .and(or_move),
         ),
@@ -60,17 +61,21 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
             format!(
                 "other accounts than root can write to {place}, so they could replace the files in {folder}"
             ),
-            as_root(format!("chmod go-w {known}")).and(or_move),
+            as_root(format!("chmod go-w {safe_place}")).and(or_move),
         ),
         Cause::Foreign => (
             format!(
                 "{place} belongs to another account than root, which could replace the files in {folder}"
             ),
-            message!("check its files, then ", as_root(format!("chown -h root: {known}")), or_move),
+            message!(
+                "check its files, then ",
+                as_root(format!("chown -h root: {safe_place}")),
+                or_move
+            ),
         ),
         Cause::Closed => (
             format!("the account {NODE_ACCOUNT} may not enter {place}, so it cannot use {folder}"),
-            as_root(format!("chmod o+x {known}")).and(or_move),
+            as_root(format!("chmod o+x {safe_place}")).and(or_move),
         ),
         Cause::DataOfOtherAccount => (
             format!("{folder} is in use, but does not belong to the account {NODE_ACCOUNT}"),
@@ -106,7 +111,9 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
         ),
         Cause::Immutable => (
             format!("cannot write to {place} (Operation not permitted)"),
-            message!("`lsattr -d {known}` shows whether the folder is protected against changes"),
+            message!(
+                "`lsattr -d {safe_place}` shows whether the folder is protected against changes"
+            ),
         ),
     };
     Diagnosis { name: name.to_owned(), folder, cause, remedy }

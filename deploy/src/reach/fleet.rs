@@ -63,6 +63,7 @@ pub struct Fleet {
     parallel: usize,
 }
 
+/// Logs in to the hosts, at most `parallel` at once. The fleet keeps the errors of failed logins.
 /// `destination` says how to connect to a host. Usually it is [`Destination::of`].
 pub async fn connect(
     hosts: &[&hosts::Host],

@@ -63,20 +63,20 @@ pub async fn take(
 /// Renews the lock on each host. Stops the run if a host reports that the lock is lost, or if the
 /// renewal fails on more than `may_lose` hosts.
 fn spawn_renewals(fleet: &Fleet, may_lose: usize, progress: &Progress) -> JoinSet<()> {
-    let (lost, mut losses) = tokio::sync::mpsc::unbounded_channel();
+    let (loss_sender, mut losses) = tokio::sync::mpsc::unbounded_channel();
     let mut tasks = JoinSet::new();
     for member in fleet.members.clone() {
-        let lost = lost.clone();
-        tasks.spawn(async move { drop(lost.send(renew(&member).await)) });
+        let loss_sender = loss_sender.clone();
+        tasks.spawn(async move { drop(loss_sender.send(renew(&member).await)) });
     }
     let progress = progress.clone();
     tasks.spawn(async move {
-        let mut count = 0;
+        let mut lost_count = 0;
         while let Some(error) = losses.recv().await {
-            count += 1;
+            lost_count += 1;
             if error.kind == Kind::Lock {
                 progress.stop(format!("the operator lock was lost: {error}"));
-            } else if count > may_lose {
+            } else if lost_count > may_lose {
                 progress.stop(
                     "the operator lock could not be renewed in time on a majority of the hosts",
                 );
@@ -119,6 +119,7 @@ pub async fn skip_unwritable(fleet: &mut Fleet) -> Vec<Error> {
     errors
 }
 
+/// Returns who holds the operator lock, with shortened and harmless texts.
 /// Returns `None` if the lock of this host is free.
 pub async fn look(member: &Member) -> Result<Option<Held>> {
     let mut held = member.ask("read the operator lock", ShowLock).await?;

@@ -71,12 +71,15 @@ impl Routes {
     /// Returns the routes of this machine. Connects only to hosts with two addresses, and sends no data.
     pub async fn find(inventory: &Inventory, port: Port) -> Routes {
         let hosts = &inventory.hosts;
-        let all = join_all(hosts.iter().map(|host| public_address(inventory, host, port))).await;
+        let addresses =
+            join_all(hosts.iter().map(|host| public_address(inventory, host, port))).await;
         // An address of several nodes belongs to a gateway that forwards only their ssh ports.
-        let is_own = |one: &SocketAddr| all.iter().flatten().filter(|it| *it == one).count() == 1;
+        let is_unique =
+            |one: &SocketAddr| addresses.iter().flatten().filter(|it| *it == one).count() == 1;
         let mut pairs = Vec::new();
-        for (host, public) in hosts.iter().zip(&all) {
-            pairs.extend(public.filter(is_own).map(|it| (port.advertised(host), it.to_string())));
+        for (host, public) in hosts.iter().zip(&addresses) {
+            pairs
+                .extend(public.filter(is_unique).map(|it| (port.advertised(host), it.to_string())));
         }
         Routes { port, public: keep_public(pairs).await }
     }
@@ -93,6 +96,7 @@ impl Routes {
     }
 }
 
+/// Resolves the address to which ssh connects, with the number of `port`.
 /// Returns `None` if the host has no public address that differs from `advertise`.
 /// The result is an IP address, because a node shows its pages under no name that it does not know.
 async fn public_address(inventory: &Inventory, host: &Host, port: Port) -> Option<SocketAddr> {
@@ -115,10 +119,10 @@ async fn keep_public(pairs: Vec<(String, String)>) -> BTreeMap<String, String> {
     let tried =
         join_all(pairs.iter().map(|(advertised, public)| try_both(advertised, public))).await;
     // A node that is down gets the way that works best for the others, because it may come back.
-    let usual = tried.iter().min().map_or(Way::Public, |(_, way)| *way);
+    let best_way = tried.iter().min().map_or(Way::Public, |(_, way)| *way);
     let mut kept = BTreeMap::new();
     for ((advertised, public), (answer, way)) in pairs.into_iter().zip(tried) {
-        let way = if answer == Answer::Accepted { way } else { usual };
+        let way = if answer == Answer::Accepted { way } else { best_way };
         if way == Way::Public {
             kept.insert(advertised, public);
         }

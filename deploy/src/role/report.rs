@@ -37,6 +37,7 @@ pub async fn read_through_ssh(member: &Member) -> Result<Report> {
     })
 }
 
+/// Reads the status of a gateway over HTTP, without ssh.
 /// Returns `None` unless this machine reaches the HTTP port of exactly this service.
 pub async fn read_directly(inventory: &Inventory, host: &Host) -> Option<Report> {
     if host.monitor().is_some() || !host.ssh.jump.is_empty() {

@@ -58,7 +58,7 @@ pub fn monitor_settings(inventory: &Inventory, host: &Host, monitor: &Monitor) -
 /// Fails if the file of the CA cannot be read, or if the URL of an Alertmanager is invalid.
 pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
     let target = |host: &Host| scrape_target(host, host.http_endpoint());
-    let parse = |url: &String| {
+    let parse_url = |url: &String| {
         let doing = format!("cannot use {url:?} in `alertmanagers`");
         url.parse().map_err(|why: String| Error::usage(doing).because(why))
     };
@@ -66,7 +66,7 @@ pub fn access(inventory: &Inventory, host: &Host) -> Result<Access> {
         Some(monitor) => Access {
             nodes: inventory.hosts.iter().map(target).collect(),
             gateways: inventory.gateways().map(target).collect(),
-            alertmanagers: monitor.alertmanagers.iter().map(parse).collect::<Result<_>>()?,
+            alertmanagers: monitor.alertmanagers.iter().map(parse_url).collect::<Result<_>>()?,
             receivers: inventory.monitoring.alerts.receivers.clone(),
             ..Access::default()
         },

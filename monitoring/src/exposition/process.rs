@@ -23,6 +23,7 @@ impl ProcessUsage {
         let stat = read_to_string("/proc/self/stat").unwrap_or_default();
         let status = read_to_string("/proc/self/status").unwrap_or_default();
         let seconds = |field| stat_field(&stat, field).unwrap_or_default() / TICKS_PER_SECOND;
+        // The file has lines such as `VmRSS: 1234 kB`.
         let bytes = |name| metric_value(&status, name).unwrap_or_default() as u64 * 1024;
         ProcessUsage {
             user_seconds: seconds(USER_TIME_FIELD),

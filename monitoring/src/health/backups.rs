@@ -23,22 +23,23 @@ pub struct Backups {
 }
 
 impl Backups {
+    /// Combines the reports of the nodes: the longest interval, the newest backup, and all failures.
     /// Returns `None` if none of these nodes sends backups.
     pub(super) fn of(statuses: &[&NodeStatus]) -> Option<Backups> {
-        let mut found: Option<Backups> = None;
+        let mut summary: Option<Backups> = None;
         for status in statuses {
             let Some(report) = &status.backup else { continue };
-            let all = found.get_or_insert_default();
-            all.every_ms = all.every_ms.max(report.every_ms);
-            all.failures.extend(report.failure.clone().map(|it| (status.name.clone(), it)));
+            let combined = summary.get_or_insert_default();
+            combined.every_ms = combined.every_ms.max(report.every_ms);
+            combined.failures.extend(report.failure.clone().map(|it| (status.name.clone(), it)));
             let Some(newest) = report.newest_at(status.time_ms) else { continue };
             let age_ms = status.time_ms.saturating_sub(newest.time_ms);
-            if all.age_ms.is_none_or(|known_ms| age_ms < known_ms) {
-                all.age_ms = Some(age_ms);
-                all.file = Some(newest.file.clone());
+            if combined.age_ms.is_none_or(|known_ms| age_ms < known_ms) {
+                combined.age_ms = Some(age_ms);
+                combined.file = Some(newest.file.clone());
             }
         }
-        found
+        summary
     }
 
     /// Returns the words for the first line of the status.
@@ -49,12 +50,14 @@ impl Backups {
         }
     }
 
+    /// Reports an overdue backup, and each reason why attempts have failed. A failure degrades the
+    /// cluster only while there is no backup at all.
     pub(super) fn findings(&self) -> Vec<Finding> {
-        let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut nodes_by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (node, failure) in &self.failures {
-            by_reason.entry(&failure.reason).or_default().push(node);
+            nodes_by_reason.entry(&failure.reason).or_default().push(node);
         }
-        let failed = by_reason.into_iter().map(|(reason, nodes)| Finding {
+        let failed = nodes_by_reason.into_iter().map(|(reason, nodes)| Finding {
             severity: if self.age_ms.is_some() { Severity::Advice } else { Severity::Degrades },
             what: format!("the last backup of {} has failed ({reason})", nodes.join(", ")).into(),
             next_step: "repair the cause. Each host tries again in its next turn".into(),
@@ -63,6 +66,7 @@ impl Backups {
         self.too_old().into_iter().chain(failed).collect()
     }
 
+    /// Reports that the newest backup is older than two intervals plus a grace period.
     fn too_old(&self) -> Option<Finding> {
         let age_ms_max = self.every_ms.saturating_mul(2).saturating_add(GRACE_MS);
         let age = duration(self.age_ms.filter(|age_ms| *age_ms > age_ms_max)?);

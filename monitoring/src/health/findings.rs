@@ -153,6 +153,7 @@ fn damage(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
+/// Reports a node that answers, but whose event loop no longer updates its status.
 fn stuck(status: &NodeStatus) -> Option<Finding> {
     let (name, age) = (&status.name, duration(status.age_ms));
     status.is_stuck().then(|| Finding {
@@ -167,21 +168,22 @@ pub(super) fn restart_if_frozen(name: &str) -> Message {
     message!("if it stays frozen, ", Verb::Restart.on(name), " ends it and starts it again")
 }
 
+/// Reports a node that has crashed repeatedly. This is only advice once the node runs stably again.
 fn restarts(status: &NodeStatus) -> Option<Finding> {
     let (name, ago_ms) = (&status.name, &status.restarts_ago_ms);
-    let (first_ms, last_ms) = (ago_ms.iter().max()?, ago_ms.iter().min()?);
+    let (first_ago_ms, last_ago_ms) = (ago_ms.iter().max()?, ago_ms.iter().min()?);
     if ago_ms.len() < RESTARTS_MIN {
         return None;
     }
     // The series is over when the node has run three times as long as between two crashes.
-    let between_ms = (first_ms - last_ms) / (ago_ms.len() as u64 - 1);
-    let is_over = *last_ms > between_ms.saturating_mul(3).min(STABLE_MS);
+    let mean_gap_ms = (first_ago_ms - last_ago_ms) / (ago_ms.len() as u64 - 1);
+    let is_over = *last_ago_ms > mean_gap_ms.saturating_mul(3).min(STABLE_MS);
     let (times, minutes) = (counted(ago_ms.len(), "time"), RESTARTS_WITHIN_MS / 60_000);
-    let since =
-        if is_over { format!(", but has run for {}", duration(*last_ms)) } else { "".into() };
+    let stable_note =
+        if is_over { format!(", but has run for {}", duration(*last_ago_ms)) } else { "".into() };
     Some(Finding {
         severity: if is_over { Severity::Advice } else { Severity::Unreliable },
-        what: message!("{name} restarted {times} in {minutes} minutes{since}"),
+        what: message!("{name} restarted {times} in {minutes} minutes{stable_note}"),
         needs_up: false,
         next_step: message!(Verb::Logs.on(name), " shows why it crashes"),
     })
@@ -192,18 +194,20 @@ pub(super) fn changed_program(sample: &Sample) -> Option<Finding> {
     status.has_changed_program.then(|| Finding::changed(&sample.target.node, "program"))
 }
 
+/// Reports a disk whose space or inodes are used up, or nearly so.
 fn disk(status: &NodeStatus) -> Option<Finding> {
     let name = &status.name;
-    let bytes = used_percent(status.disk_free_bytes, status.disk_total_bytes).unwrap_or(0);
-    let inodes = used_percent(status.disk_free_inodes, status.disk_total_inodes).unwrap_or(0);
-    let percent = bytes.max(inodes);
-    let inodes_are_scarcer = inodes > bytes;
+    let space_percent = used_percent(status.disk_free_bytes, status.disk_total_bytes).unwrap_or(0);
+    let inode_percent =
+        used_percent(status.disk_free_inodes, status.disk_total_inodes).unwrap_or(0);
+    let percent = space_percent.max(inode_percent);
+    let inodes_are_scarcer = inode_percent > space_percent;
     let is_full = percent == 100 || status.disk_is_full;
     let (state, file_size, df_option) = match (inodes_are_scarcer, is_full) {
-        (true, true) if inodes == 100 => ("has no inodes left".to_owned(), "small", "-i"),
-        (true, false) => (format!("has used {inodes}% of its inodes"), "small", "-i"),
+        (true, true) if inode_percent == 100 => ("has no inodes left".to_owned(), "small", "-i"),
+        (true, false) => (format!("has used {inode_percent}% of its inodes"), "small", "-i"),
         (_, true) => ("is full".to_owned(), "large", "-h"),
-        (false, false) => (format!("is {bytes}% full"), "large", "-h"),
+        (false, false) => (format!("is {space_percent}% full"), "large", "-h"),
     };
     // The journal has files in reserve. So a node still writes for a while after its disk is full.
     let (severity, effect) = match percent {
@@ -278,6 +282,7 @@ pub(super) fn memory(status: &NodeStatus, refused_ago_ms: Option<u64>) -> Option
     })
 }
 
+/// Reports a disk whose syncs take at least [`SLOW_SYNC_US`].
 fn slow_sync(status: &NodeStatus) -> Option<Finding> {
     let took = status.sync_p99_us.filter(|took_us| *took_us >= SLOW_SYNC_US).map(millis)?;
     let name = &status.name;
@@ -312,23 +317,24 @@ fn certificate(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
-/// PaxosLeaderSlow: the leader has work, but waits for a processor most of the time, and a follower
-/// does not. If all nodes wait, for example on one busy machine, another leader would not help.
+/// Recommends another leader if this one mostly waits for a processor, and a candidate does not
+/// (PaxosLeaderSlow). If all nodes wait, as on one busy machine, another leader would not help.
 fn slow_processor(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
-    let own = leader.loop_load?;
-    let waits = own.waiting >= SLOW_WAITING_MIN && own.working >= SLOW_WORKING_MIN;
+    let leader_load = leader.loop_load?;
+    let is_starved =
+        leader_load.waiting >= SLOW_WAITING_MIN && leader_load.working >= SLOW_WORKING_MIN;
     let loads = candidates.iter().filter_map(|status| Some((status, status.loop_load?)));
-    let free = loads.filter(|(_, load)| load.waiting <= load.working.min(FREE_WAITING_MAX));
-    let (other, _) = free.min_by(|(_, a), (_, b)| a.waiting.total_cmp(&b.waiting))?;
-    let (name, other, percent) = (&leader.name, &other.name, own.waiting * 100.0);
-    waits.then(|| Finding {
+    let unhindered = loads.filter(|(_, load)| load.waiting <= load.working.min(FREE_WAITING_MAX));
+    let (successor, _) = unhindered.min_by(|(_, a), (_, b)| a.waiting.total_cmp(&b.waiting))?;
+    let (name, successor, percent) = (&leader.name, &successor.name, leader_load.waiting * 100.0);
+    is_starved.then(|| Finding {
         severity: Severity::Degrades,
         what: message!(
             "{name} leads but is slow, because it waits for a processor {percent:.0}% of the time"
         ),
         needs_up: false,
         next_step: message!(
-            Verb::MemberLead.with(other),
+            Verb::MemberLead.with(successor),
             " makes requests faster. Then look for other programs or a CPU limit on the host of \
              {name}"
         ),
@@ -337,11 +343,13 @@ fn slow_processor(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Fin
 
 /// Recommends the candidate with the fastest disk, if the disk of the leader is much slower.
 fn slower_disk(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
-    let own_us = leader.sync_p99_us?;
-    let times = candidates.iter().filter_map(|status| Some((status.sync_p99_us?, &status.name)));
-    let (other_us, other) = times.min()?;
-    let (name, took, other_took) = (&leader.name, millis(own_us), millis(other_us));
-    (own_us >= SLOW_LEADER_US.max(other_us.saturating_mul(SLOWER_DISK_FACTOR))).then(|| Finding {
+    let leader_us = leader.sync_p99_us?;
+    let sync_times =
+        candidates.iter().filter_map(|status| Some((status.sync_p99_us?, &status.name)));
+    let (other_us, other) = sync_times.min()?;
+    let (name, took, other_took) = (&leader.name, millis(leader_us), millis(other_us));
+    let too_slow_us = SLOW_LEADER_US.max(other_us.saturating_mul(SLOWER_DISK_FACTOR));
+    (leader_us >= too_slow_us).then(|| Finding {
         severity: Severity::Advice,
         what: message!(
             "the disk of the leader {name} is slower than that of {other} (a sync takes {took}, on \

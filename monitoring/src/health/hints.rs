@@ -33,13 +33,13 @@ impl View<'_> {
             Health::Unknown => hints.push(why_unknown(rows).to_owned().into()),
             _ => {}
         }
-        let urgent = findings.partition_point(|finding| finding.severity < Severity::Advice);
-        let (urgent, advice) = findings.split_at(urgent);
+        let urgent_count = findings.partition_point(|finding| finding.severity < Severity::Advice);
+        let (urgent, advice) = findings.split_at(urgent_count);
         hints.extend(self.urgent_hints(urgent));
         hints.extend(
             self.older_copies.iter().map(|id| older_copy_hint(&self.configuration.name_of(*id))),
         );
-        let hint = |(sample, row): (&Sample, &Row)| {
+        let hint_of_node = |(sample, row): (&Sample, &Row)| {
             // The hint about an older copy also explains why this node is down or not healthy.
             if self.older_copies.contains(&row.id) && (row.state == State::Down || row.is_marked())
             {
@@ -51,7 +51,7 @@ impl View<'_> {
                 .or_else(|| node_hint(sample, row, self.is_alive_but_unread(sample)))
                 .map(|hint| hint.about(&row.node))
         };
-        hints.extend(samples.iter().zip(rows).filter_map(hint));
+        hints.extend(samples.iter().zip(rows).filter_map(hint_of_node));
         let slowed = self.leader.and_then(|leader| writers_slowed(&leader.peers));
         hints.extend(slowed.map(|slowed| {
             format!(
@@ -75,11 +75,13 @@ impl View<'_> {
         hints
     }
 
-    /// If too many voters have lost their data folders, none of them can be replaced, and their memory
-    /// may hold the last copy of the data. Then one hint replaces the next steps of these nodes.
+    /// Returns a hint for each urgent finding. But if no quorum of voters has its data folder, the
+    /// voters without one share a single hint: none of them can be rebuilt, and their memory may hold
+    /// the last copy of the data.
     fn urgent_hints(&self, urgent: &[Finding]) -> Vec<Hint> {
-        let is_lost = |it: &&&NodeStatus| it.has_lost_data && self.configuration.is_voter(it.id);
-        let lost = Vec::from_iter(self.statuses.iter().filter(is_lost));
+        let is_lost_voter =
+            |it: &&&NodeStatus| it.has_lost_data && self.configuration.is_voter(it.id);
+        let lost = Vec::from_iter(self.statuses.iter().filter(is_lost_voter));
         if lost.is_empty() || self.configuration.voters().count() >= self.quorum + lost.len() {
             return urgent.iter().map(Finding::hint).collect();
         }
@@ -91,8 +93,10 @@ impl View<'_> {
              stop --all`, `paxosctl recover` starts a new cluster from the remaining disks, or \
              `paxosctl restore --set-aside FILE` from a backup"
         ))];
-        let replaced = Vec::from_iter(lost.iter().filter_map(|it| findings::unreliable(it)));
-        let others = urgent.iter().filter(|it| replaced.iter().all(|lost| lost.what != it.what));
+        let covered_findings =
+            Vec::from_iter(lost.iter().filter_map(|it| findings::unreliable(it)));
+        let others =
+            urgent.iter().filter(|it| covered_findings.iter().all(|lost| lost.what != it.what));
         hints.extend(others.map(Finding::hint));
         hints
     }
@@ -145,12 +149,14 @@ impl View<'_> {
     fn id_for_replacement(&self, lost: &Row, rows: &[Row]) -> Option<u32> {
         let members = self.configuration.members.iter().map(|it| (it.id, &it.name));
         let known = Vec::from_iter(rows.iter().map(|row| (row.id, &row.node)).chain(members));
-        let highest = known.iter().map(|(id, _)| id).chain(&self.configuration.removed).max()?;
-        let is_free = |id: &u32| known.iter().all(|(_, name)| **name != format!("n{id}"));
-        let earlier = rows.iter().filter(|row| row.state == State::Unreachable && row.id < lost.id);
-        (highest.checked_add(1)?..u32::MAX).filter(is_free).nth(earlier.count())
+        let highest_id = known.iter().map(|(id, _)| id).chain(&self.configuration.removed).max()?;
+        let has_free_name = |id: &u32| known.iter().all(|(_, name)| **name != format!("n{id}"));
+        let earlier_lost =
+            rows.iter().filter(|row| row.state == State::Unreachable && row.id < lost.id);
+        (highest_id.checked_add(1)?..u32::MAX).filter(has_free_name).nth(earlier_lost.count())
     }
 
+    /// Explains why the cluster serves no requests: too few voters, lost slots, or no leader.
     fn why_unavailable(&self) -> Hint {
         if self.statuses.is_empty() {
             return Hint::with_up_or_start(
@@ -159,70 +165,76 @@ impl View<'_> {
                  nodes that are down",
             );
         }
-        let (read, voters) = (self.voters_read(), self.configuration.voters().count());
-        let answer = if read == 1 { "answers" } else { "answer" };
-        if read < self.quorum {
-            format!("only {read} of {voters} voters {answer}, but {} are needed", self.quorum)
+        let (voters_read, voters) = (self.voters_read(), self.configuration.voters().count());
+        let verb = if voters_read == 1 { "answers" } else { "answer" };
+        if voters_read < self.quorum {
+            format!("only {voters_read} of {voters} voters {verb}, but {} are needed", self.quorum)
                 .into()
         } else if let Some(slots) = self.slots_on_no_node() {
-            let start = if read < voters {
+            let first_step = if voters_read < voters {
                 "start the other nodes, which may have them. Otherwise "
             } else {
                 ""
             };
             format!(
                 "damaged disks have lost the slots {} to {}, and no running node can supply them: \
-                 {start}run `paxosctl stop --all`. Then `paxosctl recover` combines the rest of all disks, \
+                 {first_step}run `paxosctl stop --all`. Then `paxosctl recover` combines the rest of all disks, \
                  and says what is really lost. Only if a backup has more, use `paxosctl restore --set-aside FILE`",
                 slots.start(),
                 slots.end()
             )
             .into()
         } else {
-            format!("{read} of {voters} voters {answer}, but no leader serves requests").into()
+            format!("{voters_read} of {voters} voters {verb}, but no leader serves requests").into()
         }
     }
 
-    /// Returns the slots without which no quorum can vote again. Returns `None` while a node can still
-    /// fetch slots from another one.
+    /// Returns the slots that damaged disks have lost, and that no running node can supply. Returns
+    /// `None` if the intact voters form a quorum, or if a node can still fetch slots from an intact
+    /// one.
     fn slots_on_no_node(&self) -> Option<RangeInclusive<u64>> {
-        let whole = Vec::from_iter(self.members().filter(|status| status.lost_slots().is_none()));
-        let known = whole.iter().map(|status| status.chosen_slot).max().unwrap_or(0);
-        let lost = Vec::from_iter(self.members().filter_map(NodeStatus::lost_slots));
-        let voter_count = whole.iter().filter(|it| self.configuration.is_voter(it.id)).count();
-        if voter_count >= self.quorum || lost.iter().any(|slots| *slots.start() <= known) {
+        let intact = Vec::from_iter(self.members().filter(|status| status.lost_slots().is_none()));
+        let fetchable_up_to = intact.iter().map(|status| status.chosen_slot).max().unwrap_or(0);
+        let lost_ranges = Vec::from_iter(self.members().filter_map(NodeStatus::lost_slots));
+        let intact_voters = intact.iter().filter(|it| self.configuration.is_voter(it.id)).count();
+        if intact_voters >= self.quorum
+            || lost_ranges.iter().any(|slots| *slots.start() <= fetchable_up_to)
+        {
             return None;
         }
-        let first = lost.iter().map(|slots| *slots.start()).min()?;
-        Some(first..=lost.iter().map(|slots| *slots.end()).max()?)
+        let first = lost_ranges.iter().map(|slots| *slots.start()).min()?;
+        Some(first..=lost_ranges.iter().map(|slots| *slots.end()).max()?)
     }
 
     /// Returns one hint for each pair of members that are not connected, because one refuses the
     /// other.
     fn refused_hints(&self) -> Vec<Message> {
-        let mut pairs = BTreeMap::new();
+        let mut hint_by_pair = BTreeMap::new();
         for status in &self.statuses {
-            let others = status.refused.iter().filter(|refused| refused.older_copy.is_none());
-            for Refused { name, why, .. } in others {
-                let one = &status.name;
-                let hint = || message!("{one} and {name} are not connected: {why}").about(one);
-                pairs.entry((one.min(name), one.max(name))).or_insert_with(hint);
+            // A node that is refused as an older copy has its own hint.
+            let refusals = status.refused.iter().filter(|refused| refused.older_copy.is_none());
+            for Refused { name, why, .. } in refusals {
+                let reporter = &status.name;
+                let hint =
+                    || message!("{reporter} and {name} are not connected: {why}").about(reporter);
+                hint_by_pair.entry((reporter.min(name), reporter.max(name))).or_insert_with(hint);
             }
         }
-        pairs.into_values().collect()
+        hint_by_pair.into_values().collect()
     }
 
+    /// Names the nodes that run another version than most nodes, if there are any.
     fn version_hint(&self, rows: &[Row]) -> Option<Hint> {
-        let others = rows.iter().filter(|row| row.version_drift);
-        let others = others
+        let drifted = rows.iter().filter(|row| row.version_drift);
+        let drifted = drifted
             .filter_map(|row| Some(format!("{} runs version {}", row.node, row.version.as_ref()?)));
-        let others = others.collect::<Vec<_>>().join(", ");
-        if others.is_empty() {
+        let drifted = drifted.collect::<Vec<_>>().join(", ");
+        if drifted.is_empty() {
             return None;
         }
         let version = self.version.as_ref()?;
         Some(Hint::with_up_or_start(
-            format!("{others}, but most nodes run {version}"),
+            format!("{drifted}, but most nodes run {version}"),
             "`paxosctl up --dry-run` shows what is left to do",
         ))
     }
@@ -261,6 +273,8 @@ impl View<'_> {
         hints.collect()
     }
 
+    /// Recommends `up --finish` if all members support a newer store version than the one in effect,
+    /// or if a member still has snapshots of an older one.
     fn unfinished_update_hint(&self) -> Option<Hint> {
         let members = || self.statuses.iter().filter(|status| self.is_member(status.id));
         let in_effect = self.configuration.store_version;
@@ -277,20 +291,24 @@ impl View<'_> {
             .then(|| Hint::with_up_or_start(what, "`paxosctl up --finish` waits for new ones"))
     }
 
+    /// Returns a hint for each difference between the inventory (`rows`) and the members of the
+    /// cluster.
     fn membership_hints(&self, rows: &[Row]) -> Vec<Message> {
         if self.configuration.members.is_empty() {
             return Vec::new();
         }
         let difference = |row: &Row| {
-            let wanted = self.expect.voters.contains(&row.id).then_some(MemberRole::Voter);
-            membership::difference(&row.node, row.id, wanted, &self.configuration)
+            let wanted_role = self.expect.voters.contains(&row.id).then_some(MemberRole::Voter);
+            membership::difference(&row.node, row.id, wanted_role, &self.configuration)
         };
-        let known = |id: u32| rows.iter().any(|row| row.id == id);
-        let others = self.configuration.members.iter().filter(|member| !known(member.id));
+        let is_in_inventory = |id: u32| rows.iter().any(|row| row.id == id);
+        let unlisted =
+            self.configuration.members.iter().filter(|member| !is_in_inventory(member.id));
         let hints = rows.iter().filter_map(difference);
-        hints.chain(others.map(membership::not_in_inventory)).collect()
+        hints.chain(unlisted.map(membership::not_in_inventory)).collect()
     }
 
+    /// Returns a hint if several nodes claim to lead, with different ballots.
     fn two_leaders_hint(&self) -> Option<String> {
         let leaders = self.statuses.iter().filter(|status| status.role == Role::Leader);
         let leaders: BTreeMap<Ballot, &str> =
@@ -388,6 +406,7 @@ fn node_hint(sample: &Sample, row: &Row, is_alive: bool) -> Option<Hint> {
 /// Finds reports of two nodes that cannot both be true: safety violations.
 pub(super) fn contradictions(statuses: &[&NodeStatus]) -> Vec<String> {
     let mut found = Vec::new();
+    // The names of the nodes, by slot and then by their state hash at this slot.
     let mut hashes: BTreeMap<u64, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
     let mut leaders: BTreeMap<Ballot, Vec<&str>> = BTreeMap::new();
     for status in statuses {

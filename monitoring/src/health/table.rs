@@ -33,8 +33,8 @@ impl ClusterStatus {
     pub fn facts(&self) -> Vec<String> {
         let mut parts = vec![format!("cluster {}", self.cluster), self.verdict.to_string()];
         if self.verdict == Health::Unknown {
-            let read = self.up - self.unreadable;
-            parts.push(format!("{read} of {} could be read", counted(self.total, "node")));
+            let read_count = self.up - self.unreadable;
+            parts.push(format!("{read_count} of {} could be read", counted(self.total, "node")));
         } else {
             parts.extend(self.refuses_writes.then(|| "writes are refused".to_owned()));
             parts.push(format!("{}/{} up", self.up, self.total));
@@ -56,7 +56,8 @@ impl ClusterStatus {
             if self.unreadable > 0 {
                 parts.push(format!("{} not readable from here", counted(self.unreadable, "node")));
             }
-            if self.up > self.unreadable {
+            let has_any_status = self.up > self.unreadable;
+            if has_any_status {
                 parts.push(counted(self.leader_changes as usize, "leader change"));
                 parts.push(match self.store_limit_bytes {
                     0 => format!("data {}", mebibytes(self.store_bytes)),
@@ -75,6 +76,7 @@ impl ClusterStatus {
 }
 
 impl Row {
+    /// Returns the texts for [`COLUMNS`] and [`VERSION_COLUMN`], with `-` for an unknown value.
     pub fn cells(&self) -> Vec<String> {
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         let lag = self.lag_slots.map(|slots| match self.lag_ms {

@@ -29,6 +29,7 @@ pub(super) struct View<'a> {
 }
 
 impl<'a> View<'a> {
+    /// Derives the configuration, the leader and the healthy voters from the statuses that were read.
     pub(super) fn new(samples: &'a [Sample], expect: &'a Expectations) -> View<'a> {
         let readings = samples.iter().filter_map(|sample| sample.outcome.as_ref().ok());
         let statuses: Vec<&NodeStatus> = readings.map(|reading| &reading.status).collect();
@@ -73,18 +74,19 @@ impl<'a> View<'a> {
     pub(super) fn findings(&self) -> Vec<Finding> {
         let members = self.members();
         let mut found: Vec<Finding> = members.clone().flat_map(findings::of_node).collect();
-        // The node of the client reports a refusal, but the lowest limit has caused it.
+        // Any node may report a refused write, but the node with the lowest memory limit caused it.
         let refused_ago_ms = members.clone().filter_map(|status| status.refused_write_ago_ms).min();
         for status in members.clone() {
-            let is_lowest = Some(status.store_limit_bytes) == self.lowest_limit_bytes();
-            found.extend(findings::memory(status, refused_ago_ms.filter(|_| is_lowest)));
+            let has_lowest_limit = Some(status.store_limit_bytes) == self.lowest_limit_bytes();
+            found.extend(findings::memory(status, refused_ago_ms.filter(|_| has_lowest_limit)));
         }
         if let Some(leader) = self.leader {
             found.extend(findings::read_only(leader, &Vec::from_iter(members.clone())));
-            let follows = |s: &&NodeStatus| s.id != leader.id && self.healthy.contains(&s.id);
+            let is_healthy_follower =
+                |s: &&NodeStatus| s.id != leader.id && self.healthy.contains(&s.id);
             found.extend(findings::slow_leader(
                 leader,
-                &members.filter(follows).collect::<Vec<_>>(),
+                &members.filter(is_healthy_follower).collect::<Vec<_>>(),
             ));
         }
         found.extend(Backups::of(&self.statuses).iter().flat_map(Backups::findings));
@@ -106,11 +108,11 @@ impl<'a> View<'a> {
         if !status.listens_elsewhere.is_empty() {
             return Some("does not listen on its address in the cluster configuration".to_owned());
         }
-        if let (Some(follows), Some(leader)) = (status.leader, self.leader)
-            && follows != leader.id
+        if let (Some(followed), Some(leader)) = (status.leader, self.leader)
+            && followed != leader.id
         {
-            let [follows, leader] = [follows, leader.id].map(|id| self.configuration.name_of(id));
-            return Some(format!("follows {follows}, but the leader is {leader}"));
+            let [followed, leader] = [followed, leader.id].map(|id| self.configuration.name_of(id));
+            return Some(format!("follows {followed}, but the leader is {leader}"));
         }
         let (lag_slots, _) = self.lag(status)?;
         (lag_slots > self.lag_slots_max)
@@ -123,11 +125,13 @@ impl<'a> View<'a> {
     /// * The leader could not be read, but enough followers report that they follow it.
     pub(super) fn acknowledged_leader(&self) -> Option<Leader> {
         let Some(leader) = self.leader else { return self.unread_leader() };
-        let followed = self.healthy.contains(&leader.id) && self.healthy.len() >= self.quorum;
-        let connected = |peer: &&Peer| peer.connected && self.configuration.is_voter(peer.id);
-        let reached = 1 + leader.peers.iter().filter(connected).count();
-        let reports_quorum = leader.serves(self.lag_slots_max) && reached >= self.quorum;
-        (followed || reports_quorum).then(|| self.describe_leader(leader.id, leader))
+        let has_healthy_quorum =
+            self.healthy.contains(&leader.id) && self.healthy.len() >= self.quorum;
+        let is_connected_voter =
+            |peer: &&Peer| peer.connected && self.configuration.is_voter(peer.id);
+        let voters_reached = 1 + leader.peers.iter().filter(is_connected_voter).count();
+        let reports_quorum = leader.serves(self.lag_slots_max) && voters_reached >= self.quorum;
+        (has_healthy_quorum || reports_quorum).then(|| self.describe_leader(leader.id, leader))
     }
 
     /// Returns a leader whose status was not read, if it forms a quorum with its healthy followers.
@@ -137,9 +141,10 @@ impl<'a> View<'a> {
             followers.entry(status.leader?).or_default().push(status);
         }
         let (id, followers) = followers.into_iter().max_by_key(|(_, followers)| followers.len())?;
-        let read = self.statuses.iter().any(|status| status.id == id);
+        let was_read = self.statuses.iter().any(|status| status.id == id);
         let follower = followers.iter().max_by_key(|status| status.ballot)?;
-        (!read && followers.len() + 1 >= self.quorum).then(|| self.describe_leader(id, follower))
+        (!was_read && followers.len() + 1 >= self.quorum)
+            .then(|| self.describe_leader(id, follower))
     }
 
     /// Returns true if the nodes whose status could not be read may form a quorum that serves
@@ -167,6 +172,7 @@ impl<'a> View<'a> {
                 Some(Err(Failure::Silent(_) | Failure::NoLogin(_) | Failure::Forbidden(_))) => true,
             }
         };
+        // Take the voters from the configuration, or else from the inventory, or else take all nodes.
         let mut voters: BTreeSet<u32> = self.configuration.voters().map(|voter| voter.id).collect();
         if voters.is_empty() {
             voters.clone_from(&self.expect.voters);
@@ -195,10 +201,11 @@ impl<'a> View<'a> {
     /// leader itself, or if no leader is known.
     fn lag(&self, status: &NodeStatus) -> Option<(u64, u64)> {
         let leader = self.leader.filter(|leader| leader.id != status.id)?;
-        let sampled = leader.chosen_slot.saturating_sub(status.chosen_slot);
+        let sampled_lag = leader.chosen_slot.saturating_sub(status.chosen_slot);
         let reported = self.reported_by_leader(status.id);
-        let current = reported.filter(|peer| peer.connected);
-        let lag_slots = current.map_or(sampled, |peer| sampled.min(peer.lag_slots));
+        let fresh_report = reported.filter(|peer| peer.connected);
+        // An outdated value can only be too high, so take the smaller one.
+        let lag_slots = fresh_report.map_or(sampled_lag, |peer| sampled_lag.min(peer.lag_slots));
         let lag_ms = if lag_slots == 0 { 0 } else { reported.map_or(0, |peer| peer.lag_ms) };
         Some((lag_slots, lag_ms))
     }
@@ -208,10 +215,12 @@ impl<'a> View<'a> {
         self.leader?.peers.iter().find(|peer| peer.id == id && !peer.lag_is_unknown)
     }
 
+    /// Returns the line of the status table for one node. If its status was not read, the line has
+    /// the failure, and what the leader knows about the node.
     pub(super) fn row(&self, sample: &Sample) -> Row {
         let Target { node, id, host, .. } = &sample.target;
         let link = self.link_to(*id);
-        let empty = Row {
+        let base = Row {
             node: node.clone(),
             id: *id,
             host: host.clone(),
@@ -223,7 +232,7 @@ impl<'a> View<'a> {
                 if !self.is_member(*id)
                     && !matches!(failure, Failure::Unexpected(_) | Failure::Loading(_)) =>
             {
-                Row { state: State::NonMember, ..empty }
+                Row { state: State::NonMember, ..base }
             }
             Err(failure) => {
                 let state = match failure {
@@ -244,7 +253,7 @@ impl<'a> View<'a> {
                     reason: Some(failure.to_string()),
                     lag_slots: reported.map(|peer| peer.lag_slots),
                     lag_ms: reported.map(|peer| peer.lag_ms),
-                    ..empty
+                    ..base
                 }
             }
             Ok(reading) => {
@@ -266,7 +275,7 @@ impl<'a> View<'a> {
                     version: Some(status.version_and_build()),
                     version_drift: self.is_other_version(status),
                     via: Some(reading.via),
-                    ..empty
+                    ..base
                 }
             }
         }

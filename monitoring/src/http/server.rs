@@ -27,7 +27,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// Returns `None` if the headers `Host` and `Origin` are invalid.
+    /// Extracts what our pages need from a request. Returns `None` if `Host` or `Origin` is invalid.
     fn of(request: hyper::Request<Incoming>) -> Option<Request> {
         let mut hosts = Vec::new();
         for host in request.headers().get_all(HOST) {
@@ -69,7 +69,7 @@ impl Answer {
             .header(CONTENT_TYPE, self.content_type)
             .header(CACHE_CONTROL, "no-store")
             .header(CONNECTION, "close");
-        if self.status == 405 {
+        if self.status == hyper::StatusCode::METHOD_NOT_ALLOWED.as_u16() {
             response = response.header(ALLOW, "GET, HEAD");
         }
         for (name, value) in headers {

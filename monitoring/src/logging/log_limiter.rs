@@ -21,6 +21,8 @@ impl LogLimiter {
         self.log_at(Instant::now(), kind, write);
     }
 
+    /// Counts a line of this `kind`, and calls `write` unless a limit is exceeded. The last line
+    /// before a limit gets a suffix that says so.
     fn log_at(&self, now: Instant, kind: String, write: impl FnOnce(&str)) {
         let mut kinds = self.0.borrow_mut();
         kinds.retain(|_, (since, _)| now.duration_since(*since) < WINDOW);
@@ -28,13 +30,13 @@ impl LogLimiter {
         if is_new && kinds.len() >= KINDS_MAX {
             return;
         }
-        let is_last_kind = is_new && kinds.len() + 1 == KINDS_MAX;
-        let (_, lines) = kinds.entry(kind).or_insert((now, 0));
-        *lines += 1;
-        match *lines {
-            _ if is_last_kind => write(" (further new messages are not logged for up to a minute)"),
+        let fills_table = is_new && kinds.len() + 1 == KINDS_MAX;
+        let (_, line_count) = kinds.entry(kind).or_insert((now, 0));
+        *line_count += 1;
+        match *line_count {
+            _ if fills_table => write(" (further new messages are not logged for up to a minute)"),
             LINES_MAX => write(" (repeats are not logged for a minute)"),
-            lines if lines < LINES_MAX => write(""),
+            line_count if line_count < LINES_MAX => write(""),
             _ => {}
         }
     }

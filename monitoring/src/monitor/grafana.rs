@@ -90,6 +90,7 @@ pub(crate) fn files(dir: &Path, settings: &ProgramSettings) -> Vec<File> {
     files_for(&Folders::of_this_machine(), dir, settings)
 }
 
+/// Returns Grafana's files, with the real addresses and folders in place of the shipped ones.
 fn files_for(folders: &Folders, dir: &Path, settings: &ProgramSettings) -> Vec<File> {
     let (ip, port) = (settings.grafana.ip(), settings.grafana.port());
     let replacements = [

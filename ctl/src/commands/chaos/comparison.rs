@@ -32,10 +32,11 @@ pub fn rows(routes: &Routes, record: &Record) -> Vec<Compared> {
 /// Describes the first failures that clients behind the gateway have seen, if there are any.
 pub fn problem(routes: &Routes) -> Option<Problem> {
     let incidents = routes.tally(Route::Gateway).incidents;
-    let tell = |it: &Incident| (format!("{:.3} s", it.time_ns.end as f64 / 1e9), it.to_string());
+    let time_and_text =
+        |it: &Incident| (format!("{:.3} s", it.time_ns.end as f64 / 1e9), it.to_string());
     (!incidents.is_empty()).then(|| Problem {
         title: "Clients behind the gateway have noticed a fault".to_owned(),
-        story: incidents.iter().take(5).map(tell).collect(),
+        story: incidents.iter().take(5).map(time_and_text).collect(),
         conclusion:
             "A majority of the nodes worked. Then a client behind the gateway may notice a \
                      pause, and nothing else."

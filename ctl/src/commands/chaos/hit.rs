@@ -34,9 +34,10 @@ pub struct Hit {
 }
 
 impl Hit {
+    /// Chooses the victims of `fault`, and the links to cut.
     /// `all` holds the ids of all nodes, the leader first.
     pub fn new(fault: Fault, all: &[u32]) -> Hit {
-        let (leader, minority) = (all[0], (all.len() - 1) / 2);
+        let (leader, minority_size) = (all[0], (all.len() - 1) / 2);
         let harm = match fault {
             Fault::KillLeader | Fault::KillFollower | Fault::KillAll => Harm::Killed,
             Fault::PauseLeader | Fault::PauseFollower => Harm::Frozen,
@@ -48,9 +49,9 @@ impl Hit {
             Fault::KillAll => all.to_vec(),
             Fault::KillLeader | Fault::PauseLeader | Fault::SlowLeader => vec![leader],
             Fault::KillFollower | Fault::PauseFollower | Fault::SlowFollower => vec![all[1]],
-            Fault::DamagedDisk => all[..=minority].to_vec(),
-            Fault::LeaderInMinority => all[..minority].to_vec(),
-            Fault::LeaderInMajority => all[all.len() - minority..].to_vec(),
+            Fault::DamagedDisk => all[..=minority_size].to_vec(),
+            Fault::LeaderInMinority => all[..minority_size].to_vec(),
+            Fault::LeaderInMajority => all[all.len() - minority_size..].to_vec(),
             Fault::Bridge => all[..all.len() - 1].to_vec(),
             other => unreachable!("{other:?} is not part of the schedule"),
         };
@@ -64,6 +65,7 @@ impl Hit {
         Hit { harm, nodes, doing, done, takes_majority: fault == Fault::KillAll, deaf }
     }
 
+    /// Injects the fault: harms the victims, and cuts the links of a partition.
     pub fn begin(&self, cluster: &mut LocalCluster) -> Result<()> {
         for id in &self.nodes {
             match self.harm {
@@ -88,6 +90,7 @@ impl Hit {
         Ok(())
     }
 
+    /// Undoes the fault. A node with a damaged disk is told to repair its files.
     pub fn end(&self, cluster: &mut LocalCluster) -> Result<()> {
         for id in &self.nodes {
             match self.harm {
@@ -127,8 +130,8 @@ fn describe(fault: Fault, harm: Harm, leader: u32, nodes: &[u32]) -> (String, St
         false => format!("n{id}"),
     };
     let names: Vec<String> = nodes.iter().map(name).collect();
-    let who = names.join(" and ");
-    let object = who.trim_end_matches(',');
+    let subject = names.join(" and ");
+    let object = subject.trim_end_matches(',');
     let were = if nodes.len() == 1 { "was" } else { "were" };
     match (fault, harm) {
         (Fault::KillAll, _) => (
@@ -137,22 +140,22 @@ fn describe(fault: Fault, harm: Harm, leader: u32, nodes: &[u32]) -> (String, St
         ),
         (Fault::Bridge, _) => (
             format!("cutting the links between {object}"),
-            format!("{who} could not reach each other"),
+            format!("{subject} could not reach each other"),
         ),
         (_, Harm::Killed) => {
-            (format!("killing {object}"), format!("{who} {were} killed, and down"))
+            (format!("killing {object}"), format!("{subject} {were} killed, and down"))
         }
-        (_, Harm::Frozen) => (format!("freezing {object}"), format!("{who} {were} frozen")),
+        (_, Harm::Frozen) => (format!("freezing {object}"), format!("{subject} {were} frozen")),
         (_, Harm::CutOff) => (
-            format!("cutting off {who} from the other nodes"),
-            format!("{who} {were} cut off from the other nodes"),
+            format!("cutting off {subject} from the other nodes"),
+            format!("{subject} {were} cut off from the other nodes"),
         ),
         (_, Harm::DamagedDisk) => (
             format!("damaging the journals of {object}"),
-            format!("{who} ran with damaged journals"),
+            format!("{subject} ran with damaged journals"),
         ),
         (_, Harm::SlowDisk) => {
-            (format!("slowing down the disk of {object}"), format!("{who} had a slow disk"))
+            (format!("slowing down the disk of {object}"), format!("{subject} had a slow disk"))
         }
     }
 }

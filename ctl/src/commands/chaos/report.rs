@@ -129,13 +129,13 @@ pub struct Report {
 
 impl Report {
     pub fn html(&self) -> String {
-        let word = match self.outcome {
+        let outcome_word = match self.outcome {
             Outcome::Passed => "passed",
             Outcome::Failed => "failed",
             Outcome::Undecided => "undecided",
         };
         let content = html! {
-            (self.head(word))
+            (self.head(outcome_word))
             (self.what_went_wrong())
             (self.what_clients_noticed())
             h2 { "What happened" }
@@ -143,15 +143,16 @@ impl Report {
             (self.faults())
             (self.how_to_repeat())
         };
-        let title = format!("Chaos run {word}: {}", self.verdict);
-        crate::page::page(&title, word, include_str!("report.css"), content)
+        let title = format!("Chaos run {outcome_word}: {}", self.verdict);
+        crate::page::page(&title, outcome_word, include_str!("report.css"), content)
     }
 
-    fn head(&self, word: &str) -> Markup {
+    /// Returns the top of the page: the verdict, a summary of the run, and the main numbers.
+    fn head(&self, outcome_word: &str) -> Markup {
         let (nodes, clients, faults) = (self.nodes.len(), self.clients, self.strikes.len());
         html! {
             header {
-                p.mark { span { (word) } " " time { (self.began) } }
+                p.mark { span { (outcome_word) } " " time { (self.began) } }
                 h1 { (self.verdict) }
                 p.lead {
                     (clients) " clients wrote to and read from a database of " (nodes)
@@ -212,6 +213,7 @@ impl Report {
         }
     }
 
+    /// Lists each injected fault with its time, and with its effect on the clients.
     fn faults(&self) -> Markup {
         html! {
             h2 { "The " (self.strikes.len()) " faults" }

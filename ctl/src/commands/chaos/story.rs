@@ -8,14 +8,15 @@ use proof::verify::{Proof, READER};
 
 use super::report::Problem;
 
+/// Describes what the final check has found: contradictory answers, and the first wrong values.
 pub fn errors_in_data(proof: &Proof, finished: &Finished) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let operations = match proof.verdict {
+    let contradicting = match proof.verdict {
         Verdict::Violated(_) => check::contradiction(&finished.history),
         _ => Vec::new(),
     };
-    if !operations.is_empty() {
-        problems.push(contradiction(&operations));
+    if !contradicting.is_empty() {
+        problems.push(contradiction(&contradicting));
     }
     if !proof.audit.findings.is_empty() {
         let finding = |finding: &String| (String::new(), finding.clone());
@@ -72,13 +73,13 @@ fn contradiction(operations: &[Operation]) -> Problem {
 /// Names the likely fault behind operations whose answers contradict each other.
 fn conclusion(operations: &[Operation]) -> &'static str {
     let answers: Vec<&Outcome> = operations.iter().map(|operation| &operation.outcome).collect();
-    let all = |action: &Action| operations.iter().all(|operation| operation.action == *action);
+    let all_are = |action: &Action| operations.iter().all(|operation| operation.action == *action);
     match (operations, &answers[..]) {
         ([_], _) => {
             "No request that was accepted can have caused this answer. The database has shown a \
              write that it had refused, has executed a write twice, or has lost a write."
         }
-        (_, [first, second]) if first == second && all(&Action::Incr) => {
+        (_, [first, second]) if first == second && all_are(&Action::Incr) => {
             "Two additions cannot have the same result. So the database has lost one of them, \
              although it had confirmed both."
         }

@@ -43,6 +43,7 @@ impl Watch {
     }
 }
 
+/// Records and shows a sample at each tick, until the task is aborted.
 async fn watch(
     nodes: Vec<SocketAddr>,
     stats: Arc<Stats>,
@@ -52,20 +53,20 @@ async fn watch(
     let mut ticks = interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks.tick().await;
-    let mut before_s = stats.elapsed().as_secs_f64();
+    let mut previous_sample_s = stats.elapsed().as_secs_f64();
     loop {
         ticks.tick().await;
-        let asked: Vec<_> = nodes
+        let status_requests: Vec<_> = nodes
             .iter()
             .map(|address| tokio::spawn(timeout(ANSWERS_WITHIN, status(*address))))
             .collect();
         let mut statuses = Vec::new();
-        for answer in asked {
+        for answer in status_requests {
             statuses.push(answer.await.expect("no request panics").ok().flatten());
         }
         let at_s = stats.elapsed().as_secs_f64();
         let counts = stats.interval();
-        let per_second = |count: u64| count as f64 / (at_s - before_s);
+        let per_second = |count: u64| count as f64 / (at_s - previous_sample_s);
         let p99 = counts.latencies.percentile(99.0);
         let sample = Sample {
             at_s,
@@ -75,7 +76,7 @@ async fn watch(
             leader: leader(statuses.iter().flatten()).map(|leader| leader.id as usize - 1),
         };
         samples.lock().expect("no holder of this lock panics").push(sample);
-        show(&statuses, &stats, &counts, at_s - before_s);
-        before_s = at_s;
+        show(&statuses, &stats, &counts, at_s - previous_sample_s);
+        previous_sample_s = at_s;
     }
 }

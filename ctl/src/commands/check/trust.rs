@@ -30,7 +30,7 @@ pub async fn hosts(
     replace: bool,
     context: &Context,
 ) -> Result<()> {
-    let (mut keys, mut failures, count) = (Vec::new(), Vec::new(), hosts.len());
+    let (mut keys, mut failures, host_count) = (Vec::new(), Vec::new(), hosts.len());
     for outcome in in_parallel(hosts, parallel, keys_of).await {
         match outcome {
             Ok(found) => keys.extend(found),
@@ -70,15 +70,15 @@ pub async fn hosts(
                  both are equal, run the command again with `--replace`",
             ));
     }
-    let new = nodes_with(&[State::New, State::Changed]);
+    let unconfirmed = nodes_with(&[State::New, State::Changed]);
     let unsaved = nodes_with(&[State::New, State::Changed, State::TrustedLocally]);
     if !unsaved.is_empty() && !context.global.dry_run {
         // The user has confirmed a locally trusted key before, so it needs no question.
-        if !new.is_empty() {
-            context.ui.confirm(&format!("Trust the keys of {}?", new.join(", ")))?;
+        if !unconfirmed.is_empty() {
+            context.ui.confirm(&format!("Trust the keys of {}?", unconfirmed.join(", ")))?;
         }
         keys.iter().filter(|key| key.found.state != State::Trusted).try_for_each(save)?;
-        let reached = count - failures.len();
+        let reached = host_count - failures.len();
         context.ui.say(format!("saved the keys of {} of {reached} hosts", unsaved.len()));
     } else if unsaved.is_empty() && failures.is_empty() {
         context.ui.say("the keys of all hosts are trusted already");
@@ -89,10 +89,12 @@ pub async fn hosts(
 /// Returns a host whose scans have found different keys, which are not all trusted. A jump host is scanned
 /// once for each node behind it, and the user may compare only one of these rows.
 fn with_two_keys(keys: &[NodeKey]) -> Option<&str> {
-    let differs = |new: &&NodeKey| {
-        keys.iter().any(|it| it.host() == new.host() && key(&it.found.line) != key(&new.found.line))
+    let has_conflicting_scan = |untrusted: &&NodeKey| {
+        keys.iter().any(|it| {
+            it.host() == untrusted.host() && key(&it.found.line) != key(&untrusted.found.line)
+        })
     };
-    keys.iter().filter(|it| !it.found.is_trusted()).find(differs).map(NodeKey::host)
+    keys.iter().filter(|it| !it.found.is_trusted()).find(has_conflicting_scan).map(NodeKey::host)
 }
 
 async fn keys_of(host: Destination) -> Result<Vec<NodeKey>> {
@@ -149,6 +151,7 @@ impl NodeKey {
     }
 }
 
+/// Prints a table with the fingerprint and the state of each key.
 fn show(context: &Context, keys: &[NodeKey]) {
     let mut items = Vec::new();
     for key in keys {

@@ -17,6 +17,7 @@ pub struct Args {
 /// Shown as the result of a command that was killed before it could write its result.
 const BROKEN_OFF: &str = "broken off";
 
+/// Prints the audit logs of the hosts as one table, and marks the commands that were killed.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory_quietly(context)?;
     let fleet =
@@ -32,21 +33,22 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         })
         .await;
     errors.extend(failed);
-    let (mut started, mut holders) = (Vec::new(), Vec::new());
+    let (mut started_ids, mut lock_holder_ids) = (Vec::new(), Vec::new());
     let mut logs = Vec::new();
     for (member, (earlier, lock, entries)) in found {
-        started.extend(earlier.into_iter().map(|entry| entry.id));
-        holders.extend(lock.filter(|held| !held.is_ending).map(|held| held.holder.token));
+        started_ids.extend(earlier.into_iter().map(|entry| entry.id));
+        lock_holder_ids.extend(lock.filter(|held| !held.is_ending).map(|held| held.holder.token));
         logs.push((member.host.name.clone(), entries));
     }
     let mut merged = merge(logs);
     for (entry, _) in &mut merged {
-        if was_killed(entry, &started, &holders) {
+        if was_killed(entry, &started_ids, &lock_holder_ids) {
             entry.result = BROKEN_OFF.to_owned();
         }
     }
     let items = merged.iter();
-    let items = items.map(|(entry, on)| (json!({ "entry": entry, "hosts": on }), row(entry, on)));
+    let items =
+        items.map(|(entry, hosts)| (json!({ "entry": entry, "hosts": hosts }), row(entry, hosts)));
     context.print_list("entries", &["TIME", "WHO", "WHAT", "RESULT", "TOOK", "HOSTS", "ID"], items);
     Error::merge(errors)
 }
@@ -77,6 +79,7 @@ fn was_killed(entry: &Entry, started: &[String], holders: &[String]) -> bool {
     entry.result == audit::RUNNING && started.contains(&entry.id) && !holders.contains(&entry.id)
 }
 
+/// Returns the table row of an audit entry. A command without a result has no duration.
 fn row(entry: &Entry, hosts: &[String]) -> Vec<Cell> {
     let took = format!("{:.1}s", entry.duration_ms as f64 / 1000.0);
     let (style, took) = match entry.result.as_str() {

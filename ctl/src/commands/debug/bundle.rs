@@ -26,6 +26,7 @@ pub struct Args {
 
 const PAGE_WITHIN: Duration = Duration::from_secs(3);
 
+/// Collects the files of the selected hosts, and writes them into a new tar archive.
 pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     let inventory = common::load_inventory(context)?;
     let hosts = common::select(context, &inventory)?;
@@ -34,9 +35,9 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     let path = file.unwrap_or_else(|| PathBuf::from(format!("{folder}.tar")));
     let fleet = common::connect_selected(context, &inventory).await?;
     let mut items = bundle::collect(&fleet).await;
-    let missing = hosts.iter().filter(|host| fleet.member(host.id).is_none());
+    let hosts_without_ssh = hosts.iter().filter(|host| fleet.member(host.id).is_none());
     let routes = Routes::find(&inventory, Port::Http).await;
-    for host in missing {
+    for host in hosts_without_ssh {
         items.extend(pages(host, &routes).await);
     }
     let mut problems: Vec<String> =
@@ -82,6 +83,7 @@ async fn pages(host: &Host, routes: &Routes) -> Vec<Item> {
     items
 }
 
+/// Returns a tar archive with one file in `folder` for each item. Only its owner may read a file.
 fn tar(folder: &str, items: &[Item]) -> io::Result<Vec<u8>> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut archive = tar::Builder::new(Vec::new());

@@ -21,6 +21,7 @@ pub enum Action {
     Release,
 }
 
+/// Shows the operator lock, or releases it after a question. A release needs all selected hosts.
 pub async fn run(action: Action, context: &Context) -> Result<()> {
     let inventory = common::load_inventory_quietly(context)?;
     let fleet =
@@ -67,6 +68,7 @@ fn show(locks: &[(Member, Option<Held>)], context: &Context) {
     context.print_list("locks", &["NODE", "LOCK", "WHO", "WHAT", "SINCE"], items);
 }
 
+/// Returns the table row for the operator lock on the host `name`.
 fn row(name: &str, held: Option<&Held>) -> Vec<Cell> {
     let Some(Held { holder, is_ending }) = held else { return vec![name.into(), "free".into()] };
     vec![

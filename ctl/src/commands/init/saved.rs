@@ -32,10 +32,17 @@ struct Saved {
     left_out: Vec<String>,
 }
 
-pub(super) async fn print(places: &[String], key: Option<&Path>, context: &Context) -> Result<()> {
-    let key = key.map(|key| std::path::absolute(key).map_err(file_error("find", key)));
-    let key = key.transpose()?;
-    let hosts = places.iter().map(|place| destination(place, key.clone()));
+/// Prints the inventory that the hosts at `places` have saved, if all copies are equal. Writes its settings
+/// file, if any, into the current folder.
+pub(super) async fn print(
+    places: &[String],
+    identity_file: Option<&Path>,
+    context: &Context,
+) -> Result<()> {
+    let identity_file =
+        identity_file.map(|file| std::path::absolute(file).map_err(file_error("find", file)));
+    let identity_file = identity_file.transpose()?;
+    let hosts = places.iter().map(|place| destination(place, identity_file.clone()));
     let hosts = hosts.collect::<Result<Vec<_>>>()?;
     let saved = fetch(&hosts[0]).await?;
     for (host, place) in hosts.iter().zip(places).skip(1) {
@@ -123,6 +130,7 @@ fn destination(place: &str, identity_file: Option<PathBuf>) -> Result<Destinatio
     Ok(Destination { name, address, ssh, deploy_dir, data_dir, binary, rights: Rights::Owner })
 }
 
+/// Reads the saved inventory and settings file of a host, without what a host must not choose.
 async fn fetch(host: &Destination) -> Result<Saved> {
     let session = Session::connect(host).await.map_err(|error| match error.login {
         Some(LoginFailure::UnknownKey) => error.hint(

@@ -20,6 +20,7 @@ struct NodeLog {
     time: String,
 }
 
+/// Prints the newest lines of the nodes, sorted by time. With `--follow`, then prints all new lines.
 pub(super) async fn run(args: &Args, nodes: Vec<LocalNode>, context: &Context) -> Result<()> {
     let open = |node: LocalNode| {
         let file = File::open(node.log_path()).map_err(file_error("read", &node.log_path()))?;
@@ -31,6 +32,7 @@ pub(super) async fn run(args: &Args, nodes: Vec<LocalNode>, context: &Context) -
     loop {
         let (mut lines, mut warnings) = (Vec::new(), Vec::new());
         for NodeLog { node, tail, time } in &mut logs {
+            // One additional line shows whether the limit has cut off older lines.
             let texts = tail.read(selection.with_one_more());
             let mut texts = texts.map_err(file_error("read", &node.log_path()))?;
             if texts.len() > selection.count {

@@ -23,20 +23,22 @@ pub struct Args {
     lock: LockWait,
 }
 
+/// Transfers the leadership under the operator lock, unless the wanted node leads already.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let doing = "transfer leadership";
     let inventory = common::load_inventory_quietly(context)?;
     let fleet = common::connect_all(context, &inventory).await;
     let (facts, _) = deploy::learn::facts::survey(&fleet).await;
     context.ui.warn_all(deploy::plan::warnings(&inventory, &facts));
-    let now = cluster_state::read(&fleet).await;
-    let Some((_, status)) = now.leader() else {
-        return Err(now.no_leader(doing));
+    let cluster = cluster_state::read(&fleet).await;
+    let Some((_, leader_status)) = cluster.leader() else {
+        return Err(cluster.no_leader(doing));
     };
-    let configuration = &status.configuration;
-    let from = configuration.name_of(status.id);
-    let to = args.to.as_deref().map(|name| voter(name, &inventory, status)).transpose()?;
-    if to == Some(status.id) {
+    let configuration = &leader_status.configuration;
+    let from = configuration.name_of(leader_status.id);
+    let to =
+        args.to.as_deref().map(|name| voter_id(name, &inventory, leader_status)).transpose()?;
+    if to == Some(leader_status.id) {
         context.ui.say(format!("{from} is the leader already"));
         report(context, &Transfer { from: from.clone(), to: from, took_ms: None }, None);
         return Ok(());
@@ -68,10 +70,11 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 }
 
 /// Returns the id of a voter. `name` is its name in the cluster or in the inventory.
-fn voter(name: &str, inventory: &Inventory, status: &NodeStatus) -> Result<u32> {
+fn voter_id(name: &str, inventory: &Inventory, status: &NodeStatus) -> Result<u32> {
     let configuration = &status.configuration;
-    let live = configuration.members.iter().find(|member| member.name == name).map(|m| m.id);
-    let id = live.or_else(|| inventory.host(name).map(|host| host.id));
+    let id_in_cluster =
+        configuration.members.iter().find(|member| member.name == name).map(|m| m.id);
+    let id = id_in_cluster.or_else(|| inventory.host(name).map(|host| host.id));
     if let Some(id) = id.filter(|id| configuration.is_voter(*id)) {
         return Ok(id);
     }
@@ -94,8 +97,8 @@ fn report(context: &Context, transfer: &Transfer, audit_id: Option<&str>) {
         let took = took_ms.map_or_else(String::new, |ms| format!(" within {ms} ms"));
         context.ui.data(format!("{from} transferred leadership to {to}{took}"));
     }
-    let own = json!({ "from": from, "leader": to, "took_ms": took_ms });
-    if context.report("member lead", audit_id, own) {
+    let result_fields = json!({ "from": from, "leader": to, "took_ms": took_ms });
+    if context.report("member lead", audit_id, result_fields) {
         context.say_next(Some(Verb::MemberLead.with(from)));
     }
 }

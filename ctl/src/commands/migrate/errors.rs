@@ -12,25 +12,26 @@ const STATUS_HINT: &str = "`paxosctl status` shows the state of the cluster";
 const CLIENT_HINT: &str = "Redis demands a client certificate by default; name one that its CA has \
                            signed with `--cert FILE --key FILE`";
 
+/// Describes a failed import or export to the user.
 /// `cluster` is the side on which the cluster is.
 pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
     let (source, target) = (&plan.source.name, &plan.target.name);
-    let name = |side| if side == Side::Source { source } else { target };
+    let name_of = |side| if side == Side::Source { source } else { target };
     let uses_tls = plan.source.tls.is_some() || plan.target.tls.is_some();
     match failure {
-        Failure::Lost(side, lost) => lost_connection(name(side), side == cluster, &lost),
-        Failure::Rejected(side, lost) if side == cluster => lost_connection(name(side), true, &lost),
+        Failure::Lost(side, lost) => lost_connection(name_of(side), side == cluster, &lost),
+        Failure::Rejected(side, lost) if side == cluster => lost_connection(name_of(side), true, &lost),
         Failure::Rejected(side, lost) => {
-            Error::new(Kind::Remote, format!("cannot connect to {}", name(side)))
+            Error::new(Kind::Remote, format!("cannot connect to {}", name_of(side)))
                 .because(login::explain(&lost))
                 .hint(if uses_tls { CLIENT_HINT } else { "if the server demands TLS, write `rediss://`" })
         }
-        Failure::Refused(side, said) => refusal(name(side), side == cluster, &said),
+        Failure::Refused(side, reply) => refusal(name_of(side), side == cluster, &reply),
         Failure::Unfit(side, why) => {
-            Error::usage(format!("cannot use {}", name(side))).because(harmless_text(&why))
+            Error::usage(format!("cannot use {}", name_of(side))).because(harmless_text(&why))
         }
-        Failure::CannotFollow(said) => Error::usage(format!("{source} does not report its changes"))
-            .because(harmless_text(&said))
+        Failure::CannotFollow(reply) => Error::usage(format!("{source} does not report its changes"))
+            .because(harmless_text(&reply))
             .hint(
                 "allow CLIENT TRACKING, or send it `CONFIG SET notify-keyspace-events KEA`. Otherwise stop \
                  the programs first, and leave out --follow",
@@ -70,6 +71,7 @@ pub(super) fn explain(failure: Failure, plan: &Plan, cluster: Side) -> Error {
     }
 }
 
+/// Describes a failed or lost connection to `name`, which is the cluster or the Redis server.
 fn lost_connection(name: &str, is_cluster: bool, lost: &Lost) -> Error {
     let doing = match lost {
         Lost::Connect { .. } | Lost::Handshake(_) => format!("cannot connect to {name}"),
@@ -97,10 +99,11 @@ fn lost_connection(name: &str, is_cluster: bool, lost: &Lost) -> Error {
     }
 }
 
-fn refusal(name: &str, is_cluster: bool, said: &str) -> Error {
+/// Describes an error reply of the server `name`. The first word of the reply chooses the hint.
+fn refusal(name: &str, is_cluster: bool, reply: &str) -> Error {
     let error =
-        Error::new(Kind::Remote, format!("{name} refuses a command")).because(harmless_text(said));
-    error.clone().hint(match said.split(' ').next().unwrap_or_default() {
+        Error::new(Kind::Remote, format!("{name} refuses a command")).because(harmless_text(reply));
+    error.clone().hint(match reply.split(' ').next().unwrap_or_default() {
         "NOPERM" => "log in as a user with all rights",
         "OOM" => "the target needs more room; `--dry-run` estimates how much",
         _ if is_cluster => STATUS_HINT,

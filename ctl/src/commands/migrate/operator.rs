@@ -89,6 +89,7 @@ fn describe_pause(expected: Duration) -> String {
 }
 
 impl Operator for Terminal<'_> {
+    /// Shows an event of the move to the user, and records how far the move has come.
     fn tell(&self, event: Event<'_>) {
         let ui = &self.context.ui;
         match event {
@@ -148,6 +149,7 @@ impl Operator for Terminal<'_> {
         }
     }
 
+    /// Asks whether keys at the target may be replaced and deleted. Keeps a no for `take_refusal`.
     fn allows_overwrite(
         &self,
         is_resumed: bool,
@@ -162,9 +164,9 @@ impl Operator for Terminal<'_> {
                 harmless_text(&libraries.join(", "))
             );
         }
-        let lead = if is_resumed { "This continues an unfinished move. " } else { "" };
+        let preface = if is_resumed { "This continues an unfinished move. " } else { "" };
         let question =
-            format!("{lead}At the target, replace up to {replaced} and delete {deleted}?");
+            format!("{preface}At the target, replace up to {replaced} and delete {deleted}?");
         self.refusal.replace(self.context.ui.confirm(&question).err());
         self.refusal.borrow().is_none()
     }

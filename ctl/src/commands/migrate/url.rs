@@ -55,25 +55,28 @@ pub(super) struct Url {
 }
 
 impl Url {
+    /// Parses the URL of a Redis server. `has_password` says whether the environment has a password.
     pub(super) fn parse(text: &str, has_password: bool) -> std::result::Result<Url, String> {
-        let form = "write redis://HOST:PORT, such as redis://127.0.0.1:6379, or unix:///PATH";
+        let syntax_hint =
+            "write redis://HOST:PORT, such as redis://127.0.0.1:6379, or unix:///PATH";
         let (scheme, rest) = match text.split_once("://") {
             Some((scheme, rest)) => (scheme.to_ascii_lowercase(), rest),
             None if text.ends_with(".rdb") => return Err(format!("this is a file; {RDB_HINT}")),
             None if text.starts_with('/') => ("unix".to_owned(), text),
-            None => return Err(form.to_owned()),
+            None => return Err(syntax_hint.to_owned()),
         };
         if !matches!(scheme.as_str(), "redis" | "valkey" | "rediss" | "valkeys" | "unix") {
-            return Err(form.to_owned());
+            return Err(syntax_hint.to_owned());
         }
         let uses_tls = matches!(scheme.as_str(), "rediss" | "valkeys");
         let is_socket = scheme == "unix";
-        let (login, place) = match rest.rsplit_once('@') {
+        let (login, address_and_database) = match rest.rsplit_once('@') {
             Some(parts) if !rest.starts_with('/') => parts,
             _ => ("", rest),
         };
         let separator = if is_socket { "?db=" } else { "/" };
-        let (address, database) = place.split_once(separator).unwrap_or((place, ""));
+        let (address, database) =
+            address_and_database.split_once(separator).unwrap_or((address_and_database, ""));
         let has_options =
             login.contains('?') || address.contains('?') || database.contains(['?', '&']);
         // Some client libraries take the password from `?password=`, and redis-cli from `PASSWORD@`.
@@ -94,7 +97,7 @@ impl Url {
         let has_port =
             address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         if address.is_empty() || address.starts_with(':') || is_socket != address.starts_with('/') {
-            return Err(form.to_owned());
+            return Err(syntax_hint.to_owned());
         }
         Ok(Url {
             address: if has_port || is_socket {
@@ -108,6 +111,7 @@ impl Url {
         })
     }
 
+    /// Returns how to connect to this server, with its TLS options and the password from the environment.
     pub(super) fn endpoint(self, options: &TlsOptions) -> Result<Endpoint> {
         let Url { address, uses_tls, user, database } = self;
         let uses_tls = uses_tls || options.tls;
@@ -118,7 +122,7 @@ impl Url {
             return Err(Error::usage("options such as --cacert need TLS")
                 .hint("begin the URL with `rediss://`"));
         }
-        let foreign = Foreign {
+        let tls_settings = Foreign {
             ca: options.cacert.as_deref(),
             ca_folder: options.cacertdir.as_deref(),
             certificate: options.cert.as_deref(),
@@ -126,11 +130,11 @@ impl Url {
             checks_name: !options.any_name,
             checks_issuer: !options.insecure,
         };
-        let ending = database.map(|number| format!("/{number}")).unwrap_or_default();
+        let database_suffix = database.map(|number| format!("/{number}")).unwrap_or_default();
         Ok(Endpoint {
-            name: format!("the Redis server {address}{ending}"),
+            name: format!("the Redis server {address}{database_suffix}"),
             address,
-            tls: if uses_tls { Some(foreign.client_config()?) } else { None },
+            tls: if uses_tls { Some(tls_settings.client_config()?) } else { None },
             tls_name: options.sni.clone(),
             login: user.map(String::into_bytes).into_iter().chain(password()).collect(),
             database,

@@ -42,6 +42,7 @@ impl Owner<'_> {
             || self.uuid_file().is_some_and(|file| read(&file.path) == Some(file.text))
     }
 
+    /// Returns an error if the folder has the list of nodes of another cluster with the same name.
     pub(super) fn refuse_foreign_list(&self, folder: &Path) -> Result<()> {
         let list = folder.join(self.list_path());
         if !list.exists() || self.has_list_in(folder) {

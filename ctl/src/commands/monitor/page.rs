@@ -45,13 +45,13 @@ pub async fn show(context: &Context, inventory: &Inventory, hosts: &[&Host]) {
         "  {}",
         deploy::reach::tunnel::command(host, local, (host.listen, host.http_port).into())
     ));
-    if let Access::Refused(own) = access {
-        let mut list = inventory.security.scrape_from.clone();
-        list.retain(|it| inventory.monitor_host().is_none_or(|host| host.advertise != *it));
-        list.push(own.to_string());
+    if let Access::Refused(own_ip) = access {
+        let mut scrape_from = inventory.security.scrape_from.clone();
+        scrape_from.retain(|it| inventory.monitor_host().is_none_or(|host| host.advertise != *it));
+        scrape_from.push(own_ip.to_string());
         context.ui.hint(format!(
             "to open {page} without a tunnel, write this line under [security] in the inventory, \
-             and run `paxosctl up`. No node restarts:\n  scrape_from = {list:?}"
+             and run `paxosctl up`. No node restarts:\n  scrape_from = {scrape_from:?}"
         ));
     }
 }

@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
 
+/// Lets the monitor send a test alert, and reports the outcome for each receiver.
 pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
     let inventory = common::load_inventory_quietly(context)?;
     let Some(host) = inventory.monitor_host() else {
@@ -18,13 +19,13 @@ pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
             .hint("add this table and [monitoring.alerts], and run `paxosctl up`"));
     };
     let name = &host.name;
-    let failed = |doing: &str| Error::new(Kind::Remote, doing).on(&**name);
+    let monitor_error = |doing: &str| Error::new(Kind::Remote, doing).on(&**name);
     let fleet = report::connect(&inventory, host).await?;
     let member = &fleet.members[0];
     let facts = facts::read(member).await?;
     let Some(status) = facts.service_status.as_ref().filter(|status| status.alerts.is_some())
     else {
-        return Err(failed("cannot send a test alert")
+        return Err(monitor_error("cannot send a test alert")
             .because("the monitor does not run, or its release is too old")
             .hint(format!("`paxosctl up -n {name}` updates and starts it")));
     };
@@ -33,7 +34,7 @@ pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
     let mut errors = Vec::new();
     if deliveries.is_empty() {
         let hint = "name a receiver under [monitoring.alerts], and run `paxosctl up`";
-        errors.push(failed("alerts go to nobody").hint(hint));
+        errors.push(monitor_error("alerts go to nobody").hint(hint));
     }
     for Delivery { receiver, outcome } in &deliveries {
         match outcome {
@@ -42,14 +43,16 @@ pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
                 "handed over to {receiver}, which confirms no delivery: see whether it arrives"
             )),
             DeliveryOutcome::Failed { reason } => errors.push(
-                failed(&format!("not delivered to {receiver}"))
+                monitor_error(&format!("not delivered to {receiver}"))
                     .because(reason)
                     .hint(format!("`paxosctl logs -n {name} --since 5m` has the details")),
             ),
         }
     }
     // The test alert does not pass Prometheus, but real alerts do.
-    errors.extend(status.problem.iter().map(|it| failed("the monitor is not ready").because(it)));
+    errors.extend(
+        status.problem.iter().map(|it| monitor_error("the monitor is not ready").because(it)),
+    );
     Error::merge(errors)?;
     context.print_json(json!({ "deliveries": deliveries }));
     Ok(())

@@ -31,27 +31,31 @@ impl Report {
         }
     }
 
+    /// Tells the user which writes are saved, which are lost, and which risks remain.
     /// `place` describes the backup, and `time` its last write.
     pub(super) fn explain(&self, place: &str, time: Option<String>) -> String {
         let time = time.map_or_else(String::new, |time| format!(" ({time})"));
         let from = self.from.join(", ");
         let lost = Vec::from_iter(self.lost.iter().map(|member| member.name.as_str())).join(", ");
         let Merged { below, missing, missing_last, unusable, unconfirmed, .. } = self.merged;
-        let last = below.saturating_sub(1).saturating_sub(missing_last);
-        let part = if self.damage().is_some() { "the usable" } else { "all" };
-        let mut text =
-            format!("Saved in {place}: {part} data of {from}, up to slot {last}{time}.\n");
+        let last_saved_slot = below.saturating_sub(1).saturating_sub(missing_last);
+        let extent = if self.damage().is_some() { "the usable" } else { "all" };
+        let mut text = format!(
+            "Saved in {place}: {extent} data of {from}, up to slot {last_saved_slot}{time}.\n"
+        );
         for (name, damage) in &self.damages {
             text += &format!("Unreadable on {name}: {damage}\n");
         }
         if !self.damages.is_empty() && missing == 0 {
-            text += &format!("Together, the disks still have each slot up to slot {last}.\n");
+            text += &format!(
+                "Together, the disks still have each slot up to slot {last_saved_slot}.\n"
+            );
         }
         text += &match lost.as_str() {
             "" => "These writes are lost permanently, because disks are damaged:".to_owned(),
             lost => format!("Without the disks of {lost}, these writes are lost permanently:"),
         };
-        text += &format!(" all writes after slot {last}");
+        text += &format!(" all writes after slot {last_saved_slot}");
         text += &match missing_last {
             0 => ", if there were any".to_owned(),
             slots => format!(" (at least {slots} slots)"),

@@ -41,6 +41,7 @@ pub(super) struct Places {
 }
 
 impl Places {
+    /// Collects the addresses and folders for the view. A kill is suggested only if the cluster survives it.
     pub(super) fn of(cluster: &LocalCluster, has_chaos: bool) -> Places {
         let (gateway, dir) = (cluster.spec.gateway_address(), &cluster.spec.dir);
         let path = std::env::var_os("PATH").unwrap_or_default();
@@ -100,6 +101,7 @@ impl Places {
         lines
     }
 
+    /// Returns the live screen: the gateway, the speed, a table of the nodes, and tips.
     pub(super) fn view(&self, reading: &Reading) -> View {
         let mut view = View::default();
         view.empty_line();
@@ -126,13 +128,14 @@ impl Places {
         {
             view.tip("", tip);
         }
-        let check =
+        let check_note =
             if reading.stats.clients() > 0 { ", and checks that no write was lost" } else { "" };
-        view.tip("", format!("Ctrl-C stops{check}"));
+        view.tip("", format!("Ctrl-C stops{check_note}"));
         view
     }
 }
 
+/// Returns the table row of a node. A node without a `status` is down, and has no numbers.
 fn row(name: &str, listen: &Listen, status: Option<&NodeStatus>, reading: &Reading) -> Vec<Cell> {
     let state = match status.map(|status| status.role) {
         None => Cell::new("down", Style::Bad),
@@ -165,6 +168,7 @@ pub(super) struct Reading<'a> {
 }
 
 impl Reading<'_> {
+    /// Returns three texts: the elapsed time, the leader, and the highest chosen slot.
     pub(super) fn consensus(&self) -> [String; 3] {
         let leader = match status::leader(self.statuses.iter().flatten()) {
             Some(status) => format!("leader {} ballot {}", status.name, status.ballot),
@@ -174,6 +178,7 @@ impl Reading<'_> {
         [format!("{seconds}s"), leader, format!("chosen {}", grouped(self.chosen_slot()))]
     }
 
+    /// Describes the test clients: their recent speed and latency, and their failures since the start.
     pub(super) fn clients(&self) -> [String; 5] {
         let counts = self.stats.total();
         let p99_ms = self.recent.latencies.percentile(99.0).as_secs_f64() * 1e3;

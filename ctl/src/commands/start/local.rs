@@ -17,6 +17,7 @@ use crate::run_cluster::RunCluster;
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
+/// Asks `paxosctl run` to start the selected nodes that are down, with one request file for each.
 pub(super) async fn run(
     cluster: &RunCluster,
     selected: &[&Host],
@@ -28,8 +29,8 @@ pub(super) async fn run(
     let down: Vec<LocalNode> =
         nodes.filter(|node| TcpStream::connect(node.listen.http).is_err()).collect();
     let names: Vec<&str> = down.iter().map(|node| node.name.as_str()).collect();
-    let is_changed = !down.is_empty() && !context.global.dry_run;
-    if is_changed {
+    let starts_nodes = !down.is_empty() && !context.global.dry_run;
+    if starts_nodes {
         for path in down.iter().map(LocalNode::start_request_path) {
             File::create(&path).map_err(file_error("write", &path))?;
         }
@@ -42,15 +43,16 @@ pub(super) async fn run(
     }
     let text = match names.join(", ") {
         _ if down.is_empty() => "No changes. All these nodes run already.".to_owned(),
-        names if is_changed => format!("started {names}"),
+        names if starts_nodes => format!("started {names}"),
         names => format!("would start {names}"),
     };
-    if !context.print_result(json!({ "result": "ok", "changed": is_changed, "nodes": names })) {
+    if !context.print_result(json!({ "result": "ok", "changed": starts_nodes, "nodes": names })) {
         context.ui.data(text);
     }
     Ok(())
 }
 
+/// Waits until all `nodes` answer. The limit `within` counts from the start of the command.
 async fn until_started(nodes: &[LocalNode], within: Duration, context: &Context) -> Result<()> {
     let poll = Poll::within(within.saturating_sub(context.began.elapsed()), LOOK_EVERY);
     for node in nodes {

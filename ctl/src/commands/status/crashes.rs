@@ -13,11 +13,11 @@ pub(super) fn mark(
     mut facts: AllFacts,
 ) -> Option<Advice> {
     for sample in samples {
-        let found = facts.entry(sample.target.id).or_default();
+        let host_facts = facts.entry(sample.target.id).or_default();
         if let Ok(reading) = &sample.outcome {
-            found.status.get_or_insert_with(|| reading.status.clone());
+            host_facts.status.get_or_insert_with(|| reading.status.clone());
         }
-        if let Some(crash) = found.crashes.as_ref().and_then(|report| report.crash.as_ref()) {
+        if let Some(crash) = host_facts.crashes.as_ref().and_then(|report| report.crash.as_ref()) {
             sample.outcome = Err(Failure::Crashing(crash.to_string()));
         }
     }

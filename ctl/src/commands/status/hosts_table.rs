@@ -30,7 +30,7 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
     let hosts = common::select(context, inventory)?;
     let fleet = common::connect_selected(context, inventory).await?;
     let (facts, errors) = deploy::learn::facts::survey(&fleet).await;
-    let json = |host: &&Host| {
+    let host_json = |host: &&Host| {
         let error = errors.iter().find(|error| error.host.as_deref() == Some(&host.name));
         json!({
             "name": host.name,
@@ -46,7 +46,7 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
         [] => error.message(),
         hints => message!(error.message(), ": ", Message::join(hints, "\nhint: ")),
     });
-    let diagnoses = |host: &&Host| {
+    let trouble_hints = |host: &&Host| {
         let troubles = facts.get(&host.id).into_iter().flat_map(|facts| &facts.troubles);
         let troubles =
             troubles.map(|trouble| deploy::reach::diagnosis::of(host, trouble).message());
@@ -54,12 +54,13 @@ pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Det
         Vec::from_iter(troubles.chain(damage.map(|it| it.hint().into())))
     };
     Ok(Details {
-        json: json!({ "hosts": hosts.iter().map(json).collect::<Vec<Value>>() }),
+        json: json!({ "hosts": hosts.iter().map(host_json).collect::<Vec<Value>>() }),
         text: format!("\n{}", context.ui.table(&COLUMNS, rows)),
-        hints: hints.chain(hosts.iter().flat_map(diagnoses)).collect(),
+        hints: hints.chain(hosts.iter().flat_map(trouble_hints)).collect(),
     })
 }
 
+/// Returns the cells of a host in the order of `COLUMNS`. `facts` is `None` if it could not be read.
 fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
     let Some(facts) = facts else {
         return vec![(&host.name).into(), Cell::new("unreachable", Style::Bad)];
@@ -73,7 +74,7 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
         };
         Cell::new(or_dash(name.cloned()) + mark, style)
     };
-    let (process, up, release) = match &facts.process {
+    let (process, uptime, release) = match &facts.process {
         Some(process) => (
             // If the inventory was changed, it may have another id than the running node.
             match facts.status.as_ref().map(|status| status.id).filter(|id| *id != host.id) {
@@ -95,7 +96,7 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
     vec![
         (&host.name).into(),
         process,
-        up.into(),
+        uptime.into(),
         release,
         data_cell(&facts.data),
         or_dash(facts.data_disk.as_ref().map(|disk| size_with_unit(disk.free_bytes))).into(),
@@ -106,6 +107,7 @@ fn row(host: &Host, facts: Option<&Facts>) -> Vec<Cell> {
     ]
 }
 
+/// Says what the data folder of a host holds. The uuid of the cluster is shortened.
 fn data_cell(data: &Data) -> Cell {
     match data {
         Data::Blank => "none".into(),

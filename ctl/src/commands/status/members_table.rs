@@ -15,6 +15,7 @@ use crate::ui::{Cell, Style, View};
 
 const COLUMNS: [&str; 7] = ["NODE", "ID", "MEMBER", "INVENTORY", "PEER", "CLIENT", "HTTP"];
 
+/// Returns the members and settings of the newest configuration that a node reports, beside the inventory.
 pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Sample]) -> Details {
     let statuses =
         || samples.iter().filter_map(|sample| Some(&sample.outcome.as_ref().ok()?.status));
@@ -25,8 +26,8 @@ pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Samp
     };
     // The table lists the hosts of the inventory, then the members that are not in the inventory.
     let hosts = inventory.hosts.iter().map(|host| (host.id, Some(host)));
-    let others = live.members.iter().filter(|member| inventory.host_by_id(member.id).is_none());
-    let nodes = hosts.chain(others.map(|member| (member.id, None)));
+    let unlisted = live.members.iter().filter(|member| inventory.host_by_id(member.id).is_none());
+    let nodes = hosts.chain(unlisted.map(|member| (member.id, None)));
     let (members, rows): (Vec<Value>, Vec<Vec<Cell>>) =
         nodes.map(|(id, host)| row(id, host, live)).unzip();
     let leader = status::leader(statuses());
@@ -39,17 +40,20 @@ pub(super) fn describe(context: &Context, inventory: &Inventory, samples: &[Samp
         "store_version": live.store_version,
     });
     let (number, voters) = (live.number, live.voters().count());
-    let (needed, voters, settings) = (voters / 2 + 1, counted(voters, "voter"), settings(live));
+    let (quorum_size, voters, settings) =
+        (voters / 2 + 1, counted(voters, "voter"), settings(live));
     let mut view = View::default();
     view.facts([
         format!("configuration {number}"),
-        format!("{voters}, {needed} needed for a quorum"),
+        format!("{voters}, {quorum_size} needed for a quorum"),
     ]);
     view.text("settings: ", settings);
     view.table(&COLUMNS, &[], rows);
     // The status itself has the hints about different members and roles.
-    let hints =
-        inventory.hosts.iter().filter_map(|host| other_address(host, live.member(host.id)?));
+    let hints = inventory
+        .hosts
+        .iter()
+        .filter_map(|host| address_mismatch_hint(host, live.member(host.id)?));
     Details {
         json: json!({ "configuration": configuration, "members": members }),
         text: context.ui.fit(&view),
@@ -76,17 +80,18 @@ fn row(id: u32, host: Option<&Host>, live: &Configuration) -> (Value, Vec<Cell>)
         None if live.removed.contains(&id) => "removed",
         None => "not a member",
     };
-    let wanted = host.map(|host| host.member_role.to_string());
-    let style = if wanted.as_deref() == Some(membership) { Style::Plain } else { Style::Warn };
-    let of_member = |field: fn(&Member) -> &String| member.map(|member| field(member).clone());
+    let inventory_role = host.map(|host| host.member_role.to_string());
+    let style =
+        if inventory_role.as_deref() == Some(membership) { Style::Plain } else { Style::Warn };
+    let member_field = |field: fn(&Member) -> &String| member.map(|member| field(member).clone());
     let json = json!({
-        "name": host.map(|host| host.name.clone()).or_else(|| of_member(|member| &member.name)),
+        "name": host.map(|host| host.name.clone()).or_else(|| member_field(|member| &member.name)),
         "id": id,
         "membership": membership,
-        "inventory": wanted,
-        "peer": of_member(|member| &member.peer).or_else(|| Some(host?.peer_endpoint())),
-        "client": of_member(|member| &member.client).or_else(|| Some(host?.client_endpoint())),
-        "http": of_member(|member| &member.http).or_else(|| Some(host?.http_endpoint())),
+        "inventory": inventory_role,
+        "peer": member_field(|member| &member.peer).or_else(|| Some(host?.peer_endpoint())),
+        "client": member_field(|member| &member.client).or_else(|| Some(host?.client_endpoint())),
+        "http": member_field(|member| &member.http).or_else(|| Some(host?.http_endpoint())),
     });
     let columns = ["name", "id", "membership", "inventory", "peer", "client", "http"];
     let cells = columns.map(|name| match &json[name] {
@@ -98,13 +103,14 @@ fn row(id: u32, host: Option<&Host>, live: &Configuration) -> (Value, Vec<Cell>)
 }
 
 /// Returns a hint if an address of the member in the log differs from the inventory.
-fn other_address(host: &Host, member: &Member) -> Option<Message> {
-    let wanted = [host.peer_endpoint(), host.client_endpoint(), host.http_endpoint()];
-    let pairs = [&member.peer, &member.client, &member.http].into_iter().zip(wanted);
-    let (live, wanted) =
-        pairs.into_iter().find(|(live, wanted)| !live.is_empty() && *live != wanted)?;
+fn address_mismatch_hint(host: &Host, member: &Member) -> Option<Message> {
+    let in_inventory = [host.peer_endpoint(), host.client_endpoint(), host.http_endpoint()];
+    let pairs = [&member.peer, &member.client, &member.http].into_iter().zip(in_inventory);
+    let (in_log, in_inventory) = pairs
+        .into_iter()
+        .find(|(in_log, in_inventory)| !in_log.is_empty() && *in_log != in_inventory)?;
     Some(Message::from(format!(
-        "{} has the address {live}, but {wanted} in the inventory: `paxosctl up` changes the address",
+        "{} has the address {in_log}, but {in_inventory} in the inventory: `paxosctl up` changes the address",
         host.name
     )).about(&host.name))
 }

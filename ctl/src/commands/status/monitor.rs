@@ -10,6 +10,7 @@ fn list(names: &[String]) -> String {
     some_names(names, names.len())
 }
 
+/// Returns the parts of the monitor's status line: its targets, its programs, and where alerts go.
 pub(super) fn facts(status: &Status) -> Vec<Cell> {
     let targets = counted(status.target_count, "target");
     let mut facts = vec![match status.unread_count {
@@ -44,6 +45,7 @@ pub(super) fn facts(status: &Status) -> Vec<Cell> {
     facts
 }
 
+/// Returns advice for each problem of the monitor `name`. Texts from its host are cut to a safe length.
 pub(super) fn hints(name: &str, status: &Status) -> Vec<Message> {
     let mut hints = Vec::new();
     if status.problem.is_none() && status.unread_count > 0 {

@@ -35,34 +35,36 @@ struct Reading {
 }
 
 impl Services {
+    /// Reads all gateways and the monitor at the same time: directly if possible, otherwise through ssh.
     pub(super) async fn read(inventory: &Inventory, with_ssh: bool, within: Duration) -> Services {
-        let logins = Semaphore::new(inventory.max_parallel);
-        let ask = async |host: &Host| {
+        let login_permits = Semaphore::new(inventory.max_parallel);
+        let fetch_report = async |host: &Host| {
             if let Some(report) = read_directly(inventory, host).await {
                 return Ok(report);
             }
             if !with_ssh {
                 return Err(Failure::Silent("it cannot be read without ssh".to_owned()));
             }
-            let _permit = logins.acquire().await;
+            let _permit = login_permits.acquire().await;
             let report = read_through_ssh(&log_in(inventory, host).await?).await;
             report.map_err(|error| Failure::Silent(error.to_string()))
         };
-        let read = async |host: &Host| {
-            let report = tokio::time::timeout(within.saturating_sub(SHOW_WITHIN), ask(host)).await;
+        let read_in_time = async |host: &Host| {
+            let report =
+                tokio::time::timeout(within.saturating_sub(SHOW_WITHIN), fetch_report(host)).await;
             let is_late = report.is_err();
             let report =
                 report.unwrap_or_else(|_| Err(Failure::Silent("no answer in time".to_owned())));
             let mut reading = Reading { host: host.clone(), report, is_late, node: None };
-            let name = |address: &String| {
+            let node_name = |address: &String| {
                 let node = inventory.hosts.iter().find(|node| node.client_endpoint() == *address);
                 node.map_or_else(|| harmless(address), |node| node.name.clone())
             };
-            reading.node = reading.status().and_then(|status| status.nodes.first()).map(name);
+            reading.node = reading.status().and_then(|status| status.nodes.first()).map(node_name);
             reading
         };
         let hosts = &inventory.services;
-        Services(in_parallel(hosts.iter().collect(), hosts.len(), read).await)
+        Services(in_parallel(hosts.iter().collect(), hosts.len(), read_in_time).await)
     }
 
     /// Says why programs may fail even if all nodes are healthy.
@@ -90,10 +92,10 @@ impl Services {
             cluster.verdict = Health::Degraded;
         }
         let mut members = inventory.clone();
-        let is_out = |host: &Host| {
+        let is_non_member = |host: &Host| {
             cluster.rows.iter().any(|row| row.id == host.id && row.state == State::NonMember)
         };
-        members.hosts.retain(|host| !is_out(host));
+        members.hosts.retain(|host| !is_non_member(host));
         let hints =
             Vec::from_iter(self.0.iter().flat_map(|reading| reading.hints(&members, cluster)));
         cluster.hints.extend(hints.into_iter().map(Into::into));
@@ -117,15 +119,16 @@ impl Services {
         json
     }
 
+    /// Adds a table of the gateways, and a line for the monitor.
     pub(super) fn show(&self, view: &mut View, is_wide: bool) {
         let (gateways, monitors): (Vec<_>, Vec<_>) =
             self.0.iter().partition(|it| it.host.monitor().is_none());
-        let lists_all = is_wide || gateways.len() <= ROWS_MAX;
+        let has_row_for_each = is_wide || gateways.len() <= ROWS_MAX;
         let mut groups: BTreeMap<_, Vec<&Reading>> = BTreeMap::new();
         for (index, gateway) in gateways.into_iter().enumerate() {
             let release = gateway.status().map(|status| &status.release);
             // Gateways with equal keys share a row. The index makes each key different.
-            let key = (lists_all.then_some(index), gateway.state(), release, &gateway.node);
+            let key = (has_row_for_each.then_some(index), gateway.state(), release, &gateway.node);
             groups.entry(key).or_default().push(gateway);
         }
         if !self.0.is_empty() {
@@ -163,6 +166,7 @@ impl Reading {
         }
     }
 
+    /// Returns the word that the status shows for this gateway or monitor.
     fn state(&self) -> &'static str {
         match &self.report {
             Ok(Report::Running(status)) if status.problem.is_none() => "ready",
@@ -190,6 +194,8 @@ impl Reading {
         facts
     }
 
+    /// Returns advice for this gateway or monitor. `members` is the inventory without nodes that are no
+    /// members.
     fn hints(&self, members: &Inventory, cluster: &ClusterStatus) -> Vec<Message> {
         let (name, kind) = (&self.host.name, self.host.role());
         let status = match &self.report {
@@ -238,14 +244,16 @@ impl Reading {
         if role::settings::access(members, &self.host)
             .is_ok_and(|it| it.revision != status.revision)
         {
-            let facts = if self.host.monitor().is_some() {
+            let outdated = if self.host.monitor().is_some() {
                 "targets or receivers"
             } else {
                 "members or CA"
             };
             hints.push(
-                message!("{name} lacks the current {facts}: `paxosctl up --no-restart` sends them")
-                    .about(name),
+                message!(
+                    "{name} lacks the current {outdated}: `paxosctl up --no-restart` sends them"
+                )
+                .about(name),
             );
         }
         if cluster.rows.iter().all(|row| row.version.as_ref() != Some(&status.release)) {

@@ -24,7 +24,7 @@ pub fn plan(
     if !needs_first_authority(desired.inventory, facts) {
         return draft(*desired);
     }
-    let (ca, ca_key) = files(desired.inventory)?;
+    let (ca, ca_key) = ca_files(desired.inventory)?;
     let (mut plan, verb) = if is_dry_run {
         (plan_with_temporary_authority(desired, draft)?, "`up` creates")
     } else {
@@ -35,7 +35,7 @@ pub fn plan(
     Ok(plan)
 }
 
-/// A dry run must leave no files.
+/// Makes the plan with a CA in a temporary folder, because a dry run must leave no files.
 fn plan_with_temporary_authority(
     desired: &DesiredState<'_>,
     draft: impl Fn(DesiredState<'_>) -> Result<Plan>,
@@ -51,7 +51,7 @@ fn plan_with_temporary_authority(
 
 /// Runs `up --new-ca`.
 pub fn create(context: &Context, inventory: &Inventory) -> Result<()> {
-    let (ca, ca_key) = files(inventory)?;
+    let (ca, ca_key) = ca_files(inventory)?;
     let verb = if context.global.dry_run {
         "dry run: `up --new-ca` creates"
     } else {
@@ -64,7 +64,8 @@ pub fn create(context: &Context, inventory: &Inventory) -> Result<()> {
     Ok(())
 }
 
-fn files(inventory: &Inventory) -> Result<(&Path, &Path)> {
+/// Returns the paths of the CA's certificate and key, as the inventory names them.
+fn ca_files(inventory: &Inventory) -> Result<(&Path, &Path)> {
     inventory.tls.as_ref().and_then(|tls| tls.certificates.authority()).ok_or_else(|| {
         let name = &inventory.cluster.name;
         Error::usage("the inventory names no files for a CA").hint(format!(

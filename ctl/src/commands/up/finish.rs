@@ -14,6 +14,7 @@ const COMMAND: &str = "up --finish";
 
 struct Finish;
 
+/// Switches on the new behaviour of the installed release on all nodes. Returns the plan for this.
 pub(super) async fn run(context: &Context, inventory: &Inventory, lock: &LockWait) -> Result<Plan> {
     common::refuse_selection(context, "all nodes finish an update together")?;
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
@@ -30,6 +31,7 @@ pub(super) async fn run(context: &Context, inventory: &Inventory, lock: &LockWai
 }
 
 impl Change for Finish {
+    /// Asks only if the plan raises the store version, because that cannot be undone.
     fn confirm(&self, context: &Context, plan: &Plan, _facts: &AllFacts) -> Result<()> {
         if !plan.schedule().iter().any(|it| matches!(it.step, Step::RaiseStoreVersion { .. })) {
             return Ok(());

@@ -38,6 +38,7 @@ impl Node for RunNode {
         tokio::net::TcpStream::connect(self.node.listen.http).await.is_err()
     }
 
+    /// Runs the node program with this node's settings and `arguments`. Death by a signal gives status 1.
     async fn run(&self, arguments: Vec<String>) -> Result<Output> {
         let mut command = tokio::process::Command::new(&self.program);
         command.arg("--config").arg(self.node.config_path()).args(arguments);

@@ -38,7 +38,7 @@ struct Starter {
 struct Job(Child);
 
 impl BackupJobs {
-    /// The jobs write their messages to `output`.
+    /// Starts the thread that runs the jobs. They write their messages to `output`.
     pub(super) fn start(deploy: &Dir, deployment: &Deployment, output: Option<File>) -> BackupJobs {
         let (stop, stopped) = mpsc::channel();
         let (end, ended) = mpsc::channel();
@@ -61,14 +61,15 @@ impl Drop for BackupJobs {
 }
 
 impl Starter {
+    /// Runs one job after the other while backup settings exist. New settings kill the running job.
     fn run_until(&self, stopped: &Receiver<()>) {
         let mut job: Option<Job> = None;
-        let mut settings = None;
+        let mut settings_digest = None;
         let mut start_at = Instant::now();
         while stopped.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
-            let found = self.deploy.digest(layout::BACKUP_JOB);
-            if found != settings {
-                settings = found;
+            let new_digest = self.deploy.digest(layout::BACKUP_JOB);
+            if new_digest != settings_digest {
+                settings_digest = new_digest;
                 job = None;
                 start_at = Instant::now();
             }
@@ -78,7 +79,7 @@ impl Starter {
                     start_at = self.start_later("has crashed or was killed");
                 }
             }
-            if job.is_none() && settings.is_some() && Instant::now() >= start_at {
+            if job.is_none() && settings_digest.is_some() && Instant::now() >= start_at {
                 match self.spawn() {
                     Ok(started) => job = Some(started),
                     Err(error) => start_at = self.start_later(&format!("cannot start: {error}")),
@@ -87,6 +88,7 @@ impl Starter {
         }
     }
 
+    /// Starts `paxos-node backup job` in its own process group.
     /// The job ends by itself when its stdin closes. So it does not outlive a killed watcher.
     fn spawn(&self) -> io::Result<Job> {
         let Deployment { release, settings, .. } = &self.deployment;

@@ -120,6 +120,7 @@ pub(crate) fn send(deploy_dir: &Path, uid: u32, order: &Order) -> Result<Option<
     }
 }
 
+/// Connects to the socket of the watcher.
 /// Sets the time limits first, because `connect` waits if the queue of a frozen watcher is full.
 fn connect(deploy_dir: &Path) -> io::Result<UnixStream> {
     let (family, flags) = (AddressFamily::UNIX, SocketFlags::CLOEXEC);

@@ -44,6 +44,7 @@ impl Authority {
         write(ca, 0o666, &pem("CERTIFICATE", certificate.der()))
     }
 
+    /// Reads the certificate and the key of an existing CA, and checks that they belong together.
     pub fn load(ca: &Path, ca_key: &Path) -> Result<Authority> {
         if !ca_key.exists() {
             return Err(Error::usage("cannot make a certificate for the client port")
@@ -85,6 +86,7 @@ impl Authority {
     }
 }
 
+/// Generates a P-256 key.
 /// The default curve, P-384, makes a handshake several times slower. After a failure, all clients need one.
 fn new_key() -> Result<KeyPair> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(cannot_make)
@@ -100,6 +102,7 @@ fn authority_params(key: &KeyPair) -> CertificateParams {
     params
 }
 
+/// Writes a file atomically, and creates its folder if necessary.
 fn write(path: &Path, mode: u32, text: &str) -> Result<()> {
     let write = || {
         std::fs::create_dir_all(local_file::folder_of(path))?;

@@ -41,6 +41,8 @@ pub struct Foreign<'a> {
 }
 
 impl Foreign<'_> {
+    /// Builds the TLS settings: the trusted CAs, the checks of the server, and the client's
+    /// certificate.
     pub fn client_config(&self) -> Result<Arc<ClientConfig>> {
         let mut roots = RootCertStore::empty();
         if self.ca.is_some() || self.ca_folder.is_none() {
@@ -67,6 +69,7 @@ impl Foreign<'_> {
     }
 }
 
+/// Reads a client's certificate chain and private key, and checks that they belong together.
 fn read_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey> {
     let error = |path: &Path| Error::usage(format!("cannot use {}", path.display()));
     let read = |path| std::fs::read(path).map_err(|cause| error(path).because(cause));
@@ -100,6 +103,7 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
+    /// Classifies the error of a failed TLS handshake.
     pub fn of(error: &io::Error) -> Obstacle {
         use CertificateError as Is;
         match error.get_ref().and_then(|inner| inner.downcast_ref()) {
@@ -126,17 +130,17 @@ impl Verifier {
     /// Checks the time of a certificate, and that one of `roots` has signed it directly.
     fn verify_directly(
         &self,
-        own: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         roots: &RootCertStore,
         now: UnixTime,
     ) -> Result<(), CertificateError> {
-        let signed = Signed::parse(own).map_err(|_| CertificateError::BadEncoding)?;
+        let signed = Signed::parse(certificate).map_err(|_| CertificateError::BadEncoding)?;
         // This function cannot check the names to which a CA is limited.
         let mut roots = roots.roots.iter().filter(|root| root.name_constraints.is_none());
-        let all = self.algorithms.all;
-        if !roots
-            .any(|it| verifies(&webpki::spki_for_anchor(it), all, &signed.body, &signed.signature))
-        {
+        let algorithms = self.algorithms.all;
+        if !roots.any(|root| {
+            verifies(&webpki::spki_for_anchor(root), algorithms, &signed.body, &signed.signature)
+        }) {
             return Err(CertificateError::UnknownIssuer);
         }
         match now.as_secs() as i64 {
@@ -148,9 +152,11 @@ impl Verifier {
 }
 
 impl ServerCertVerifier for Verifier {
+    /// Verifies as rustls does. But a certificate of version 1, or one that is marked as a CA, is valid
+    /// too if a trusted CA has signed it directly.
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         _ocsp: &[u8],
@@ -158,10 +164,10 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, rustls::Error> {
         let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
         if matches!(
-            webpki::EndEntityCert::try_from(own),
+            webpki::EndEntityCert::try_from(certificate),
             Err(webpki::Error::UnsupportedCertVersion)
         ) {
-            self.verify_directly(own, roots, now)?;
+            self.verify_directly(certificate, roots, now)?;
             // Version 1 has no list of names.
             if self.checks_name {
                 let (expected, presented) = (name.to_owned(), Vec::new());
@@ -169,10 +175,16 @@ impl ServerCertVerifier for Verifier {
             }
             return Ok(ServerCertVerified::assertion());
         }
-        let (parsed, all) = (ParsedCertificate::try_from(own)?, self.algorithms.all);
-        match verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all) {
+        let (parsed, algorithms) = (ParsedCertificate::try_from(certificate)?, self.algorithms.all);
+        match verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            roots,
+            intermediates,
+            now,
+            algorithms,
+        ) {
             Err(rustls::Error::InvalidCertificate(fault)) if is_marked_as_ca(&fault) => {
-                self.verify_directly(own, roots, now)?;
+                self.verify_directly(certificate, roots, now)?;
             }
             other => other?,
         }
@@ -182,15 +194,17 @@ impl ServerCertVerifier for Verifier {
         Ok(ServerCertVerified::assertion())
     }
 
+    /// Checks the signature with the bare public key, because rustls refuses certificates of version 1.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        own: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let found = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
-        let algorithms = found.map_or(&[][..], |(_, algorithms)| algorithms);
-        if !verifies(&public_key(own)?, algorithms, message, signed.signature()) {
+        let scheme_entry =
+            self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+        let algorithms = scheme_entry.map_or(&[][..], |(_, algorithms)| algorithms);
+        if !verifies(&public_key(certificate)?, algorithms, message, signed.signature()) {
             return Err(CertificateError::BadSignature.into());
         }
         Ok(HandshakeSignatureValid::assertion())
@@ -210,6 +224,7 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
+/// Extracts the public key of a certificate.
 /// webpki reads a certificate of version 1 only as that of a CA. This call trusts nothing.
 fn public_key(
     certificate: &CertificateDer<'_>,
@@ -218,6 +233,7 @@ fn public_key(
     Ok(webpki::spki_for_anchor(&parts.map_err(|_| CertificateError::BadEncoding)?))
 }
 
+/// Returns whether `key` has signed `message` with one of the `algorithms`.
 fn verifies(
     key: &SubjectPublicKeyInfoDer<'_>,
     algorithms: &[&dyn SignatureVerificationAlgorithm],
@@ -237,27 +253,29 @@ struct Signed {
 }
 
 impl Signed {
+    /// Parses DER. A certificate is a sequence of body, algorithm and signature. The body begins with
+    /// an optional version, the serial number, the algorithm, the issuer and the validity.
     fn parse(certificate: &[u8]) -> ASN1Result<Signed> {
-        let (body, signature) = yasna::parse_der(certificate, |all| {
-            all.read_sequence(|parts| {
+        let (body, signature) = yasna::parse_der(certificate, |reader| {
+            reader.read_sequence(|parts| {
                 let body = parts.next().read_der()?;
                 let _algorithm = parts.next().read_der()?;
                 Ok((body, parts.next().read_bitvec_bytes()?.0))
             })
         })?;
-        let (not_before, not_after) = yasna::parse_der(&body, |all| {
-            all.read_sequence(|parts| {
+        let (not_before, not_after) = yasna::parse_der(&body, |reader| {
+            reader.read_sequence(|parts| {
                 parts.read_optional(|version| {
                     version.read_tagged(Tag::context(0), |it| it.read_u8())
                 })?;
                 for _serial_algorithm_issuer in 0..3 {
                     parts.next().read_der()?;
                 }
-                let times =
+                let validity =
                     parts.next().read_sequence(|it| Ok((time(it.next())?, time(it.next())?)))?;
                 // Skip the other fields, because the parser refuses unread data.
                 while parts.read_optional(|other| other.read_der())?.is_some() {}
-                Ok(times)
+                Ok(validity)
             })
         })?;
         Ok(Signed { body, signature, not_before, not_after })

@@ -51,12 +51,18 @@ impl Trust {
     /// Returns whether none of these CAs has signed the chain, which must be valid at the time `at`.
     pub(super) fn lacks_issuer_of(&self, chain: &Chain, at: SystemTime) -> bool {
         use CertificateError::{BadSignature, UnknownIssuer};
-        let own = ParsedCertificate::try_from(chain.own()).expect("`Chain` has parsed it");
+        let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` has parsed it");
         let at = UnixTime::since_unix_epoch(at.duration_since(UNIX_EPOCH).unwrap_or_default());
         let algorithms = default_provider().signature_verification_algorithms.all;
-        let others = chain.intermediates();
+        let intermediates = chain.intermediates();
         matches!(
-            verify_server_cert_signed_by_trust_anchor(&own, &self.0, others, at, algorithms),
+            verify_server_cert_signed_by_trust_anchor(
+                &leaf,
+                &self.0,
+                intermediates,
+                at,
+                algorithms
+            ),
             Err(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature))
         )
     }
@@ -69,15 +75,15 @@ impl Trust {
     pub fn verify(&self, chain: &Chain, names: &[&str], now: SystemTime) -> Result<()> {
         let error = || Error::usage("clients would refuse the certificate");
         let refusal = |cause| error().because(explain(&cause)).hint(remedy(&cause, names));
-        let own = ParsedCertificate::try_from(chain.own()).expect("`Chain` has parsed it");
+        let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` has parsed it");
         let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
         let algorithms = default_provider().signature_verification_algorithms.all;
-        let others = chain.intermediates();
-        verify_server_cert_signed_by_trust_anchor(&own, &self.0, others, now, algorithms)
+        let intermediates = chain.intermediates();
+        verify_server_cert_signed_by_trust_anchor(&leaf, &self.0, intermediates, now, algorithms)
             .map_err(refusal)?;
         for name in names {
             let invalid = |_| error().because(format!("no certificate can have the name {name}"));
-            verify_server_name(&own, &ServerName::try_from(*name).map_err(invalid)?)
+            verify_server_name(&leaf, &ServerName::try_from(*name).map_err(invalid)?)
                 .map_err(refusal)?;
         }
         Ok(())
@@ -88,22 +94,25 @@ impl Trust {
 /// `DnsName("db")` or `IpAddress(10.0.0.1)`.
 pub(super) fn names_in(chain: &Chain) -> Vec<String> {
     use CertificateError::NotValidForNameContext;
-    let own = ParsedCertificate::try_from(chain.own()).expect("`Chain` has parsed it");
-    let other = ServerName::try_from("name.invalid").expect("this is a DNS name");
+    let leaf = ParsedCertificate::try_from(chain.own()).expect("`Chain` has parsed it");
+    let wrong_name = ServerName::try_from("name.invalid").expect("this is a DNS name");
     let Err(rustls::Error::InvalidCertificate(NotValidForNameContext { presented, .. })) =
-        verify_server_name(&own, &other)
+        verify_server_name(&leaf, &wrong_name)
     else {
         return Vec::new();
     };
-    let name = |text: &String| Some(text.split_once('(')?.1.trim_matches(['"', ')']).to_owned());
-    presented.iter().filter_map(name).collect()
+    let bare_name =
+        |text: &String| Some(text.split_once('(')?.1.trim_matches(['"', ')']).to_owned());
+    presented.iter().filter_map(bare_name).collect()
 }
 
+/// Returns the hint for a certificate that was refused with `cause`, and must be valid for `names`.
 fn remedy(cause: &rustls::Error, names: &[&str]) -> String {
     use CertificateError::{BadSignature, ExpiredContext, NotValidYetContext, UnknownIssuer};
     use rustls::Error::InvalidCertificate;
-    let kind = |name: &str| if name.parse::<IpAddr>().is_ok() { "IP" } else { "DNS" };
-    let names = Vec::from_iter(names.iter().map(|name| format!("{}:{name}", kind(name)))).join(",");
+    let name_type = |name: &str| if name.parse::<IpAddr>().is_ok() { "IP" } else { "DNS" };
+    let names =
+        Vec::from_iter(names.iter().map(|name| format!("{}:{name}", name_type(name)))).join(",");
     match cause {
         InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. }) => {
             "get a new certificate, or correct the clock of this machine".to_owned()

@@ -72,13 +72,15 @@ pub fn inventory(project: &Project<'_>) -> Result<Inventory> {
     })
 }
 
+/// Returns the text of `docker-compose.yml`. Each node has a block of 10 ports on this machine. The
+/// addresses of the clients begin at .101, above those of the nodes.
 pub fn project(project: &Project<'_>) -> String {
     let targets: Vec<String> =
         (1..=project.servers).map(|id| format!("\"{}:6379\"", project.node_address(id))).collect();
     let names: Vec<String> = (1..=project.servers).map(|id| format!("n{id}")).collect();
     let mut services = String::new();
     for id in 1..=project.servers {
-        let port = |offset: u16| {
+        let published_port = |offset: u16| {
             let nth = u16::try_from(id - 1).expect("there are at most SERVERS_MAX servers");
             (project.base_port + 10 * nth + offset).to_string()
         };
@@ -87,8 +89,8 @@ pub fn project(project: &Project<'_>) -> String {
             &[
                 ("name", &names[id as usize - 1]),
                 ("address", &project.node_address(id).to_string()),
-                ("client_port", &port(0)),
-                ("http_port", &port(2)),
+                ("client_port", &published_port(0)),
+                ("http_port", &published_port(2)),
             ],
         ));
     }

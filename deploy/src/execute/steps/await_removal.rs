@@ -26,6 +26,7 @@ use crate::reach::fleet::Member;
 /// Maximum time until the node stops by itself, and until a quorum reports the new configuration.
 const STOPS_WITHIN: Duration = Duration::from_secs(20);
 
+/// Makes sure that a removed node has stopped, and that a tombstone file prevents another start.
 pub(crate) async fn run(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let poll = cluster_state::poll(STOPS_WITHIN);
     let mut found = facts::read(member).await?;

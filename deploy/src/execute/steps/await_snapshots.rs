@@ -9,22 +9,23 @@ use crate::learn::cluster_state;
 use crate::plan::Step;
 use crate::reach::fleet::Member;
 
+/// Waits until the node has no snapshot that is older than `store_version`.
 pub(crate) async fn run(run: &Run<'_>, member: &Member, store_version: u32) -> Result<()> {
     let name = &member.host.name;
     let poll = cluster_state::poll(run.catch_up_within);
     loop {
         run.fail_if_stopped(&Step::AwaitSnapshots { store_version }.words(run.plan.role).title)?;
         let report = cluster_state::read_one(member.clone()).await?;
-        let state = match report.status() {
+        let obstacle = match report.status() {
             Some(status) if status.store_version_on_disk >= store_version => break,
             Some(_) => "the node still has an older snapshot",
             None => "the node does not answer",
         };
-        run.progress.tick(name, state);
+        run.progress.tick(name, obstacle);
         if !poll.next_try().await {
             return Err(Error::new(Kind::Unavailable, "the new snapshots are not complete")
                 .on(&**name)
-                .because(format!("after {:?}: {state}", run.catch_up_within))
+                .because(format!("after {:?}: {obstacle}", run.catch_up_within))
                 .hint(message!(Verb::Logs.on(name), " shows the reason")));
         }
     }

@@ -26,6 +26,7 @@ pub(crate) async fn write(run: &Run<'_>, member: &Member, _: &HostPlan) -> Resul
     write_with(run, member, None).await
 }
 
+/// Writes the settings for backups. With a `test_id`, the host also sends a backup now.
 async fn write_with(run: &Run<'_>, member: &Member, test_id: Option<String>) -> Result<()> {
     let backup = run.inventory.backup.as_ref();
     let request = WriteBackupJob {
@@ -77,13 +78,13 @@ fn sandbox_hint(run: &Run<'_>, member: &Member) -> Message {
 /// Waits for the report of the backup `test_id`. Gives up if no job runs for `STARTS_WITHIN`.
 async fn await_end(run: &Run<'_>, member: &Member, test_id: &str) -> Result<Report> {
     let poll = Poll::within(ENDS_WITHIN, ASK_EVERY);
-    let mut seen_running = Instant::now();
-    while seen_running.elapsed() < STARTS_WITHIN && poll.next_try().await {
+    let mut seen_running_at = Instant::now();
+    while seen_running_at.elapsed() < STARTS_WITHIN && poll.next_try().await {
         run.fail_if_stopped("the end of the backup, which the host continues")?;
         let node = cluster_state::read_one(member.clone()).await?;
         match node.status().and_then(|status| status.backup.as_ref()) {
             Some(report) if report.test_id.as_deref() == Some(test_id) => return Ok(report.clone()),
-            Some(report) if report.is_running => seen_running = Instant::now(),
+            Some(report) if report.is_running => seen_running_at = Instant::now(),
             _ => {}
         }
     }

@@ -19,20 +19,21 @@ const DOWN_MAX: Duration = Duration::from_millis(250);
 /// A lost ssh connection does not come back. So the step ends if no reading has worked for this time.
 const UNREAD_MAX: Duration = Duration::from_secs(10);
 
+/// Waits until the new learner has caught up. Fails if it exits, cannot be read, or takes too long.
 pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     let began = Instant::now();
-    let mut said_at = Instant::now();
+    let mut printed_at = Instant::now();
     // The highest chosen slot of the previous reading.
-    let mut goal = None;
+    let mut goal_slot = None;
     let mut stopped_at = None;
     let mut unread_since = None;
     let poll = cluster_state::poll(run.catch_up_within);
     loop {
         run.fail_if_stopped(&Step::CatchUp.words(run.plan.role).title)?;
         let now = cluster_state::read(run.fleet).await;
-        let chosen = now.chosen_slot().unwrap_or(0);
-        let own = now.hosts.iter().find(|(member, _)| member.host.id == plan.id);
-        let behind = match own {
+        let chosen_slot = now.chosen_slot().unwrap_or(0);
+        let learner = now.hosts.iter().find(|(member, _)| member.host.id == plan.id);
+        let obstacle = match learner {
             None => "ssh does not reach the host".to_owned(),
             Some((member, NodeReport::Stopped)) => {
                 // The host may start the node again after a crash.
@@ -48,8 +49,8 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
                 "the node does not know yet that it is a member".to_owned()
             }
             Some((_, report @ NodeReport::Running(status))) => {
-                match judge(report, goal.unwrap_or(chosen), 0, true) {
-                    NodeState::CaughtUp if goal.is_some() => {
+                match judge(report, goal_slot.unwrap_or(chosen_slot), 0, true) {
+                    NodeState::CaughtUp if goal_slot.is_some() => {
                         let (seconds, slot) = (began.elapsed().as_secs_f64(), status.applied_slot);
                         let text = format!("has caught up after {seconds:.1} s, at slot {slot}");
                         run.progress.step(&plan.name, text);
@@ -60,11 +61,11 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
                 }
             }
         };
-        goal = Some(chosen);
-        run.progress.tick(&plan.name, format!("catching up: {behind}"));
-        if said_at.elapsed() > SAY_EVERY {
-            said_at = Instant::now();
-            run.progress.step(&plan.name, format!("catching up: {behind}"));
+        goal_slot = Some(chosen_slot);
+        run.progress.tick(&plan.name, format!("catching up: {obstacle}"));
+        if printed_at.elapsed() > SAY_EVERY {
+            printed_at = Instant::now();
+            run.progress.step(&plan.name, format!("catching up: {obstacle}"));
         }
         let is_late = !poll.next_try().await;
         if let Some(error) = now.unasked.iter().find(|it| it.host.as_deref() == Some(&plan.name)) {
@@ -78,7 +79,7 @@ pub(crate) async fn run(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
             let within = run.catch_up_within;
             return Err(Error::new(Kind::Unavailable, "the new node has not caught up")
                 .on(&*plan.name)
-                .because(format!("after {within:?}: {behind}"))
+                .because(format!("after {within:?}: {obstacle}"))
                 .hint(message!(
                     Verb::Logs.on(&plan.name),
                     " shows the reason; `--catch-up TIME` waits longer"

@@ -14,7 +14,8 @@ use crate::plan::cluster_settings::ClusterSettings;
 use crate::plan::{HostPlan, Step};
 use crate::reach::fleet::Member;
 
-/// Calls [`admin::change`] for a step of this run. Returns the status of the leader after the change.
+/// Sends the admin command `words` to the leader, and waits until the configuration satisfies `is_done`.
+/// Returns the status of the leader after the change.
 async fn ask_leader(
     run: &Run<'_>,
     doing: &str,
@@ -58,9 +59,9 @@ pub(crate) async fn add_learner(run: &Run<'_>, member: &Member, plan: &HostPlan)
     // Another run may have added a member with the same id but with another disk. Report this as an
     // error.
     if let Some(leader) = run.fleet.member(leader.id) {
-        let known = admin::members(leader).await?;
-        let known = known.members.iter().find(|known| known.id == plan.id);
-        if known.is_some_and(|known| known.incarnation != identity.incarnation) {
+        let list = admin::members(leader).await?;
+        let added = list.members.iter().find(|entry| entry.id == plan.id);
+        if added.is_some_and(|entry| entry.incarnation != identity.incarnation) {
             return Err(member
                 .session
                 .error(Kind::Guard, doing)
@@ -104,13 +105,13 @@ pub(crate) async fn change_addresses(
     if !plan.moves_now() {
         return Ok(());
     }
-    let mut moved = BTreeMap::new();
+    let mut new_peer_addresses = BTreeMap::new();
     for host in run.plan.hosts.iter().filter(|host| host.moves_now()) {
         if let Some((until_restart, _)) = host.new_addresses() {
-            moved.insert(host.id, until_restart.peer.clone());
+            new_peer_addresses.insert(host.id, until_restart.peer.clone());
         }
     }
-    connect_members::announce_addresses(run, &moved).await?;
+    connect_members::announce_addresses(run, &new_peer_addresses).await?;
     set_addresses(run, plan, now).await
 }
 
@@ -133,6 +134,7 @@ pub(crate) async fn promote(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     Ok(())
 }
 
+/// Makes the node of `plan` a voter and removes the voter with the id `old`, in one change.
 pub(crate) async fn replace_voter(
     run: &Run<'_>,
     plan: &HostPlan,

@@ -14,29 +14,30 @@ use crate::manage::admin;
 use crate::reach::fleet::Member;
 use api::status::{Ballot, NodeStatus, Role};
 
-/// Helps running nodes that have an old membership and find no leader, or reach no other member,
-/// because their votes may be needed. Gives them the address of the leader. If there is no leader, gives them the address of a
-/// node with the newest membership.
+/// Helps running nodes that have an old membership and no contact with a leader. They get the address of
+/// a guide: the leader, or else a node with the newest membership.
 pub(super) async fn connect_lost(run: &Run<'_>, readings: &[(Member, NodeReport)]) -> Result<()> {
     let statuses =
         || readings.iter().filter_map(|(member, report)| Some((member, report.status()?)));
     let ranked =
-        statuses().filter_map(|(at, status)| Some((rank(at.host.id, status)?, at, status)));
-    let Some((_, at, guide)) = ranked.max_by_key(|(rank, ..)| *rank) else { return Ok(()) };
-    let newest = guide.configuration.number;
-    let lost = statuses().filter(|(_, status)| is_lost(status, newest));
+        statuses().filter_map(|(node, status)| Some((rank(node.host.id, status)?, node, status)));
+    let Some((_, guide_host, guide)) = ranked.max_by_key(|(rank, ..)| *rank) else { return Ok(()) };
+    let newest_configuration = guide.configuration.number;
+    let lost = statuses().filter(|(_, status)| is_lost(status, newest_configuration));
     let lost: Vec<&Member> = lost.map(|(member, _)| member).collect();
     if lost.is_empty() {
         return Ok(());
     }
-    let known = admin::members(at).await?;
-    let Some(known) = known.members.iter().find(|member| member.id == guide.id) else {
+    let list = admin::members(guide_host).await?;
+    let Some(guide_entry) = list.members.iter().find(|member| member.id == guide.id) else {
         return Ok(());
     };
     for member in lost {
-        let text = match introduce(member, known, &known.peer).await? {
-            Ok(()) => format!("reached no current member, so it got the address of {}", known.name),
-            Err(said) => format!("refuses the address of {}: {said}", known.name),
+        let text = match introduce(member, guide_entry, &guide_entry.peer).await? {
+            Ok(()) => {
+                format!("reached no current member, so it got the address of {}", guide_entry.name)
+            }
+            Err(said) => format!("refuses the address of {}: {said}", guide_entry.name),
         };
         run.progress.step(&member.host.name, text);
     }
@@ -61,7 +62,7 @@ fn is_lost(status: &NodeStatus, newest: u32) -> bool {
 /// contains these addresses by node id.
 pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, String>) -> Result<()> {
     let poll = cluster_state::poll(run.healthy_within);
-    let mut told = BTreeSet::new();
+    let mut told_ids = BTreeSet::new();
     loop {
         run.fail_if_stopped("tell the nodes the new addresses")?;
         let now = cluster_state::read(run.fleet).await;
@@ -69,16 +70,16 @@ pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, Stri
             return Ok(());
         }
         for (member, report) in &now.hosts {
-            let Some(own) = report.status().map(|status| status.id) else { continue };
-            if !told.insert(own) {
+            let Some(own_id) = report.status().map(|status| status.id) else { continue };
+            if !told_ids.insert(own_id) {
                 continue;
             }
-            let known = admin::members(member).await?.members;
-            for (id, address) in moved.iter().filter(|(id, _)| **id != own) {
-                let Some(peer) = known.iter().find(|peer| peer.id == *id) else { continue };
+            let its_members = admin::members(member).await?.members;
+            for (id, address) in moved.iter().filter(|(id, _)| **id != own_id) {
+                let Some(peer) = its_members.iter().find(|peer| peer.id == *id) else { continue };
                 let text = match introduce(member, peer, address).await? {
                     Ok(()) => format!("now knows the new address of {}: {address}", peer.name),
-                    Err(said) => format!("refuses the new address of {}: {said}", peer.name),
+                    Err(refusal) => format!("refuses the new address of {}: {refusal}", peer.name),
                 };
                 run.progress.step(&member.host.name, text);
             }

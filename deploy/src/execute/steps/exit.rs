@@ -9,13 +9,14 @@ use crate::reach::ssh::last_lines;
 
 const LAST_LINES: usize = 12;
 
+/// Returns the error for a process that has ended unexpectedly, with the end of its log.
 pub(crate) async fn exited(member: &Member) -> Error {
     let request = ReadLogs { lines: LAST_LINES, ..ReadLogs::default() };
-    let said = member.session.collect("read the end of the log", request).await;
-    let said = last_lines(&said.unwrap_or_default(), 2 * LAST_LINES);
+    let log_end = member.session.collect("read the end of the log", request).await;
+    let log_end = last_lines(&log_end.unwrap_or_default(), 2 * LAST_LINES);
     let role = member.host.role();
     Error::new(Kind::Remote, format!("the {role} has stopped unexpectedly"))
         .on(&*member.host.name)
-        .because(format!("the {role} has exited; the end of its log:\n{said}"))
+        .because(format!("the {role} has exited; the end of its log:\n{log_end}"))
         .hint(message!(Verb::Logs.on(&member.host.name), " shows the full log"))
 }

@@ -27,25 +27,25 @@ pub(crate) async fn upload(run: &Run<'_>, member: &Member, plan: &HostPlan) -> R
 /// count as a completed step, because it changes no node.
 pub(crate) async fn record(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let author = Author { who: audit::operator().into(), when: rfc3339(SystemTime::now()).into() };
-    let planned = |host: &Host| hosts.iter().find(|plan| plan.id == host.id);
+    let plan_of = |host: &Host| hosts.iter().find(|plan| plan.id == host.id);
     let write = async |member: Member| {
-        let plan = planned(&member.host).expect("the plan contains each chosen host");
+        let plan = plan_of(&member.host).expect("the plan contains each chosen host");
         let mut history = plan.history.clone();
         history.record(author.clone(), &plan.transition.differences(), plan.goes_back());
         member.write_file(TextFile::History, Some(history.to_json())).await
     };
-    run.fleet.all(|host| planned(host).is_some(), write).await.map(drop)
+    run.fleet.all(|host| plan_of(host).is_some(), write).await.map(drop)
 }
 
-/// A deployment on trial takes effect with the start or the restart that follows. So this does not
-/// count as a completed step.
+/// Only writes the new settings to the hosts. They take effect with the following start or restart, so
+/// this does not count as a completed step.
 pub(crate) async fn prepare_trial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
-    let planned = |host: &Host| hosts.iter().find(|plan| plan.id == host.id);
+    let plan_of = |host: &Host| hosts.iter().find(|plan| plan.id == host.id);
     let write = async |member: Member| {
-        let plan = planned(&member.host).expect("the plan contains each chosen host");
+        let plan = plan_of(&member.host).expect("the plan contains each chosen host");
         write_settings(&member, plan).await
     };
-    run.fleet.all(|host| planned(host).is_some(), write).await.map(drop)
+    run.fleet.all(|host| plan_of(host).is_some(), write).await.map(drop)
 }
 
 pub(crate) async fn select(_: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {

@@ -19,19 +19,21 @@ const IDENTITY_SECONDS_MAX: u64 = 20;
 /// Writes the first list of members. It comes only from the inventory and from the identity of each
 /// disk. Returns an error if a host already has another list.
 pub(crate) async fn write_initial(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
-    let read = async |member: Member| {
+    let read_identity_and_list = async |member: Member| {
         let text =
             member.ask("read members.toml", ReadFile(TextFile::Members)).await?.unwrap_or_default();
         Ok((identity(&member).await?, text))
     };
-    let (mut identities, mut written) = (BTreeMap::new(), Vec::new());
-    for (member, (identity, text)) in run.fleet.all(|host| run.takes_part(host.id), read).await? {
+    let (mut identities, mut existing_lists) = (BTreeMap::new(), Vec::new());
+    for (member, (identity, text)) in
+        run.fleet.all(|host| run.takes_part(host.id), read_identity_and_list).await?
+    {
         identities.insert(member.host.id, identity);
         if !text.trim().is_empty() {
-            written.push((member.host.name.clone(), text));
+            existing_lists.push((member.host.name.clone(), text));
         }
     }
-    let text = first_list(run.inventory, &run.plan.cluster_uuid, &identities, &written)?;
+    let text = first_list(run.inventory, &run.plan.cluster_uuid, &identities, &existing_lists)?;
     let write = async |_: &Run<'_>, member: &Member, _: &_| {
         member.write_file(TextFile::Members, Some(text.clone())).await
     };

@@ -36,6 +36,7 @@ struct Rebooted<'a> {
     gets_order: bool,
 }
 
+/// Reboots the one machine that `hosts` share, and waits until all nodes are healthy again.
 pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
     let mut rebooted = Vec::new();
     for plan in hosts {
@@ -46,7 +47,7 @@ pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
         rebooted.push(Rebooted { member, machine, holder, gets_order: is_first });
     }
     let ids = BTreeSet::from_iter(hosts.iter().map(|host| host.id));
-    let work = async {
+    let reboot_and_wait = async {
         for Rebooted { member, .. } in &rebooted {
             crate::execute::scrub::before_stop(run, member).await?;
         }
@@ -60,9 +61,10 @@ pub(crate) async fn run(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
         .await?;
         wait_healthy::wait_for_all(run, Duration::ZERO).await.map(drop)
     };
-    work.await.map_err(|error| with_hosts_left(run, hosts[0], error))
+    reboot_and_wait.await.map_err(|error| with_hosts_left(run, hosts[0], error))
 }
 
+/// Sends the order to reboot to the first host. An absence stands for a session while its host is away.
 /// Returns when all hosts of the machine have booted, and this command holds their locks again.
 async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result<()> {
     let mut absences = join_all(hosts.iter().map(|host| host.member.session.absence())).await;
@@ -73,7 +75,8 @@ async fn reboot(run: &Run<'_>, hosts: &[Rebooted<'_>], began: Instant) -> Result
         // A reboot ends the connection.
         _ => {}
     }
-    let waits = hosts.iter().zip(absences).map(|(host, it)| await_boot(run, host, it, began));
+    let waits =
+        hosts.iter().zip(absences).map(|(host, absence)| await_boot(run, host, absence, began));
     Error::merge(join_all(waits).await.into_iter().filter_map(Result::err).collect())
 }
 
@@ -121,7 +124,7 @@ enum Login {
     OrderWasLost,
 }
 
-/// An error means that the host is not back yet.
+/// Connects again, and finds out whether the host has booted. An error means that it is not back yet.
 async fn log_in(host: &Rebooted<'_>, absence: &Absence<'_>) -> Result<Login> {
     let member = Member { host: host.member.host.clone(), session: absence.connect().await? };
     // A host holds the former lock as long as it works on the order.
@@ -136,7 +139,7 @@ async fn log_in(host: &Rebooted<'_>, absence: &Absence<'_>) -> Result<Login> {
     }
 }
 
-/// sshd may start before the node does.
+/// Waits until the booted host has started its node, because sshd may start earlier.
 async fn await_node(run: &Run<'_>, member: &Member, began: Instant) -> Result<()> {
     let poll = Poll::until(began + run.boots_within, LOOK_EVERY);
     while member.ask("read the status of the node", ReadStatus).await? == Page::Stopped {

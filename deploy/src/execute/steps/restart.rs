@@ -32,6 +32,8 @@ use crate::reach::ssh::excerpt;
 
 const LAST_LINES_OF_CAUSE: usize = 13;
 
+/// Restarts one node or service, and waits until it is healthy. A new release or new settings run on
+/// trial: they are confirmed if they work, and undone otherwise.
 pub(crate) async fn restart(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     if member.host.is_node() {
         crate::execute::scrub::before_stop(run, member).await?;
@@ -170,21 +172,22 @@ async fn end_trial(
     }
     if state == Restarted::Healthy {
         return match confirm(member, trial).await {
-            Ok(failed) => Ok((failed, error)),
-            Err(second) => Err(error.and(second)),
+            Ok(failed_trial) => Ok((failed_trial, error)),
+            Err(host_error) => Err(error.and(host_error)),
         };
     }
     let mut error = match undo(member, trial).await {
-        Ok(Some(failed)) => return Ok((Some(failed), error)),
+        Ok(Some(failed_trial)) => return Ok((Some(failed_trial), error)),
         // The restart has failed before the trial began.
         Ok(None) => error,
-        Err(second) => error.and(second),
+        Err(host_error) => error.and(host_error),
     };
     error.others.extend(restore_addresses(run, plan).await.err());
     Err(error)
 }
 
-/// The step [`Step::WaitHealthy`]. If it fails, says what has become of each trial.
+/// Waits until the started nodes are healthy. If this fails, undoes the trial of each node that has
+/// failed itself. The error says what has become of each trial.
 pub(crate) async fn await_started(run: &Run<'_>) -> Result<()> {
     let on_trial =
         Vec::from_iter(run.plan.hosts.iter().filter(|it| it.steps.contains(&Step::Confirm)));
@@ -192,8 +195,9 @@ pub(crate) async fn await_started(run: &Run<'_>) -> Result<()> {
     let Err(mut error) = wait_healthy::wait_for_all(run, steady_for).await else { return Ok(()) };
     for plan in on_trial {
         // Such an error means that the node has ended, or that its watcher hangs.
-        let is_own = |it: &Error| it.kind == Kind::Remote && it.host.as_deref() == Some(&plan.name);
-        if (is_own(&error) || error.others.iter().any(is_own))
+        let shows_node_failure =
+            |it: &Error| it.kind == Kind::Remote && it.host.as_deref() == Some(&plan.name);
+        if (shows_node_failure(&error) || error.others.iter().any(shows_node_failure))
             && let Some(member) = run.fleet.member(plan.id)
             && let Ok(Some(failed)) = undo(member, trial_to_confirm(plan)).await
         {
@@ -210,17 +214,17 @@ fn trial_to_confirm(plan: &HostPlan) -> Trial {
     trial.expect("a plan with the step Confirm has a trial")
 }
 
-/// Confirms a trial that the start of a stopped node has begun, or that an interrupted run has left.
-/// All nodes are healthy now.
+/// Confirms a trial that a start has begun, or that an interrupted run has left. Undoes it instead if it
+/// seems to have left the node without memory for more data.
 pub(crate) async fn confirm_trial(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let trial = trial_to_confirm(plan);
     // It is not known whether the node was full before its trial, so the other nodes stand in for it.
     let is_on_trial =
         |id| run.plan.hosts.iter().any(|it| it.id == id && it.steps.contains(&Step::Confirm));
     let state = cluster_state::read(run.fleet).await;
-    let full = || state.statuses().filter(|status| status.lacks_memory());
-    if let Some(own) = full().find(|status| status.id == plan.id)
-        && full().all(|status| is_on_trial(status.id))
+    let nodes_without_memory = || state.statuses().filter(|status| status.lacks_memory());
+    if let Some(own) = nodes_without_memory().find(|status| status.id == plan.id)
+        && nodes_without_memory().all(|status| is_on_trial(status.id))
     {
         let error = without_memory(plan, own);
         return Err(match undo(member, trial).await? {

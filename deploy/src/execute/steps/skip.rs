@@ -11,29 +11,31 @@ use crate::manage::survivors;
 use crate::plan::HostPlan;
 use crate::reach::fleet::Member;
 
-/// Repeats the check of the plan, because a node may have applied the request before it was stopped.
+/// Fails if a member may have applied the request at `position`. Members in `unchecked` need no proof.
+/// The plan has checked this too, but the nodes still ran then.
 pub(crate) async fn check(
     run: &Run<'_>,
     hosts: &[&HostPlan],
     position: Position,
     unchecked: &[String],
 ) -> Result<()> {
-    let start_again = |error: Error| error.and_hint("`paxosctl start` starts the stopped nodes");
+    let with_start_hint =
+        |error: Error| error.and_hint("`paxosctl start` starts the stopped nodes");
     let (facts, _) = facts::survey(run.fleet).await;
     let stopped = run.plan.stopped_hosts(run.inventory);
-    crashes::refuse_applied(&stopped, position, unchecked, &facts).map_err(start_again)?;
+    crashes::refuse_applied(&stopped, position, unchecked, &facts).map_err(with_start_hint)?;
 
     // The inventory may lack a member. While no node runs, only the disks know the members.
     let ids = Vec::from_iter(hosts.iter().map(|host| host.id));
     let disks = survivors::survey(run.fleet, &ids, &[]).await.into_iter().map(|(_, disk)| disk);
-    let disks = disks.collect::<Result<Vec<_>>>().map_err(start_again)?;
-    crashes::refuse_confirmed(&disks, position).map_err(start_again)?;
+    let disks = disks.collect::<Result<Vec<_>>>().map_err(with_start_hint)?;
+    crashes::refuse_confirmed(&disks, position).map_err(with_start_hint)?;
     let newest = disks.iter().max_by_key(|disk| disk.configuration).expect("a step has a host");
     for member in &newest.members {
         let name = harmless(&member.name);
         if !run.takes_part(member.id) && !unchecked.contains(&name) {
             let why = "it is a member, but no host of the inventory has its data";
-            return Err(start_again(crashes::unknown(&name, why)));
+            return Err(with_start_hint(crashes::unknown(&name, why)));
         }
     }
     Ok(())

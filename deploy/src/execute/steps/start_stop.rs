@@ -23,18 +23,19 @@ pub(crate) async fn start(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Re
 }
 
 pub(crate) async fn stop(run: &Run<'_>, hosts: &[&HostPlan]) -> Result<()> {
-    let useful = hosts.iter().filter(|host| !host.is_cut_off);
-    run.check_quorum(&useful.map(|host| host.id).collect()).await?;
+    let helping_quorum = hosts.iter().filter(|host| !host.is_cut_off);
+    run.check_quorum(&helping_quorum.map(|host| host.id).collect()).await?;
     run.on_each(hosts, async |run, member, _| stop_node(run, member).await).await
 }
 
+/// Stops the process without a quorum check, and prints how it has ended.
 pub(super) async fn stop_node(run: &Run<'_>, member: &Member) -> Result<()> {
     let doing = format!("stop the {}", run.plan.role);
     let Stopped { was_running, was_killed, is_recorded } = match run.plan.goal {
         Goal::Held => member.ask(&doing, Hold).await?,
         _ => member.ask(&doing, Stop).await?,
     };
-    let how = match (was_running, was_killed) {
+    let outcome = match (was_running, was_killed) {
         (_, true) => &format!("killed, because it did not stop within {} s", STOP_BOUND.as_secs()),
         (true, _) => "stopped",
         (false, _) => "not running",
@@ -44,7 +45,7 @@ pub(super) async fn stop_node(run: &Run<'_>, member: &Member) -> Result<()> {
     } else {
         "; its host cannot write this down, and starts it at the next boot"
     };
-    run.progress.step(&member.host.name, format!("{how}{warning}"));
+    run.progress.step(&member.host.name, format!("{outcome}{warning}"));
     Ok(())
 }
 

@@ -51,21 +51,21 @@ pub(crate) async fn wait(
         return super::service::wait(run, member, deadline, steady_for).await.map(|()| Vec::new());
     }
     // The highest chosen slot of the previous reading.
-    let mut goal = None;
+    let mut goal_slot = None;
     let mut healthy_since = None;
-    let mut said = String::new();
-    let mut said_at = Instant::now();
-    let mut connected_at = Instant::now();
+    let mut last_printed = String::new();
+    let mut printed_at = Instant::now();
+    let mut helped_lost_at = Instant::now();
     loop {
         run.fail_if_stopped(&Step::WaitHealthy.words(run.plan.role).title)?;
         let readings = read(run, &which).await?;
         let statuses = || readings.iter().filter_map(|(_, report)| report.status());
-        let unmet = unmet_conditions(&readings, goal.unwrap_or(0)).join("; ");
+        let unmet = unmet_conditions(&readings, goal_slot.unwrap_or(0)).join("; ");
         // The first reading cannot show that a node has caught up, because it has no goal.
-        if !unmet.is_empty() || goal.is_none() {
+        if !unmet.is_empty() || goal_slot.is_none() {
             healthy_since = None;
         } else if healthy_since.get_or_insert_with(Instant::now).elapsed() >= steady_for {
-            if !said.is_empty() {
+            if !last_printed.is_empty() {
                 let names = Vec::from_iter(readings.iter().map(|(member, _)| &*member.host.name));
                 run.progress.step("cluster", format!("caught up: {}", names.join(", ")));
             }
@@ -73,7 +73,7 @@ pub(crate) async fn wait(
         }
         // `highest_known_slot` includes reports of other nodes, so a lag is visible even if `which`
         // accepts only one node.
-        goal = statuses().map(|it| it.chosen_slot.max(it.highest_known_slot)).max();
+        goal_slot = statuses().map(|it| it.chosen_slot.max(it.highest_known_slot)).max();
         if !unmet.is_empty() {
             if Instant::now() > deadline {
                 let within = run.healthy_within;
@@ -81,14 +81,14 @@ pub(crate) async fn wait(
                     .because(format!("after {within:?}: {unmet}"))
                     .hint("`paxosctl status` and `paxosctl logs` show the reason"));
             }
-            if connected_at.elapsed() > CONNECT_EVERY {
-                connected_at = Instant::now();
+            if helped_lost_at.elapsed() > CONNECT_EVERY {
+                helped_lost_at = Instant::now();
                 connect_members::connect_lost(run, &readings).await?;
             }
-            if unmet != said && said_at.elapsed() > SAY_EVERY {
+            if unmet != last_printed && printed_at.elapsed() > SAY_EVERY {
                 run.progress.step("cluster", format!("waiting: {unmet}"));
-                said = unmet;
-                said_at = Instant::now();
+                last_printed = unmet;
+                printed_at = Instant::now();
             }
         }
         // Under load, a healthy node needs a moment to apply the slots of the last reading. Frequent
@@ -99,7 +99,7 @@ pub(crate) async fn wait(
     }
 }
 
-/// Fails if one of the nodes cannot be asked, or has exited.
+/// Reads the nodes that `which` accepts. Fails if one of them cannot be asked, or has exited.
 async fn read(
     run: &Run<'_>,
     which: impl Fn(&hosts::Host) -> bool,

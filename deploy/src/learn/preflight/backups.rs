@@ -7,6 +7,7 @@ use super::{Finding, Outcome};
 use crate::artifacts::backup_job;
 use crate::reach::fleet::{Fleet, Member};
 
+/// Checks that each voter has the program that sends backups, and that this machine has its variables.
 pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> {
     let Some(backup) = &inventory.backup else { return Vec::new() };
     let program = &backup.send[0];
@@ -30,6 +31,7 @@ pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> 
     findings
 }
 
+/// Warns if this machine cannot read the file with the variables for backups.
 fn missing_environment(backup: &Backup) -> Option<Finding> {
     let path = backup.environment.as_ref()?.display();
     let message =

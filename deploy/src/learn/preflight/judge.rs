@@ -41,6 +41,7 @@ fn fail(message: impl Into<Message>) -> Judgement {
     (Outcome::Fail, message.into())
 }
 
+/// Returns the findings of all checks that concern only this host.
 pub(super) fn host(
     host: &Host,
     architectures: &[String],
@@ -71,8 +72,9 @@ pub(super) fn host(
     findings
 }
 
+/// Fails if the node program is built only for other architectures than `arch`.
 fn arch(architectures: &[String], arch: &str) -> Judgement {
-    if architectures.is_empty() || architectures.iter().any(|have| have == arch) {
+    if architectures.is_empty() || architectures.iter().any(|built| built == arch) {
         return pass(arch);
     }
     fail(format!(
@@ -94,41 +96,49 @@ fn login(host: &Host, facts: &Facts) -> Judgement {
 /// Judges the limit of open files: that of a new login, and that of the running process.
 fn nofile(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     let role = host.role();
-    let wanted = host.limits.nofile.unwrap_or(NOFILE_WARN);
+    let needed = host.limits.nofile.unwrap_or(NOFILE_WARN);
     if facts.supervisor.offered == Boot::System {
         return pass(format!("systemd sets the limit of open files for the {role}"));
     }
-    let (limit, running) = (probe.nofile, probe.nofile_of_node.unwrap_or(u64::MAX));
-    if limit >= wanted {
-        // `paxosctl up` restarts the node with the limit `nofile`.
-        if running >= wanted || host.limits.nofile.is_some() {
-            return pass(limit.to_string());
+    let is_set_in_inventory = host.limits.nofile.is_some();
+    let login_limit = probe.nofile;
+    // Without a running process, only the limit of the login matters.
+    let process_limit = probe.nofile_of_node.unwrap_or(u64::MAX);
+    if login_limit >= needed {
+        // `paxosctl up` restarts the node with the limit from the inventory.
+        if process_limit >= needed || is_set_in_inventory {
+            return pass(login_limit.to_string());
         }
         return warn(format!(
-            "the running {role} may open only {running} files, but it needs {wanted}: it was started \
+            "the running {role} may open only {process_limit} files, but it needs {needed}: it was started \
              with a lower limit than a login has. Raise the limit for cron and systemd too, then \
              restart the host"
         ));
     }
-    let is_fatal = host.limits.nofile.is_some() || limit < NOFILE_FAIL;
-    let judge = if is_fatal { fail } else { warn };
-    judge(format!(
-        "the limit of open files is {limit}, but the {role} needs {wanted}: raise the limit in \
+    let is_fatal = is_set_in_inventory || login_limit < NOFILE_FAIL;
+    let fail_or_warn = if is_fatal { fail } else { warn };
+    fail_or_warn(format!(
+        "the limit of open files is {login_limit}, but the {role} needs {needed}: raise the limit in \
          /etc/security/limits.conf"
     ))
 }
 
-fn clock(probe: &Examined) -> Judgement {
-    let (offset, doubt) = (probe.clock_offset_ms, probe.clock_doubt_ms);
+/// Judges the offset of the host's clock, after the error of the measurement is subtracted.
+fn clock(examined: &Examined) -> Judgement {
+    let (offset, error_ms) = (examined.clock_offset_ms, examined.clock_doubt_ms);
     let remedy = ": install chrony or systemd-timesyncd to synchronize the clock";
-    let (result, remedy) = match offset.abs() - doubt {
+    let (result, remedy) = match offset.abs() - error_ms {
         CLOCK_FAIL_MS.. => (Outcome::Fail, remedy),
         CLOCK_WARN_MS.. => (Outcome::Warn, remedy),
         _ => (Outcome::Pass, ""),
     };
-    (result, message!("the clock differs from this machine by {offset:+} ms (±{doubt} ms){remedy}"))
+    (
+        result,
+        message!("the clock differs from this machine by {offset:+} ms (±{error_ms} ms){remedy}"),
+    )
 }
 
+/// Warns if a logout would kill the process. A service of systemd is safe from this.
 fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     let role = host.role();
     let user = &facts.user;
@@ -143,6 +153,7 @@ fn logind(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     ))]
 }
 
+/// Returns one failure for each trouble with the deploy folder or the data folder, or else one pass.
 fn folders(host: &Host, facts: &Facts, probe: &Probe) -> Vec<Judgement> {
     // An honest host names at most one trouble for each of its two folders.
     let troubles = facts.troubles.iter().chain(probe.troubles.iter().take(2));
@@ -196,8 +207,8 @@ fn storage(host: &Host, examined: &Examined, allows_volatile: bool) -> Vec<Judge
 /// Judges whether the process starts by itself after a reboot.
 fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     let role = host.role();
-    let is_wanted = host.supervisor != hosts::Supervisor::None;
-    if is_wanted && facts.supervisor.offered == Boot::None && probe.is_refused_by_cron {
+    let wants_autostart = host.supervisor != hosts::Supervisor::None;
+    if wants_autostart && facts.supervisor.offered == Boot::None && probe.is_refused_by_cron {
         let account = if facts.user == "root" { NODE_ACCOUNT } else { &facts.user };
         return fail(format!(
             "nothing can start the {role} when this host starts, because cron refuses the account \
@@ -208,7 +219,7 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     if let Some(damage) = facts.damage(&host.name) {
         return warn(damage.hint());
     }
-    if !is_wanted {
+    if !wants_autostart {
         return pass(format!(
             "nothing starts the {role} at boot, because of supervisor = \"none\""
         ));
@@ -224,6 +235,7 @@ fn boot(host: &Host, facts: &Facts, probe: &Probe) -> Judgement {
     warn(message!("nothing can start the {role} when this host starts: ", remedy))
 }
 
+/// Returns one failure for each reason why the host cannot listen on its ports, or else one pass.
 pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
     let role = host.role();
     let (mut failures, mut usable) = (Vec::new(), Vec::new());
@@ -233,14 +245,14 @@ pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
             host.listen
         )));
     }
-    for ((key, port), (_, found)) in host.ports().into_iter().zip(&probe.ports) {
+    for ((key, port), (_, port_use)) in host.ports().into_iter().zip(&probe.ports) {
         if port < probe.lowest_port {
             failures.push(fail(format!(
                 "only root may listen on port {port}: choose a {key} from {} in the inventory",
                 probe.lowest_port
             )));
         }
-        let holder = match found {
+        let holder = match port_use {
             PortUse::Free => {
                 usable.push(format!("{port} is free"));
                 continue;
@@ -259,6 +271,7 @@ pub(super) fn ports(host: &Host, probe: &Probe) -> Vec<Judgement> {
     if failures.is_empty() { vec![pass(usable.join(", "))] } else { failures }
 }
 
+/// Judges the free space and the free inodes of the data folder.
 fn disk(host: &Host, facts: &Facts) -> Judgement {
     let data_dir = host.data_dir.display();
     let Some(Disk { free_bytes: free, free_inodes: inodes }) = facts.data_disk else {
@@ -277,6 +290,7 @@ fn disk(host: &Host, facts: &Facts) -> Judgement {
     }
 }
 
+/// Returns a failure if the deploy folder has no room for the programs, or else nothing.
 fn deploy_disk(host: &Host, probe: &Probe) -> Vec<Judgement> {
     let Some(disk) = probe.deploy_disk.filter(|disk| disk.free_bytes < DEPLOY_FAIL_BYTES) else {
         return Vec::new();

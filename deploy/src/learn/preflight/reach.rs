@@ -61,6 +61,8 @@ struct Network {
     untried: Vec<Finding>,
 }
 
+/// Tries the ports of all hosts, from each other and from this machine. Reports blocked ports and
+/// round-trip times.
 pub(super) async fn check(inventory: &Inventory, fleet: &Fleet) -> Vec<Finding> {
     let targets = targets(inventory, fleet);
     let from_here =
@@ -110,6 +112,7 @@ fn targets<'a>(inventory: &'a Inventory, fleet: &Fleet) -> Vec<&'a Host> {
     inventory.hosts.iter().filter(|host| !has_failed(host)).collect()
 }
 
+/// Lets each connected host try the ports of `targets`, and merges the results.
 async fn try_from_hosts(targets: &[&Host], fleet: &Fleet) -> Network {
     let mut network = Network::default();
     for (member, outcome) in
@@ -134,13 +137,13 @@ async fn try_from_hosts(targets: &[&Host], fleet: &Fleet) -> Network {
 async fn try_from(member: &Member, hosts: &[&Host]) -> Result<Network> {
     let own = &member.host;
     let others = || hosts.iter().copied().filter(|other| other.id != own.id);
-    let peers = Vec::from_iter(others().map(|host| (host, host.peer_port)));
-    let public = Vec::from_iter(
+    let peer_ports = Vec::from_iter(others().map(|host| (host, host.peer_port)));
+    let public_ports = Vec::from_iter(
         others().flat_map(|host| [(host, host.client_port), (host, host.http_port)]),
     );
     let mut network = Network::default();
     // The peer ports have a round of their own, because their times are measured.
-    for (ports, attempts) in [(peers, SAMPLES), (public, 1)] {
+    for (ports, attempts) in [(peer_ports, SAMPLES), (public_ports, 1)] {
         let targets = ports
             .iter()
             .map(|(host, port)| target(endpoint(&host.advertise, *port), attempts))
@@ -228,6 +231,7 @@ impl Network {
         attempts.partition(|attempt| self.has_reached(host, port, attempt.answer))
     }
 
+    /// Reports the round-trip time between each two hosts.
     /// Only the longest round trip can be a warning, because the remedy is the same for all.
     fn round_trips(&self, hosts: &[&Host], is_wan: bool) -> Vec<Finding> {
         let mut trips = Vec::new();
@@ -268,44 +272,46 @@ impl Network {
         attempts.map(|own| self.public_port(host, own)).collect()
     }
 
-    fn public_port(&self, host: &Host, own: &OwnAttempt) -> Finding {
-        let (name, users) = match own.port {
+    /// Judges the attempt of this machine to reach the client port or the HTTP port of `host`.
+    fn public_port(&self, host: &Host, attempt: &OwnAttempt) -> Finding {
+        let (name, users) = match attempt.port {
             Port::Client => ("client", "`call`, `bench`, `import` and Redis clients"),
             Port::Http => ("HTTP", "browsers and `monitor up`"),
         };
-        let (port, address) = (own.port.number(host), &own.address);
-        let say =
+        let (port, address) = (attempt.port.number(host), &attempt.address);
+        let port_finding =
             |result, text| finding(&host.name, result, format!("the {name} port {port} {text}"));
-        if !self.has_reached(host, port, own.answer) {
+        if !self.has_reached(host, port, attempt.answer) {
             let (reached, blocked) = self.reached_and_blocked(host, port);
-            let hosts = if blocked.is_empty() {
+            let also_blocked = if blocked.is_empty() {
                 String::new()
             } else {
                 sources(&blocked, &reached) + " and "
             };
             let text = format!(
-                "cannot be reached from {hosts}this machine (at {address}): if {users} must work \
+                "cannot be reached from {also_blocked}this machine (at {address}): if {users} must work \
                  here, {}",
-                remedy(host, own)
+                remedy(host, attempt)
             );
-            return say(Outcome::Warn, text);
+            return port_finding(Outcome::Warn, text);
         }
-        if own.port == Port::Client && !self.has_reached(host, port, own.advertised) {
+        if attempt.port == Port::Client && !self.has_reached(host, port, attempt.advertised) {
             let text = "answers this machine at `address`, but not at `advertise`. `paxosctl` and plain \
                         Redis clients work here. Run Sentinel and Cluster clients in the network of the \
                         hosts, because nodes send them to `advertise`";
-            return say(Outcome::Warn, text.to_owned());
+            return port_finding(Outcome::Warn, text.to_owned());
         }
-        say(Outcome::Pass, format!("answers this machine at {address}"))
+        port_finding(Outcome::Pass, format!("answers this machine at {address}"))
     }
 }
 
 /// Says how this machine gets to a port that it cannot reach.
-fn remedy(host: &Host, own: &OwnAttempt) -> &'static str {
-    let is_public = own.address != own.port.advertised(host);
-    if is_public && own.answer == Answer::Closed && !host.listen.is_unspecified() {
+fn remedy(host: &Host, attempt: &OwnAttempt) -> &'static str {
+    let tried_public_address = attempt.address != attempt.port.advertised(host);
+    if tried_public_address && attempt.answer == Answer::Closed && !host.listen.is_unspecified() {
         "remove `listen` from the inventory. The node then listens on all addresses, also the public one"
-    } else if !is_public && (host.address != host.advertise || !host.ssh.jump.is_empty()) {
+    } else if !tried_public_address && (host.address != host.advertise || !host.ssh.jump.is_empty())
+    {
         "connect this machine to the network of the hosts, and open the port in the firewall"
     } else {
         "open it in the firewall"

@@ -71,7 +71,7 @@ async fn check_packages(
 ) -> Result<Vec<Finding>> {
     let host = &member.host;
     let mut findings = Vec::new();
-    let mut say =
+    let mut report =
         |check, result, message| findings.push(Finding::new(&host.name, check, result, message));
     let settings = role::settings::monitor_settings(inventory, host, monitor);
     let [prometheus, grafana, alertmanager] =
@@ -84,11 +84,11 @@ async fn check_packages(
             is_found |= member.ask("search a program", FindProgram((*program).to_owned())).await?;
         }
         let (name, get_it) = (command.name, command.get_it);
-        let missing = if is_needed { Outcome::Fail } else { Outcome::Warn };
+        let if_missing = if is_needed { Outcome::Fail } else { Outcome::Warn };
         if is_found {
-            say("packages", Outcome::Pass, format!("{name} is installed"));
+            report("packages", Outcome::Pass, format!("{name} is installed"));
         } else {
-            say("packages", missing, format!("the host lacks {name} ({get_it})"));
+            report("packages", if_missing, format!("the host lacks {name} ({get_it})"));
         }
     }
     Ok(findings)
@@ -125,6 +125,7 @@ async fn check_alerts(
     Ok((Outcome::Warn, warning.to_owned()))
 }
 
+/// Checks that a gateway reaches the client ports, or that the monitor reaches the HTTP ports.
 /// Before `up`, the ports are closed. Only a missing answer shows a firewall, or a machine that is off.
 async fn check_firewalls(inventory: &Inventory, member: &Member) -> Result<Finding> {
     let nodes = inventory.hosts.iter();

@@ -25,11 +25,12 @@ pub struct Change {
 }
 
 impl Change {
+    /// Prepares an edit of the user `name`.
     /// Returns an error if the edit does not fit the present users. Only the nodes check rules.
     pub fn plan(name: &str, edit: Edit, list: &UserList) -> Result<Change> {
         let before = list.users.iter().find(|user| user.name == name).cloned();
-        let passwords = before.as_ref().map(|user| user.fingerprints.len());
-        let (problem, hint) = match (&edit, passwords) {
+        let password_count = before.as_ref().map(|user| user.fingerprints.len());
+        let (problem, hint) = match (&edit, password_count) {
             (Edit::Add { .. }, None)
             | (Edit::SetRules { .. } | Edit::Remove, Some(_))
             | (Edit::AddPassword { .. }, Some(..=1))

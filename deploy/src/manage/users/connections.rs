@@ -27,12 +27,14 @@ pub struct Connections {
 }
 
 impl<N: Node> Nodes<N> {
+    /// Adds up the connections of each password over the nodes, and notes the nodes that were not
+    /// counted.
     /// `members` has the names of all nodes of the cluster, also of those that are not selected.
     pub async fn count_connections(&self, users: &Users, members: &[String]) -> Connections {
-        let mut all = Connections::default();
+        let mut total = Connections::default();
         for name in members {
             if self.all.iter().all(|node| node.name() != name) {
-                all.uncounted.insert(name.clone(), "the node was not asked".to_owned());
+                total.uncounted.insert(name.clone(), "the node was not asked".to_owned());
             }
         }
         let count = async |node: &N| {
@@ -46,19 +48,20 @@ impl<N: Node> Nodes<N> {
             match answer {
                 Ok(counts) => {
                     for (fingerprint, count) in counts {
-                        *all.counts.entry(fingerprint).or_default() += u64::from(count);
+                        *total.counts.entry(fingerprint).or_default() += u64::from(count);
                     }
                 }
                 Err(error) => {
                     let why = Error { host: None, ..error }.to_string();
-                    all.uncounted.insert(node.name().to_owned(), why);
+                    total.uncounted.insert(node.name().to_owned(), why);
                 }
             }
         }
-        all
+        total
     }
 }
 
+/// Returns the connections of one node, by the fingerprint of their password. A stopped node has none.
 /// Asks again while the node has no leader, for example during an election.
 async fn count_at(
     node: &impl Node,
@@ -79,8 +82,9 @@ async fn count_once(node: &impl Node, users: &Users) -> Result<BTreeMap<String, 
     if node.cluster_uuid().await? != users.cluster_uuid {
         return Err(Error::new(Kind::Guard, "the node belongs to another cluster"));
     }
-    let is_old = || Error::new(Kind::Remote, "its release is too old; `paxosctl up` updates it");
-    users_at(node).await?.connections.ok_or_else(is_old)
+    let too_old_error =
+        || Error::new(Kind::Remote, "its release is too old; `paxosctl up` updates it");
+    users_at(node).await?.connections.ok_or_else(too_old_error)
 }
 
 impl Connections {
@@ -91,6 +95,7 @@ impl Connections {
     }
 
     /// Returns the risk that a change locks programs out. A node that was not counted is such a risk too.
+    /// Only the removal of a user or of a password has this risk.
     pub fn risk_of(&self, change: &Change) -> Option<Risk> {
         let (name, counts) = (&change.name, self.of(change.before.as_ref()?));
         let (count, login, remedy) = match change.edit {

@@ -73,6 +73,8 @@ impl HostNode {
         in_task(async move { cluster_state::read_one(login.member().await?).await }).await
     }
 
+    /// Returns the status of the node. Fails unless it answers and belongs to the cluster of the
+    /// inventory.
     async fn read_status(&self) -> Result<Box<NodeStatus>> {
         match self.report().await? {
             NodeReport::Running(status) if status.cluster == self.cluster => Ok(status),
@@ -127,6 +129,7 @@ impl Nodes<HostNode> {
 
     /// Writes an entry to the audit logs of the hosts that have answered. Returns false if no host
     /// has written it.
+    /// After the first hosts have written it, the others get only `AUDIT_GRACE`.
     pub async fn audit(&self, users: &Users, entry: &audit::Entry) -> bool {
         let write =
             async |node: &HostNode| audit::append_on(&node.login.member().await?, entry).await;

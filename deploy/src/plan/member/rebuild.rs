@@ -30,18 +30,20 @@ pub fn id_for_rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) 
             "remove a learner with `paxosctl member remove {name}`, and add its host again under a new id"
         )));
     }
-    let is_whole = |status: &NodeStatus| {
+    let works_with_intact_data = |status: &NodeStatus| {
         status.leader.is_some()
             && !status.has_lost_data
             && !older_copies(statuses(facts)).contains(&status.id)
             && status.scrub.is_none_or(|it| it.damaged_count == 0)
     };
     let is_healthy = facts.get(&host.id).is_some_and(|found| {
-        found.identity().is_some() && found.status.as_ref().is_some_and(is_whole)
+        found.identity().is_some() && found.status.as_ref().is_some_and(works_with_intact_data)
     });
     Ok(if is_healthy { host.id } else { free_id(desired.inventory, facts) })
 }
 
+/// Returns the plan that replaces the voter `name` with a new node of the same name on the same host.
+/// The host already has its id from [`id_for_rebuild`].
 pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Result<Plan> {
     let planner = planner(desired, facts, name)?;
     let host = planner.host(name)?;
@@ -53,19 +55,24 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
         ));
         return Ok(plan);
     };
-    let is_new = |found: &&Facts| found.identity().is_some_and(|identity| identity.id == host.id);
-    let Some(found) = facts.get(&host.id).filter(|found| !is_new(found)) else {
+    let is_formatted_for_new_id =
+        |found: &&Facts| found.identity().is_some_and(|identity| identity.id == host.id);
+    let Some(found) = facts.get(&host.id).filter(|found| !is_formatted_for_new_id(found)) else {
         return replacement(&planner, name, name);
     };
     refuse_other_data(&planner, host, found, former)?;
     refuse_without_quorum(&planner, name, former)?;
-    let mut afterwards = facts.clone();
-    afterwards.insert(host.id, without_node(found));
-    let mut plan = replacement(&MembershipPlanner { facts: &afterwards, ..planner }, name, name)?;
-    let own = plan.hosts.iter_mut().find(|it| it.id == host.id).expect("the plan has the new node");
-    own.steps.extend(found.process.as_ref().map(|process| Step::StopFormer { pid: process.pid }));
+    let mut after_set_aside = facts.clone();
+    after_set_aside.insert(host.id, without_node(found));
+    let mut plan =
+        replacement(&MembershipPlanner { facts: &after_set_aside, ..planner }, name, name)?;
+    let new_node =
+        plan.hosts.iter_mut().find(|it| it.id == host.id).expect("the plan has the new node");
+    new_node
+        .steps
+        .extend(found.process.as_ref().map(|process| Step::StopFormer { pid: process.pid }));
     // In a new data_dir, files belong to another program. `format` refuses them.
-    own.steps.extend(
+    new_node.steps.extend(
         (has_data_dir_of(host, found) || found.identity().is_some())
             .then_some(Step::SetAsideFormer),
     );
@@ -87,6 +94,7 @@ fn former_id(planner: &MembershipPlanner<'_>, host: &Host) -> Option<u32> {
     named.map(|voter| voter.id).find(|id| planner.desired.inventory.host_by_id(*id).is_none())
 }
 
+/// Fails if the folders may belong to another node than the one with the id `former`.
 /// A wrong address in the inventory must not cost another node its data.
 fn refuse_other_data(
     planner: &MembershipPlanner<'_>,
@@ -95,9 +103,10 @@ fn refuse_other_data(
     former: u32,
 ) -> Result<()> {
     let uuid = &planner.leader.cluster_uuid;
-    let differs = |key, own: &str| found.values.setting(key).is_some_and(|value| value != own);
-    let is_foreign = differs("cluster_uuid", uuid)
-        || differs("name", &host.name)
+    let setting_differs =
+        |key, expected: &str| found.values.setting(key).is_some_and(|value| value != expected);
+    let is_foreign = setting_differs("cluster_uuid", uuid)
+        || setting_differs("name", &host.name)
         || matches!(&found.data, Data::Broken { said } if is_data_of_other_node(said))
         || found.identity().is_some_and(|it| it.id != former || it.cluster_uuid != *uuid);
     let (cause, hint) = match &found.data {
@@ -108,7 +117,7 @@ fn refuse_other_data(
     Err(planner.error(Kind::Guard, &host.name, cause).hint(hint))
 }
 
-/// The other voters must add the new node without the old one.
+/// Fails unless the healthy voters are a quorum without `former`, because they must add the new node.
 fn refuse_without_quorum(planner: &MembershipPlanner<'_>, name: &str, former: u32) -> Result<()> {
     let voters = guard::voters_in_facts(planner.desired.inventory, planner.facts);
     let count =

@@ -53,11 +53,12 @@ pub(super) struct Channel {
 }
 
 impl Channel {
+    /// Starts `paxos-host` on an ssh connection, and waits until it is ready for requests.
     pub(super) async fn open(
         connection: &Connection,
         destination: &Destination,
     ) -> Result<Channel> {
-        let lost = |cause: String| {
+        let lost_error = |cause: String| {
             Error::new(Kind::Ssh, "cannot start paxos-host on the host")
                 .on(&*destination.name)
                 .because("the ssh connection was lost")
@@ -68,9 +69,10 @@ impl Channel {
         let mut ssh = connection.ssh.clone().arc_raw_command(login_command(&mark));
         ssh.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let spawned = timeout(OPENED_WITHIN, ssh.spawn()).await;
-        let spawned = spawned
-            .map_err(|_| lost(format!("the host has not answered within {OPENED_WITHIN:?}")))?;
-        let mut child = spawned.map_err(|error| lost(reason(&error)))?;
+        let spawned = spawned.map_err(|_| {
+            lost_error(format!("the host has not answered within {OPENED_WITHIN:?}"))
+        })?;
+        let mut child = spawned.map_err(|error| lost_error(reason(&error)))?;
         let mut to = child.stdin().take().expect("stdin was piped");
         let mut from = BufReader::new(child.stdout().take().expect("stdout was piped"));
         let mut errors = child.stderr().take().expect("stderr was piped");
@@ -83,9 +85,9 @@ impl Channel {
         });
         if let Err(error) = Loader::new(destination, &mark, &mut to, &mut from).load().await {
             drop(to);
-            let said = timeout(Duration::from_millis(200), errors).await;
-            return Err(match said {
-                Ok(Ok(said)) if error.kind == Kind::Ssh => error.because(said),
+            let stderr_text = timeout(Duration::from_millis(200), errors).await;
+            return Err(match stderr_text {
+                Ok(Ok(stderr_text)) if error.kind == Kind::Ssh => error.because(stderr_text),
                 _ => error,
             });
         }
@@ -93,6 +95,7 @@ impl Channel {
     }
 
     /// Sends a request and reads its answer. After an `io::Error`, the channel is useless.
+    /// A download fails if it stalls, or if its average speed is too low.
     pub(super) async fn exchange<T: DeserializeOwned>(
         &mut self,
         request: &AnyRequest,
@@ -112,7 +115,7 @@ impl Channel {
         // `waited` leaves out the time for the receiver, which may write to a slow pipe.
         let (mut received, mut waited) = (0, Duration::ZERO);
         loop {
-            let patience = match request {
+            let frame_timeout = match request {
                 AnyRequest::Download(_) if received == 0 => PREPARED_WITHIN,
                 AnyRequest::Download(_) => {
                     let allowed =
@@ -123,13 +126,14 @@ impl Channel {
                 _ => Duration::MAX,
             };
             let began = Instant::now();
-            let slow = |_| {
+            let too_slow_error = |_| {
                 io::Error::other(format!(
                     "the host sends less than {BYTES_PER_SECOND_MIN} bytes a second"
                 ))
             };
-            let (frame, data) =
-                timeout(patience, self.read_frame(request)).await.map_err(slow)??;
+            let (frame, data) = timeout(frame_timeout, self.read_frame(request))
+                .await
+                .map_err(too_slow_error)??;
             if received > 0 {
                 waited += began.elapsed();
             }
@@ -142,25 +146,28 @@ impl Channel {
         }
     }
 
+    /// Reads one frame of the answer: a line of JSON, and the bytes that follow a `Frame::Data`. Raw
+    /// output is only shown or saved, so it may be longer and keeps its backquotes.
     async fn read_frame<T: DeserializeOwned>(
         &mut self,
         request: &AnyRequest,
     ) -> io::Result<(Frame<T>, Vec<u8>)> {
-        let is_passed_on = matches!(request, AnyRequest::Exec(_) | AnyRequest::ReadItem(_));
+        let is_raw_output = matches!(request, AnyRequest::Exec(_) | AnyRequest::ReadItem(_));
         let bytes_max = match request {
-            _ if is_passed_on => LONG_BYTES_MAX,
+            _ if is_raw_output => LONG_BYTES_MAX,
             AnyRequest::AskNode(_) => NODE_BYTES_MAX,
             _ => PARSED_BYTES_MAX,
         };
-        let lost = || io::Error::other("the ssh connection was lost before the host had answered");
-        let line = read_line(&mut self.from, bytes_max).await?.ok_or_else(lost)?;
+        let lost_error =
+            || io::Error::other("the ssh connection was lost before the host had answered");
+        let line = read_line(&mut self.from, bytes_max).await?.ok_or_else(lost_error)?;
         if !line.starts_with('{') {
             return Err(io::Error::other(format!(
                 "paxos-host has ended on the host: {:.200}",
                 harmless_text(&line)
             )));
         }
-        let frame = if is_passed_on {
+        let frame = if is_raw_output {
             serde_json::from_str(&line)
         } else {
             parse_without_backquotes(&line)
@@ -181,12 +188,13 @@ impl Channel {
                 )));
             }
             data.resize(bytes, 0);
-            self.from.read_exact(&mut data).await.map_err(|_| lost())?;
+            self.from.read_exact(&mut data).await.map_err(|_| lost_error())?;
         }
         Ok((frame, data))
     }
 }
 
+/// Parses JSON, and replaces each backquote in its strings.
 /// Backquotes mark the commands that `paxosctl` suggests, so no text of a host may contain one.
 fn parse_without_backquotes<T: DeserializeOwned>(json: &str) -> serde_json::Result<T> {
     fn clean(value: &mut Value) {

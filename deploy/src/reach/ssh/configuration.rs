@@ -84,7 +84,8 @@ pub(crate) async fn direct_address(destination: &Destination) -> Option<String> 
 pub(super) struct Options(String);
 
 impl Options {
-    /// Asks ssh, which does not connect for this. Refuses a `destination` that could add options.
+    /// Reads the options for a host with `ssh -G`, which does not connect. Refuses a `destination` that
+    /// could add options.
     pub(super) async fn of(destination: &Destination) -> Result<Options> {
         refuse_option_like(destination)?;
         let Ssh { user, port, jump, .. } = &destination.ssh;
@@ -114,6 +115,7 @@ impl Options {
 
     /// Returns the existing files that the option `name` lists. ssh does not quote the paths, so a
     /// space may be inside a path or between two.
+    /// So each run of adjacent words is tried as a path.
     pub(super) fn files(&self, name: &str) -> Vec<PathBuf> {
         let words: Vec<&str> = self.get(name).unwrap_or_default().split(' ').collect();
         let mut files = Vec::new();

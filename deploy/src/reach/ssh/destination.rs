@@ -41,13 +41,15 @@ impl Destination {
     }
 }
 
+/// Fails if ssh could read an address, a user or a path of `destination` as an option or a command.
 pub(super) fn refuse_option_like(destination: &Destination) -> Result<()> {
     let refusal =
         |what: String, cause: &str| Error::usage(what).on(&*destination.name).because(cause);
     let words = [Some(&destination.address), destination.ssh.user.as_ref()];
     for word in words.into_iter().flatten().chain(&destination.ssh.jump) {
-        let strange = |c: char| c.is_whitespace() || c.is_control() || "\"'`$;|&<>\\".contains(c);
-        if word.is_empty() || word.starts_with('-') || word.contains(strange) {
+        let is_forbidden =
+            |c: char| c.is_whitespace() || c.is_control() || "\"'`$;|&<>\\".contains(c);
+        if word.is_empty() || word.starts_with('-') || word.contains(is_forbidden) {
             let cause = "an address, user or jump host must not be empty, begin with `-`, or contain \
                          spaces, quotes or characters of the shell";
             return Err(refusal(format!("cannot connect to `{word}`"), cause));

@@ -56,11 +56,12 @@ pub struct HostKey {
 }
 
 impl HostKey {
+    /// Compares the key that a host presents in `line` with its recorded keys.
     /// `recorded` has all lines for the host. Those in the file `of_inventory` count first.
     pub fn new(line: String, recorded: &[Recorded], of_inventory: &Path) -> HostKey {
-        let is_same = |old: &Recorded| key(&old.line) == key(&line);
-        let is_trusting = |old: &&Recorded| is_same(old) && mark(&old.line) == mark(&line);
-        let is_revoking = |old: &Recorded| is_same(old) && mark(&old.line) == "@revoked";
+        let has_same_key = |old: &Recorded| key(&old.line) == key(&line);
+        let is_trusting = |old: &&Recorded| has_same_key(old) && mark(&old.line) == mark(&line);
+        let is_revoking = |old: &Recorded| has_same_key(old) && mark(&old.line) == "@revoked";
         let mut former: Vec<Recorded> =
             recorded.iter().filter(|old| is_about_one_host(old)).cloned().collect();
         let state = match deciding(recorded, of_inventory).into_iter().find(is_trusting) {
@@ -71,7 +72,7 @@ impl HostKey {
             // The type of the key does not matter: the host chooses which one it presents.
             None => State::Changed,
         };
-        former.retain(|old| state == State::Changed && !is_same(old));
+        former.retain(|old| state == State::Changed && !has_same_key(old));
         HostKey { line, state, former }
     }
 
@@ -151,7 +152,7 @@ async fn scan(destination: &Destination) -> Result<Vec<String>> {
     let file = folder.path().join("known_hosts");
     let outcome =
         Connection::open(destination, &config_with_only(&file), HostKeys::AcceptNew).await;
-    let seen = fs::read_to_string(&file).unwrap_or_default();
+    let presented = fs::read_to_string(&file).unwrap_or_default();
     match outcome {
         Err(error) if error.login == Some(LoginFailure::ChangedKey) => {
             Err(error.hint(
@@ -159,8 +160,8 @@ async fn scan(destination: &Destination) -> Result<Vec<String>> {
                  `paxosctl` cannot replace it. If you know why the key has changed, remove it there",
             ))
         }
-        Err(error) if seen.is_empty() => Err(error),
-        Err(_) | Ok(_) => Ok(seen.lines().map(str::to_owned).collect()),
+        Err(error) if presented.is_empty() => Err(error),
+        Err(_) | Ok(_) => Ok(presented.lines().map(str::to_owned).collect()),
     }
 }
 
@@ -205,7 +206,7 @@ fn recorded(hops: &[Options], of_inventory: &Path, line: &str) -> Result<Vec<Rec
     let cannot_tell =
         || Error::usage(format!("cannot tell whether the ssh key of {name} has changed"));
     let search = |files: &[PathBuf]| search(files, name).map_err(|it| cannot_tell().because(it));
-    let state = |lines: &[Recorded]| HostKey::new(line.to_owned(), lines, of_inventory).state;
+    let state_given = |lines: &[Recorded]| HostKey::new(line.to_owned(), lines, of_inventory).state;
 
     let hop = hops.iter().find(|hop| hop.key_name().eq_ignore_ascii_case(name));
     let hop = hop.ok_or_else(|| cannot_tell().hint(LOG_IN_ONCE))?;
@@ -213,13 +214,13 @@ fn recorded(hops: &[Options], of_inventory: &Path, line: &str) -> Result<Vec<Rec
     files.retain(|file| file != of_inventory);
     files.extend(of_inventory.exists().then(|| of_inventory.to_owned()));
     let recorded = search(&files)?;
-    if state(&recorded) != State::New {
+    if state_given(&recorded) != State::New {
         return Ok(recorded);
     }
     // The configuration may not name ~/.ssh/known_hosts. Its keys are then not trusted, but show a change.
-    let usual = search(&DEFAULTS.files("userknownhostsfile"))?;
-    if matches!(state(&usual), State::Changed | State::Revoked) {
-        return Ok(usual);
+    let in_default_files = search(&DEFAULTS.files("userknownhostsfile"))?;
+    if matches!(state_given(&in_default_files), State::Changed | State::Revoked) {
+        return Ok(in_default_files);
     }
     if hop.get("knownhostscommand").is_some() {
         return Err(cannot_tell()

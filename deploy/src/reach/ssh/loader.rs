@@ -78,18 +78,19 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         }
     }
 
+    /// Runs the loader script, and answers its requests for sudo, passwords and the program.
     /// Returns when `paxos-host` waits for its first request.
     pub(super) async fn load(mut self) -> Result<()> {
         let ssh = &self.destination.ssh;
         let may_use_sudo = ssh.sudo != Some(false) && ssh.user.as_deref() != Some("root");
-        let sudo = match ssh.sudo {
+        let sudo_mode = match ssh.sudo {
             _ if !may_use_sudo => "never",
             None => "auto",
             Some(_) => "always",
         };
-        let lines = "\n".repeat(LINES_FOR_PROFILE) + &self.command(sudo);
+        let lines = "\n".repeat(LINES_FOR_PROFILE) + &self.command(sudo_mode);
         self.send(lines.as_bytes()).await?;
-        let mut program = None;
+        let mut to_upload = None;
         for _ in 0..ANSWERS_MAX {
             let answer = self.next_answer().await?;
             match Vec::from_iter(answer.split_whitespace())[..] {
@@ -109,16 +110,17 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
                     if let Some(turn) = self.turn.take() {
                         turn.record_success();
                     }
-                    let own = release::host_program(&self.destination.binary, arch);
-                    let own = own.map_err(|error| error.on(&*self.destination.name))?;
+                    let host_program = release::host_program(&self.destination.binary, arch);
+                    let host_program =
+                        host_program.map_err(|error| error.on(&*self.destination.name))?;
                     let line = match digest.first() {
-                        Some(digest) if own.digest == *digest => "installed".to_owned(),
-                        _ => program.insert(own).bytes.len().to_string(),
+                        Some(digest) if host_program.digest == *digest => "installed".to_owned(),
+                        _ => to_upload.insert(host_program).bytes.len().to_string(),
                     };
                     self.send(format!("{line}\n").as_bytes()).await?;
                 }
-                ["send"] => match program.clone() {
-                    Some(program) => self.send(&program.bytes).await?,
+                ["send"] => match to_upload.clone() {
+                    Some(to_upload) => self.send(&to_upload.bytes).await?,
                     None => break,
                 },
                 [GREETING, version] if version == VERSION.to_string() => return Ok(()),
@@ -154,17 +156,17 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         let rights = if *rights == Rights::Owner { "owner" } else { "login" };
         let (mark, folders) =
             (self.mark, [deploy_dir, data_dir].map(|it| quote_path(it)).join(" "));
-        let run =
+        let run_script =
             |sudo| format!("/bin/sh -c \"$s\" paxosctl {mark} {sudo} {rights} {folders} 2>&1");
         let prompt = format!("\"$(printf '\\n{mark} password\\n ')\"");
-        let wait = format!(
+        let await_sudo_turn = format!(
             "sudo -n /bin/sh -c : </dev/null 2>&1 || {{ echo {mark} sudo-refuses; read -r m; }}"
         );
         format!(
             "{mark} echo; s=$(printf %b {script}); {}; [ $? != {NEEDS_ROOT} ] || \
-             {{ {wait} && sudo -S -p {prompt} {}; }}; echo; echo {mark} ended\n",
-            run(sudo),
-            run("never")
+             {{ {await_sudo_turn} && sudo -S -p {prompt} {}; }}; echo; echo {mark} ended\n",
+            run_script(sudo),
+            run_script("never")
         )
     }
 
@@ -214,6 +216,7 @@ impl<'a, To: AsyncWrite + Unpin, From: AsyncBufRead + Unpin> Loader<'a, To, From
         })
     }
 
+    /// Returns the error for a shell whose output has ended, before or after its first answer.
     fn closed_error(&self) -> Error {
         let error = self.error(Kind::Ssh);
         if self.has_answered {

@@ -40,6 +40,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
+    /// Logs in to the host, with a temporary configuration file for ssh.
     /// `key_files` are the lines of ssh's configuration that name known_hosts files. With
     /// [`HostKeys::AcceptNew`], ssh adds unknown keys to the first `UserKnownHostsFile`.
     pub(super) async fn open(
@@ -70,11 +71,11 @@ impl Connection {
             builder.keyfile(escape_tokens(path));
         }
 
-        let bound = *connect_timeout + HANDSHAKE_GRACE;
+        let time_limit = *connect_timeout + HANDSHAKE_GRACE;
         let login = hide_ctrl_c_from_children(builder.connect_mux(&destination.address));
-        let Ok(outcome) = tokio::time::timeout(bound, login).await else {
+        let Ok(outcome) = tokio::time::timeout(time_limit, login).await else {
             return Err(connect_error(destination, LoginFailure::Slow)
-                .because(format!("the ssh login was not complete within {bound:?}"))
+                .because(format!("the ssh login was not complete within {time_limit:?}"))
                 .hint(unreachable_hint(destination)));
         };
         let ssh = outcome.map_err(|error| explain(destination, &reason(&error)))?;

@@ -37,6 +37,7 @@ pub(super) fn unreachable_hint(destination: &Destination) -> Message {
     )
 }
 
+/// Returns the error for a host that presents another ssh key than the recorded one.
 pub(super) fn changed_key(destination: &Destination) -> Error {
     let name = &destination.name;
     connect_error(destination, LoginFailure::ChangedKey).because(
@@ -72,33 +73,33 @@ pub(super) fn explain(destination: &Destination, said: &str) -> Error {
     let said = useful_lines(said);
     let name = &destination.name;
     let failure = classify(&said);
-    let out = connect_error(destination, failure).because(&said);
+    let error = connect_error(destination, failure).because(&said);
     match failure {
         LoginFailure::ChangedKey => changed_key(destination).because(&said),
         LoginFailure::UnknownKey => {
-            out.because("this machine does not know the ssh key of the host yet").hint(message!(
+            error.because("this machine does not know the ssh key of the host yet").hint(message!(
                 "run ",
                 Verb::Trust.on(name),
                 ", and compare the fingerprint that it shows with the output of `ssh-keygen -lf \
                  /etc/ssh/ssh_host_ed25519_key.pub` on the host"
             ))
         }
-        LoginFailure::Refused => out.because("the host accepts none of your ssh keys").hint(
+        LoginFailure::Refused => error.because("the host accepts none of your ssh keys").hint(
             "`paxosctl` cannot ask for the passphrase of a key: load the key into ssh-agent with \
              `ssh-add`. For another account or key, set `ssh.user` and `ssh.identity_file` in the inventory",
         ),
-        LoginFailure::Slow => out.hint(unreachable_hint(destination)).and_hint(
+        LoginFailure::Slow => error.hint(unreachable_hint(destination)).and_hint(
             "if a `ProxyCommand` is slow or waits for your input, raise `ssh.connect_timeout` in the inventory",
         ),
         LoginFailure::Unreachable if said.contains("Bad owner or permissions") => {
-            out.hint("ssh refuses a configuration file that others can write: run `chmod go-w` on it")
+            error.hint("ssh refuses a configuration file that others can write: run `chmod go-w` on it")
         }
         LoginFailure::Unreachable if !destination.ssh.jump.is_empty() => {
             // The log of the ssh process for a jump host is not available.
             let keys = message!(Verb::Trust.on(name), " checks the keys of the jump hosts");
-            out.hint(unreachable_hint(destination)).and_hint(keys)
+            error.hint(unreachable_hint(destination)).and_hint(keys)
         }
-        LoginFailure::Unreachable => out.hint(unreachable_hint(destination)),
+        LoginFailure::Unreachable => error.hint(unreachable_hint(destination)),
     }
 }
 

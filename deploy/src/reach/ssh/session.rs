@@ -181,6 +181,7 @@ impl Session {
         Ok(downloaded)
     }
 
+    /// Waits until no other request is under way, then sends this one and returns its answer.
     async fn exchange<R: Request>(
         &self,
         doing: &str,
@@ -191,6 +192,8 @@ impl Session {
         self.exchange_on(&mut *self.0.link.lock().await, doing, request, payload, receiver).await
     }
 
+    /// Sends a request and waits for its answer. Opens a new channel if the last request has broken
+    /// off.
     async fn exchange_on<R: Request>(
         &self,
         link: &mut Link,
@@ -210,8 +213,9 @@ impl Session {
         let exchanged =
             tokio::time::timeout(within + GRACE, channel.exchange(&request, payload, receiver))
                 .await;
-        let silent = || io::Error::other(format!("the host gave no answer within {within:?}"));
-        let answer = exchanged.unwrap_or_else(|_| Err(silent())).map_err(|cause| {
+        let timeout_error =
+            || io::Error::other(format!("the host gave no answer within {within:?}"));
+        let answer = exchanged.unwrap_or_else(|_| Err(timeout_error())).map_err(|cause| {
             let error = self.error(Kind::Ssh, doing).because(cause);
             error.hint("check the host and the network, then run the command again")
         })?;
@@ -219,6 +223,7 @@ impl Session {
         answer.map_err(|failure| self.explain(doing, failure))
     }
 
+    /// Turns a failure that the host has reported into an error for the operator.
     fn explain(&self, doing: &str, failure: Failure) -> Error {
         let Destination { name, deploy_dir, data_dir, .. } = &self.0.destination;
         let error = |kind| self.error(kind, doing);
@@ -246,6 +251,7 @@ impl Session {
     }
 }
 
+/// Adds to `error` who holds the operator lock, and what the operator can do.
 fn locked(
     error: Error,
     Held { holder: Holder { who, what, since, .. }, is_ending }: Held,

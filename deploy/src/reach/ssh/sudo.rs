@@ -69,6 +69,8 @@ pub(super) struct Turn<'a> {
 
 impl<'a> Turn<'a> {
     /// Waits for the other hosts, and chooses the first password: a known one, or one from the user.
+    /// Fails if this host has refused a password, or if another has and none has accepted one, because
+    /// further attempts could lock the account.
     pub(super) async fn take(destination: &'a Destination) -> Result<Turn<'a>, Refusal> {
         let mut all = PASSWORDS.lock().await;
         if all.refusing.contains(&destination.name) {
@@ -132,6 +134,7 @@ impl Refusal {
         }
     }
 
+    /// Returns the error for the operator, with the remedy for this refusal of sudo.
     pub(super) fn explain(self, destination: &Destination) -> Error {
         let Destination { name, deploy_dir, data_dir, ssh, .. } = destination;
         let login = ssh.user.as_deref().unwrap_or("ACCOUNT");

@@ -15,16 +15,17 @@ const POWERS: f64 = 5.0;
 const POINTS_MAX: usize = 400;
 
 impl Report {
+    /// Draws three panels over one time axis: requests per second, latency, and the state of each node.
     pub(super) fn picture(&self) -> Markup {
         let samples = summarized(&self.samples);
-        let total = |sample: &Sample| sample.writes_per_second + sample.reads_per_second;
-        let highest = samples.iter().map(total).fold(1.0, f64::max);
-        let area = |value: &dyn Fn(&Sample) -> f64| self.area(&samples, highest, value);
+        let request_rate = |sample: &Sample| sample.writes_per_second + sample.reads_per_second;
+        let highest_rate = samples.iter().map(request_rate).fold(1.0, f64::max);
+        let area = |value: &dyn Fn(&Sample) -> f64| self.area(&samples, highest_rate, value);
         html! {
             figure {
                 div.panel {
                     h3 { "Answered requests per second" }
-                    span.scale style="top:0" { (rounded(highest)) }
+                    span.scale style="top:0" { (rounded(highest_rate)) }
                     div.numbers {
                         @for (index, strike) in self.strikes.iter().enumerate() {
                             span class=(strike.harm.class()) style=(self.left(strike.from_s)) {
@@ -34,7 +35,7 @@ impl Report {
                     }
                     svg viewBox="0 0 1000 100" preserveAspectRatio="none" role="img" {
                         title { "Requests per second over time. Faults are shaded." }
-                        path.reads d=(area(&total)) {}
+                        path.reads d=(area(&request_rate)) {}
                         path.writes d=(area(&|sample| sample.writes_per_second)) {}
                         (self.shades())
                     }
@@ -70,18 +71,19 @@ impl Report {
 
     /// Returns the start and the end of each period in which the node led, in seconds.
     fn periods_as_leader(&self, node: usize) -> Vec<(f64, f64)> {
-        let mut led: Vec<(f64, f64)> = Vec::new();
-        let mut before_s = 0.0;
+        let mut periods: Vec<(f64, f64)> = Vec::new();
+        let mut previous_sample_s = 0.0;
         for sample in &self.samples {
             if sample.leader == Some(node) {
-                match led.last_mut().filter(|(_, to_s)| *to_s == before_s) {
+                // Extend the last period if the node also led in the previous sample.
+                match periods.last_mut().filter(|(_, to_s)| *to_s == previous_sample_s) {
                     Some((_, to_s)) => *to_s = sample.at_s,
-                    None => led.push((before_s, sample.at_s)),
+                    None => periods.push((previous_sample_s, sample.at_s)),
                 }
             }
-            before_s = sample.at_s;
+            previous_sample_s = sample.at_s;
         }
-        led
+        periods
     }
 
     /// One node: when it led, and the faults that hit it.
@@ -135,16 +137,16 @@ impl Report {
     /// Returns an SVG path with gaps where no request was answered. `M` moves, and `L` draws a line.
     fn latency(&self, samples: &[Sample]) -> String {
         let mut path = String::new();
-        let mut verb = 'M';
+        let mut svg_command = 'M';
         for sample in samples {
             let Some(ms) = sample.p99_ms else {
-                verb = 'M';
+                svg_command = 'M';
                 continue;
             };
-            let power = (ms / LATENCY_MS_MIN).log10().clamp(0.0, POWERS);
-            let y = HEIGHT * (1.0 - power / POWERS);
-            path += &format!("{verb}{} {y:.1}", self.x(sample.at_s));
-            verb = 'L';
+            let powers_above_min = (ms / LATENCY_MS_MIN).log10().clamp(0.0, POWERS);
+            let y = HEIGHT * (1.0 - powers_above_min / POWERS);
+            path += &format!("{svg_command}{} {y:.1}", self.x(sample.at_s));
+            svg_command = 'L';
         }
         path
     }
@@ -170,7 +172,7 @@ impl Report {
 
 /// Joins neighbouring samples of a long run. The speed is their mean, the latency the highest.
 fn summarized(samples: &[Sample]) -> Vec<Sample> {
-    let size = samples.len().div_ceil(POINTS_MAX).max(1);
+    let samples_per_point = samples.len().div_ceil(POINTS_MAX).max(1);
     let join = |samples: &[Sample]| {
         let mean = |value: fn(&Sample) -> f64| {
             samples.iter().map(value).sum::<f64>() / samples.len() as f64
@@ -182,7 +184,7 @@ fn summarized(samples: &[Sample]) -> Vec<Sample> {
             ..samples[samples.len() - 1].clone()
         }
     };
-    samples.chunks(size).map(join).collect()
+    samples.chunks(samples_per_point).map(join).collect()
 }
 
 /// Shortens a number for the axis, such as `12 k`.
