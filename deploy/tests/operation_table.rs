@@ -296,7 +296,7 @@ fn removal_of_the_last_receiver_is_a_risk_without_a_history() {
     let mut case = Case::new(Role::Monitor);
     case.provoke(RiskKind::UndoOthers);
     case.facts().history = Default::default();
-    assert_eq!(case.plan(UP).unwrap().unwrap().risks[0].kind, RiskKind::UndoOthers);
+    assert_eq!(case.plan(UP).unwrap().unwrap().risks.first().unwrap().kind, RiskKind::UndoOthers);
 }
 
 #[test]
