@@ -60,10 +60,10 @@ use crate::resp::Command;
 /// result changes, such as `KEYS_PER_MS`. Apply must use [`Store::version`], and never this
 /// constant, because an entry keeps the behaviour of the version that was in use when it was
 /// chosen.
-pub const STORE_VERSION_NEWEST: u32 = 2;
+pub const STORE_VERSION_NEWEST: u32 = 3;
 /// The oldest store version that this program applies. A release applies its newest version and
 /// the one before. It still reads the backups of all versions.
-pub const STORE_VERSION_OLDEST: u32 = 1;
+pub const STORE_VERSION_OLDEST: u32 = 2;
 
 /// The properties of a log entry that its commands need when they are applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
