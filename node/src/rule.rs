@@ -54,6 +54,8 @@ rules::names! {
     LinkWritesOnlyInChunks,
     ChunkCarriesAnsweredReplies,
     ChunkEndsBeforeBlockingCommand,
+    TransactionWithSelectEndsChunk,
+    NoProducerJoinsConsumingTransaction,
     OnlySleepersTimeOut,
     PopWithoutElementSleepsAgain,
     KeysAreCheckedAtSleep,

@@ -13,8 +13,8 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(feature = "mutants")]
 use crate::exactly_once::{
-    self, chunks, delivery, forwarding, full, held, links, long_requests, moves, order, pace,
-    resuming, sessions, time, tracking, users, waiting,
+    self, blocks, chunks, delivery, forwarding, full, held, links, long_requests, moves, order,
+    pace, resuming, sessions, time, tracking, users, waiting,
 };
 #[cfg(feature = "mutants")]
 use crate::{
@@ -92,6 +92,9 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     ChunkCarriesAnsweredReplies: chunks::transaction_has_all_its_replies_at_every_node,
     ChunkEndsBeforeBlockingCommand:
         chunks::chunk_ends_before_a_command_that_needs_the_ordinary_path,
+    TransactionWithSelectEndsChunk: chunks::transaction_has_all_its_replies_at_every_node,
+    NoProducerJoinsConsumingTransaction:
+        blocks::full_leader_executes_a_deleting_transaction_with_a_producer_behind_it,
     OnlySleepersTimeOut: delivery::pop_in_a_batch_gets_its_element_after_its_timeout,
     PopWithoutElementSleepsAgain: delivery::pop_that_finds_nothing_in_the_log_sleeps_again,
     KeysAreCheckedAtSleep: delivery::woken_reader_keeps_waiting_while_the_leader_does_not_answer_it,
@@ -164,6 +167,8 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     OnlyHigherNumberIsExecuted: chunks::late_copy_of_a_settled_chunk_is_not_executed,
     SettleMakesNumberVoid: chunks::late_copy_of_a_settled_chunk_is_not_executed,
     EmptyAttemptKeepsItsNumber: chunks::pop_that_finds_nothing_in_the_log_keeps_its_number,
+    ChunkFollowsItsSelect: blocks::select_in_a_chunk_holds_for_its_rest_and_for_its_link,
+    ChunkEndsBeforeWatchedTransaction: blocks::watch_aborts_only_the_next_transaction_of_a_pipeline,
     UnknownSessionExecutesNothing: chunks::removed_session_executes_nothing_and_has_no_outcome,
     UnknownSessionHasUnknownOutcome: chunks::removed_session_executes_nothing_and_has_no_outcome,
     ExpiryTouchesKey: exactly_once::write_or_expiry_of_a_watched_key_aborts_the_transaction,

@@ -2,6 +2,7 @@
 //! snapshots. The nodes have no sockets, so each test is one exact sequence of events.
 
 mod answering;
+pub(crate) mod blocks;
 pub(crate) mod chunks;
 pub(crate) mod cluster;
 pub(crate) mod delivery;

@@ -53,6 +53,7 @@ pub struct ChunkId {
 ///
 /// The answer is a [`Frame::Executed`] for each command that the store has executed, and then
 /// [`Frame::End`]. The node may end a chunk behind any command. The gateway then sends the rest again.
+/// A transaction among the further commands gets a frame for each command from `MULTI` to `EXEC`, or none.
 /// `End` alone means that the store has executed nothing, because the session is gone or the number is void.
 ///
 /// If the first command needs no log entry, is refused or times out, the answer is one [`Frame::Reply`].

@@ -11,7 +11,7 @@ use store::apply::{
 };
 use store::commands::{Answered, Transaction};
 use store::resp::gateway::{ChunkId, Frame};
-use store::resp::{Command, Reply};
+use store::resp::{Command, Reply, ReplyWriter};
 use store::{Applying, Joined, KeyList, Limit, LoginId, Reading, Settled, TooManySessions};
 
 use super::Data;
@@ -212,6 +212,22 @@ impl Data {
                 self.counts.reads_served += u64::from(current.request.is_some());
                 self.answer_from_log(current, Op::Read, log);
             }
+            Applied::Transaction { command, cost, queued_count } => {
+                let replies = current.chunk.as_mut().expect("only a chunk has further commands");
+                let mut reply = ReplyWriter::default();
+                for status in store::apply::queueing_replies(queued_count) {
+                    reply.restart(current.origin.protocol, usize::MAX);
+                    reply.status(status);
+                    replies.add(&mut reply);
+                    self.clients.send_executed(id, Op::Local, &mut reply);
+                }
+                self.react(current, Applied::Write(command, cost), log);
+            }
+            Applied::Selected(db) => {
+                current.origin.sender.db = db;
+                self.clients.table.update(id.client_id, |client| client.connection.db = db);
+                self.answer_from_log(current, Op::Local, log);
+            }
             Applied::EmptyAttempt(pop) => {
                 self.note_write(current, pop);
                 self.blocking.sleep(&mut self.clients, &self.store, id);
@@ -296,8 +312,8 @@ impl Data {
     /// Counts a command of the log, and sends the current reply if its client is here.
     fn answer_from_log(&mut self, current: &mut Current, op: Op, mut log: CallLog) {
         let (id, read_keys) = (current.id(), log.take_read_keys());
-        // Only its own node counts a read, as for a direct client.
-        if current.request.is_some() || !matches!(op, Op::Read) {
+        // Only its own node counts a read or a `SELECT`, as for a direct client.
+        if current.request.is_some() || matches!(op, Op::Write) {
             self.count_execution(NodeId(current.origin.node), id, log);
         }
         match &mut current.chunk {

@@ -5,13 +5,13 @@
 
 use rules::rule;
 use store::apply::{ChunkHead, ChunkKind};
-use store::commands::{self, Answered, BlockingCall};
-use store::resp::gateway::{Chunk, FURTHER_COUNT_MAX};
-use store::resp::{Command, CommandBuf};
+use store::commands::{Block, BlockReader, BlockingCall};
+use store::resp::gateway::Chunk;
+use store::resp::{CommandBuf, put_word};
 
 use super::Data;
 use super::batching::{STEPS_MAX, own_steps};
-use super::clients::{Call, Client, Growth, RequestId};
+use super::clients::{Call, Client, Growth, Queue, RequestId};
 use super::trials::Verdict;
 use crate::log::batch::Mode;
 
@@ -32,44 +32,81 @@ pub(super) struct Load {
     pub(super) may_grow: bool,
 }
 
+/// The write or the transaction that begins a chunk.
+pub(super) struct First<'a> {
+    /// An upper bound of its length in the log.
+    pub(super) bytes: usize,
+    pub(super) may_grow: bool,
+    pub(super) transaction: Option<&'a Queue>,
+}
+
 impl Data {
     /// A long write gets the same plan for each of its parts, because it has no further commands.
-    pub(super) fn plan_chunk(&self, id: RequestId, client: &Client, first: Call<'_>) -> ChunkPlan {
+    pub(super) fn plan_chunk(&self, id: RequestId, client: &Client, first: First<'_>) -> ChunkPlan {
         let Some(chunk) = client.chunk_of(id.sequence) else { return ChunkPlan::default() };
-        let (mode, may_sleep) = (client.mode(id.sequence), client.awaits_alone(id.sequence));
-        let is_alone =
-            may_sleep || self.batches.has_begun(id) || client.is_singled_out(id.sequence);
-        let count_max = if is_alone { 0 } else { FURTHER_COUNT_MAX };
-        let (mut further, mut end) = (Load::default(), 0);
-        for command in Command::decode(&chunk.further).words().map(Command::decode).take(count_max)
-        {
-            let next_end = end + size_of::<u32>() + command.encoded().len();
-            let bytes = ChunkHead::OVERHEAD_BYTES + first.len_bytes() + next_end;
+        let (mut mode, may_sleep) = (client.mode(id.sequence), client.awaits_alone(id.sequence));
+        // The database behind such a transaction depends on whether it is executed.
+        let selects = first.transaction.is_some_and(|queue| queue.selected_db.is_some());
+        let is_alone = may_sleep
+            || self.batches.has_begun(id)
+            || client.is_singled_out(id.sequence)
+            || rule!(TransactionWithSelectEndsChunk, selects);
+        // A full leader refuses the whole chunk, and only a single command can then try again alone.
+        let must_not_grow = first.transaction.is_some() && !first.may_grow;
+        let reader = BlockReader {
+            connection: &client.connection,
+            login: mode.login,
+            is_watching: client.watches.count() > 0 || client.watches.failed,
+            users: &self.users,
+            store_version: self.store.version(),
+        };
+        let offered: &[u8] = if is_alone { &[] } else { &chunk.further };
+        let (mut further, mut logged) = (Load::default(), Vec::with_capacity(offered.len()));
+        for block in reader.read(offered) {
+            let end = logged.len() + size_of::<u32>() + block.logged().encoded().len();
+            let bytes = ChunkHead::OVERHEAD_BYTES + first.bytes + end;
             let is_full = further.steps >= STEPS_MAX
                 || further.reply_bytes >= store::CHUNK_LIMITS.reply_bytes_max;
             if is_full || self.batches.is_long(bytes) || self.batches.holds_back(bytes) {
                 break;
             }
-            let Some(load) = self.load_of(client, mode, command) else { break };
+            let Some(load) = self.load_of(mode, &block) else { break };
+            if load.may_grow && rule!(NoProducerJoinsConsumingTransaction, must_not_grow) {
+                break;
+            }
+            if let Block::Select(db, _) = block {
+                mode.db = db;
+            }
             further.steps += 1 + load.steps;
             further.reply_bytes += load.reply_bytes;
             further.may_grow |= load.may_grow;
-            end = next_end;
+            put_word(&mut logged, block.logged().encoded());
         }
         let head = self.chunk_head(id, client, chunk);
-        ChunkPlan { head: head.command(&[], mode.protocol, &chunk.further[..end]), further }
+        let answered = first.transaction.map_or(&[][..], |queue| &queue.answered[..]);
+        let answered = rule!(ChunkCarriesAnsweredReplies, answered);
+        ChunkPlan { head: head.command(answered, mode.protocol, &logged), further }
     }
 
-    /// Returns `None` if the chunk must end before this command.
-    fn load_of(&self, client: &Client, mode: Mode, command: Command<'_>) -> Option<Load> {
-        // No parser has checked these bytes, so the last word may be incomplete.
-        let is_whole = command.words_after(command.len()).rest().encoded().is_empty();
-        let call = Call::of(command).ok().filter(|call| is_whole && call.spec.is_data())?;
-        let spec = call.spec;
-        commands::authorize(&client.connection, spec, &self.users).ok()?;
-        commands::check_rights(&self.users, mode.login, spec, command).ok()?;
-        commands::check_version(spec, self.store.version()).ok()?;
-        commands::validate(spec, command).ok()?;
+    /// Returns `None` if the chunk must end before this block.
+    fn load_of(&self, mode: Mode, block: &Block<'_>) -> Option<Load> {
+        let command = block.logged();
+        let specs = match block {
+            Block::Data(spec, _) => return self.load_of_call(mode, Call { spec, command }),
+            Block::Select(..) => return Some(Load::default()),
+            Block::Transaction(specs, _) => specs,
+        };
+        if self.clients.table.memory.is_reached() || self.consensus_status.disks_are_full {
+            return None;
+        }
+        let growth = specs.iter().copied().fold(Growth::default(), Growth::and);
+        let may_grow = self.admit(growth, mode.sender(), &[command.encoded()]).ok()?;
+        let steps = own_steps(command.len(), command.encoded().len());
+        Some(Load { steps, reply_bytes: 0, may_grow })
+    }
+
+    fn load_of_call(&self, mode: Mode, call: Call<'_>) -> Option<Load> {
+        let Call { spec, command } = call;
         if rule!(ChunkEndsBeforeBlockingCommand, BlockingCall::timeout_ms(spec, command).is_some())
         {
             return None;
@@ -91,21 +128,6 @@ impl Data {
         }
         let may_grow = self.admit(Growth::of(spec), mode.sender(), &[command.encoded()]).ok()?;
         Some(Load { steps, reply_bytes: 0, may_grow })
-    }
-
-    /// Returns the words of the log command before a transaction. It is alone in its chunk.
-    pub(super) fn head_for_exec(
-        &self,
-        id: RequestId,
-        client: &Client,
-        answered: &[Answered],
-    ) -> CommandBuf {
-        let Some(chunk) = client.chunk_of(id.sequence) else { return CommandBuf::default() };
-        self.chunk_head(id, client, chunk).command(
-            rule!(ChunkCarriesAnsweredReplies, answered),
-            client.mode(id.sequence).protocol,
-            b"",
-        )
     }
 
     fn chunk_head(&self, id: RequestId, client: &Client, chunk: &Chunk) -> ChunkHead {

@@ -116,19 +116,20 @@ impl Data {
                 clients.set_stage(id, Stage::InBatch, 0);
                 batches.add_request(BatchedRequest { id, kind: RequestKind::Write }, 1);
             }
-            Route::Exec { exec, chunk_head, head, mode, may_grow } => {
+            Route::Exec { exec, chunk, head, mode, may_grow } => {
                 let parts = [
-                    chunk_head.as_command().encoded(),
+                    chunk.head.as_command().encoded(),
                     head.as_command().encoded(),
                     &exec.queue.data,
                 ];
+                let may_grow = may_grow || chunk.further.may_grow;
                 batches.add_write(&clients.table, random, id, mode, &parts, may_grow)?;
-                clients.expect_value(id, 0);
+                clients.expect_value(id, chunk.further.reply_bytes);
                 // `bytes` includes the replies to queued commands such as `ECHO`, which the batch keeps.
                 let steps = own_steps(exec.queue.word_count, exec.queue.bytes);
                 exec.queue.data = Vec::new();
                 let kind = RequestKind::Exec(std::mem::take(exec));
-                batches.add_request(BatchedRequest { id, kind }, steps);
+                batches.add_request(BatchedRequest { id, kind }, steps + chunk.further.steps);
             }
             Route::ReadInBatch { call, steps, reply_bytes } => {
                 clients.expect_value(id, reply_bytes);

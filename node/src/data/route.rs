@@ -12,7 +12,7 @@ use store::resp::{Command, CommandBuf, Reply, longer_than, whole_bytes_max};
 use super::Data;
 use super::batching::LARGE_BYTES;
 use super::blocking::Attempt;
-use super::chunk_plan::ChunkPlan;
+use super::chunk_plan::{ChunkPlan, First};
 use super::clients::{BorrowedRequest, Call, Client, Exec, Growth, RequestId, Resume, ScriptKey};
 use super::hold::Hold;
 use super::messages::change_of;
@@ -27,10 +27,10 @@ pub(super) enum Route<'a> {
         mode: Mode,
         may_grow: bool,
     },
-    /// The transaction joins the open batch as one command, which begins with `chunk_head` and `head`.
+    /// The transaction joins the open batch as one command, which begins with `chunk.head` and `head`.
     Exec {
         exec: &'a mut Box<Exec>,
-        chunk_head: CommandBuf,
+        chunk: ChunkPlan,
         head: CommandBuf,
         mode: Mode,
         may_grow: bool,
@@ -182,7 +182,8 @@ impl Data {
         let mode = client.mode(id.sequence);
         match self.admit(Growth::of(call.spec), mode.sender(), &[call.command.encoded()]) {
             Ok(may_grow) => {
-                Route::Write { call, chunk: self.plan_chunk(id, client, call), mode, may_grow }
+                let first = First { bytes: call.len_bytes(), may_grow, transaction: None };
+                Route::Write { call, chunk: self.plan_chunk(id, client, first), mode, may_grow }
             }
             Err(limit) => Route::Refuse(limit, Reply::error(self.store.refusal(limit))),
         }
@@ -260,8 +261,10 @@ impl Data {
         }
         Ok(match self.admit(exec.queue.growth, mode.sender(), &parts) {
             Ok(may_grow) => {
-                let chunk_head = self.head_for_exec(id, client, &exec.queue.answered);
-                Route::Exec { exec, chunk_head, head, mode, may_grow }
+                let bytes = parts[0].len() + exec.queue.bytes;
+                let first = First { bytes, may_grow, transaction: Some(&exec.queue) };
+                let chunk = self.plan_chunk(id, client, first);
+                Route::Exec { exec, chunk, head, mode, may_grow }
             }
             Err(limit) => Route::Refuse(limit, Transaction::discarded(&self.store.refusal(limit))),
         })

@@ -13,7 +13,7 @@ pub use log_command::{ChunkHead, ChunkKind, LogCommand, LoggedChunk, SessionActi
 use rules::rule;
 
 use crate::activity::CallLog;
-use crate::commands::{self, Answered, Cost};
+use crate::commands::{self, Answered, ConnectionEffect, Cost, Transaction};
 use crate::resp::gateway::ChunkId;
 use crate::resp::{Args, Command, Protocol, ReplyWriter};
 use crate::state::{
@@ -64,6 +64,14 @@ pub enum Applied<'a> {
     Write(Command<'a>, Cost),
     /// A read of a chunk was executed. Send its reply.
     Read,
+    /// Like `Write`, for a further transaction of a chunk. First send [`queueing_replies`].
+    Transaction {
+        command: Command<'a>,
+        cost: Cost,
+        queued_count: usize,
+    },
+    /// A chunk has selected this database. Send the reply, and select it for the connection too.
+    Selected(u8),
     /// The blocking command of a chunk has found nothing. Let it sleep. Its number is still free.
     EmptyAttempt(Command<'a>),
     /// The first command of a chunk needs many steps, and was undone. Try it on a copy of the store, and log
@@ -110,6 +118,11 @@ struct RestOfChunk<'a> {
     reply_bytes: usize,
     write_steps: usize,
     read_steps: usize,
+}
+
+/// Returns the status replies to `MULTI`, and to each queued command.
+pub fn queueing_replies(queued_count: usize) -> impl Iterator<Item = &'static str> {
+    std::iter::once("OK").chain(std::iter::repeat_n("QUEUED", queued_count))
 }
 
 impl Store {
@@ -321,18 +334,33 @@ impl<'a> Run<'a> {
             store.prefetch(ahead.map(|it| (self.origin.sender.db, Command::decode(it))));
         }
         let command = Command::decode(rest.further.next()?);
-        let spec = commands::check(command).ok().filter(|spec| spec.since <= store.version())?;
+        let spec = commands::check(command).ok().filter(|spec| spec.since <= store.version());
+        let has_blocks = store.version() >= 3;
         let Output { reply, reply_bytes_max, log, .. } = output;
         let mut output = Output { reply: &mut *reply, reply_bytes_max, answered: &[], log };
-        let applied = if spec.is_write() {
+        let applied = if spec.is_some_and(|spec| spec.is_write()) {
             let cost = self.write_or_postpone(store, command, None, &mut output)?;
             rest.write_steps += cost.steps;
             Applied::Write(command, cost)
-        } else if spec.is_read() {
+        } else if spec.is_some_and(|spec| spec.is_read()) {
             // An earlier write may have made the read longer than it was in its trial.
             let steps_max = CHUNK_LIMITS.read_steps_max - rest.read_steps;
             rest.read_steps += store.read_in_log(self.origin, command, steps_max, output)?;
             Applied::Read
+        } else if has_blocks && let Some(transaction) = Transaction::read(command) {
+            let cost = self.write_or_postpone(store, command, None, &mut output)?;
+            rest.write_steps += cost.steps;
+            Applied::Transaction { command, cost, queued_count: transaction.commands.len() }
+        } else if has_blocks
+            && let Some(spec) = spec.filter(|it| it.connection_effect == ConnectionEffect::Selects)
+        {
+            let former_db = self.origin.sender.db;
+            let db = commands::database(spec.arguments(command).next()?).ok()?;
+            self.origin.sender.db = rule!(ChunkFollowsItsSelect, db, instead_of = former_db);
+            log.note(spec.label(), (former_db, command));
+            reply.restart(self.origin.protocol, reply_bytes_max);
+            reply.ok();
+            Applied::Selected(db)
         } else {
             return None;
         };

@@ -7,6 +7,8 @@ rules::names! {
     OnlyHigherNumberIsExecuted,
     SettleMakesNumberVoid,
     EmptyAttemptKeepsItsNumber,
+    ChunkFollowsItsSelect,
+    ChunkEndsBeforeWatchedTransaction,
     UnknownSessionExecutesNothing,
     UnknownSessionHasUnknownOutcome,
     ExpiryTouchesKey,

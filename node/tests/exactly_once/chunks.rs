@@ -12,7 +12,7 @@ use super::links::Link;
 use super::waiting::{blocked, tell};
 
 /// Returns a cluster, its leader, and a link to a follower.
-fn linked() -> (Cluster, usize, Link) {
+pub(super) fn linked() -> (Cluster, usize, Link) {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let link = Link::with_session(&mut cluster, follower);
     (cluster, leader, link)
@@ -148,7 +148,7 @@ fn command_without_a_log_entry_gets_a_plain_reply_and_ends_its_chunk() {
 pub(crate) fn chunk_ends_before_a_command_that_needs_the_ordinary_path() {
     let (mut cluster, leader, link) = linked();
     tell(&mut cluster, leader, "SETRANGE long 99999 x");
-    let others = "BLPOP q 0; XREAD BLOCK 0 STREAMS s $; PING; SELECT 1; SUBSCRIBE c; INCRBY n x; GET; \
+    let others = "BLPOP q 0; XREAD BLOCK 0 STREAMS s $; PING; SELECT 16; SUBSCRIBE c; INCRBY n x; GET; \
                   SETNEXT k; GET long; MULTI 0 2 INCR m; PART x; SESSION \x03; USERS \0; GATEWAY x";
     for (other, number) in others.split("; ").zip(1..) {
         let frames =

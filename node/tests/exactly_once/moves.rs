@@ -32,6 +32,13 @@ const WRITES: &[Line] = &[
     Own("MULTI; INCR n; EXEC; RESET"),
 ];
 
+const BLOCKS: &[Line] = &[
+    Own("INCR n; SELECT 1; MULTI; INCRBY n 5; GET n; EXEC; INCR n"),
+    Own("MULTI; INCR n; EXEC; MULTI; INCR n; EXEC; SELECT 2; MULTI; INCR n"),
+    Own("EXEC; GET n; SELECT 0"),
+    Own("GET n"),
+];
+
 const WAITS: &[Line] = &[
     Own("INCR n; BLPOP jobs 0; INCR n"),
     Other("RPUSH jobs a b c"),
@@ -108,6 +115,11 @@ fn break_after_every_byte(conversation: &[Line]) {
 #[test]
 fn writer_gets_the_same_bytes_wherever_its_link_breaks() {
     break_after_every_byte(WRITES);
+}
+
+#[test]
+fn pipeline_of_transactions_gets_the_same_bytes_wherever_its_link_breaks() {
+    break_after_every_byte(BLOCKS);
 }
 
 #[test]

@@ -385,18 +385,9 @@ impl Client {
         let mut chunk = Chunk { id, waited_ms: waited_us / 1_000, further: Vec::new() };
         let mut unsent = (link.awaited.len()..).map_while(|index| self.requests.get(index));
         let first = unsent.next().expect("the caller has a command");
-        // An `EXEC` goes alone, because it can select another database.
-        let count_max = if link.queues { 0 } else { self.further_count_max };
-        let bytes_max = shared.nodes.further_bytes_max();
-        let mut command_count = 1;
-        for command in unsent.take(count_max) {
-            let bytes = first.encoded().len() + chunk.further.len() + command.encoded().len();
-            if bytes > bytes_max || Effect::of(command) != Effect::None {
-                break;
-            }
-            chunk.push(command);
-            command_count += 1;
-        }
+        let bytes_max = shared.nodes.further_bytes_max().saturating_sub(first.encoded().len());
+        let unsent = unsent.take(self.further_count_max);
+        let command_count = 1 + crate::further::fill(&mut chunk, unsent, bytes_max);
         link.ask(&Request::Chunk(chunk), None, &mut shared.sockets);
         link.send(first, Awaited::Chunk, &mut shared.sockets);
         self.chunk = Some(SentChunk::own(id, command_count));

@@ -22,6 +22,7 @@
 mod client;
 mod clients;
 mod events;
+mod further;
 mod gateway;
 mod link;
 mod nodes;

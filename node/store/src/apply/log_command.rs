@@ -38,7 +38,7 @@ pub struct LoggedChunk<'a> {
     pub head: ChunkHead,
     pub(super) first: Command<'a>,
     pub(super) answered: Vec<Answered>,
-    /// Each word is an encoded command.
+    /// Each word is the encoded command of a [`Block`](crate::commands::Block).
     pub(super) further: Args<'a>,
 }
 
@@ -141,7 +141,7 @@ impl SessionAction {
 
 impl ChunkHead {
     /// The most bytes that a chunk adds to its commands and replies.
-    pub const OVERHEAD_BYTES: usize = 64;
+    pub const OVERHEAD_BYTES: usize = 80;
 
     /// Returns the words before the first command. Each word of `further` is an encoded command.
     pub fn command(self, answered: &[Answered], protocol: Protocol, further: &[u8]) -> CommandBuf {

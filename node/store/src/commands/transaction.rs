@@ -83,6 +83,18 @@ impl<'a> Transaction<'a> {
         head
     }
 
+    pub(super) fn unwatched_head() -> CommandBuf {
+        CommandBuf::of([Transaction::NAME, b"0"])
+    }
+
+    /// Adds a queued command to an encoded transaction.
+    pub(super) fn append(transaction: &mut CommandBuf, command: Command<'_>) {
+        transaction.push(command.len().to_string().as_bytes());
+        for word in command.words() {
+            transaction.push(word);
+        }
+    }
+
     /// Decodes a transaction. Returns `None` if `command` is not a valid transaction.
     pub fn read(command: Command<'a>) -> Option<Transaction<'a>> {
         let mut words = command.words();

@@ -31,6 +31,37 @@ fn pipeline_continues_behind_the_last_executed_command() {
 }
 
 #[test]
+fn only_whole_transactions_and_select_join_a_chunk() {
+    for (further, count) in [
+        ("SELECT 1; MULTI; INCR n; EXEC; GET n", 5),
+        ("GET n; MULTI; INCR n", 1),
+        ("MULTI; INCR n; DISCARD; GET n", 0),
+        ("MULTI; SELECT 1; EXEC", 0),
+        ("MULTI; EXEC; EXEC", 2),
+        ("WATCH n; MULTI; INCR n; EXEC", 0),
+    ] {
+        let mut stage = Stage::new(&["n1"]);
+        let client = stage.gateway.accept();
+        stage.send(client, &format!("INCR n; {further}"));
+        stage.expect("link; open 1", &[End]);
+        stage.expect(&format!("chunk 1.1+{count}; INCR n"), &[]);
+    }
+}
+
+#[test]
+fn node_that_cuts_before_each_transaction_gets_the_long_pipeline_only_once() {
+    let mut stage = Stage::new(&["n1"]);
+    let client = stage.gateway.accept();
+    stage.send(client, &format!("INCR n{}", "; MULTI; INCR n; EXEC".repeat(100)));
+    stage.expect("link; open 1", &[End]);
+    stage.expect("chunk 1.1+300; INCR n", &[Executed(OK), End]);
+    for number in 2..=100 {
+        stage.expect("MULTI; INCR n", &[Reply(OK), Reply(OK)]);
+        stage.expect(&format!("chunk 1.{number}+3; EXEC"), &[Executed(OK), End]);
+    }
+}
+
+#[test]
 fn new_link_gets_the_last_successful_settings() {
     let mut stage = Stage::new(&["n1"]);
     let client = stage.gateway.accept();
@@ -222,7 +253,7 @@ fn failed_select_in_a_transaction_is_not_repeated() {
     stage.send(client, "MULTI; SELECT 2; SELECT 99; EXEC; GET k");
     stage.expect("link; MULTI; SELECT 2; SELECT 99", &vec![Reply(OK); 3]);
     stage.expect("open 1", &[End]);
-    stage.expect("chunk 1.1+0; EXEC", &[Executed(b"*2\r\n+OK\r\n-ERR\r\n"), End]);
+    stage.expect("chunk 1.1+1; EXEC", &[Executed(b"*2\r\n+OK\r\n-ERR\r\n"), End]);
     stage.break_link();
     stage.expect("link; SELECT 2", &[]);
 }

@@ -1,0 +1,102 @@
+//! Groups the further commands of a gateway's chunk into *blocks*, before they enter the log. A chunk ends
+//! only between two blocks.
+
+use std::iter::Take;
+
+use rules::rule;
+
+use super::access::authorize;
+use super::acl::check_rights;
+use super::transaction::Transaction;
+use super::{check, check_version, validate};
+use crate::resp::gateway::FURTHER_COUNT_MAX;
+use crate::resp::{Args, Command, CommandBuf};
+use crate::spec::{ConnectionEffect, ConnectionState, Handler, Spec, TransactionStep, database};
+use crate::state::{LoginId, Users};
+
+pub enum Block<'a> {
+    /// A read or a write with valid arguments.
+    Data(&'static Spec, Command<'a>),
+    /// A `SELECT` of this database.
+    Select(u8, Command<'a>),
+    /// All from `MULTI` to `EXEC` as one [`Transaction`], with the table entries of the queued commands.
+    Transaction(Vec<&'static Spec>, CommandBuf),
+}
+
+impl Block<'_> {
+    /// Returns the command that stands for this block in the log.
+    pub fn logged(&self) -> Command<'_> {
+        match self {
+            Block::Data(_, command) | Block::Select(_, command) => *command,
+            Block::Transaction(_, folded) => folded.as_command(),
+        }
+    }
+}
+
+/// The facts that decide which blocks of a link may join its chunk.
+pub struct BlockReader<'a> {
+    pub connection: &'a ConnectionState,
+    pub login: LoginId,
+    /// Whether a `WATCH` can abort the next transaction of the link.
+    pub is_watching: bool,
+    pub users: &'a Users,
+    pub store_version: u32,
+}
+
+impl BlockReader<'_> {
+    /// Reads [`Chunk::further`](crate::resp::gateway::Chunk::further). Ends before the first block that is
+    /// incomplete, would be refused, or needs more than the store.
+    pub fn read<'c>(&self, further: &'c [u8]) -> impl Iterator<Item = Block<'c>> {
+        let mut rest = Command::decode(further).words().take(FURTHER_COUNT_MAX);
+        std::iter::from_fn(move || self.next_block(&mut rest))
+    }
+
+    fn next_block<'c>(&self, rest: &mut Take<Args<'c>>) -> Option<Block<'c>> {
+        let (spec, command) = self.accept(rest.next()?)?;
+        if spec.is_data() {
+            validate(spec, command).ok()?;
+            return Some(Block::Data(spec, command));
+        }
+        if self.store_version < 3 || self.connection.wants_no_replies {
+            return None;
+        }
+        if spec.connection_effect == ConnectionEffect::Selects {
+            let db = database(spec.arguments(command).next()?).ok()?;
+            return Some(Block::Select(db, command));
+        }
+        let is_multi = matches!(spec.handler, Handler::Transaction(TransactionStep::Multi));
+        if !is_multi || rule!(ChunkEndsBeforeWatchedTransaction, self.is_watching) {
+            return None;
+        }
+        self.fold(rest)
+    }
+
+    /// Reads the commands behind a `MULTI`, including the `EXEC`.
+    fn fold<'c>(&self, rest: &mut Take<Args<'c>>) -> Option<Block<'c>> {
+        let mut specs = Vec::new();
+        let mut transaction = Transaction::unwatched_head();
+        loop {
+            let (spec, command) = self.accept(rest.next()?)?;
+            if matches!(spec.handler, Handler::Transaction(TransactionStep::Exec)) {
+                return Some(Block::Transaction(specs, transaction));
+            }
+            if !spec.is_data() {
+                return None;
+            }
+            specs.push(spec);
+            Transaction::append(&mut transaction, command);
+        }
+    }
+
+    /// Checks a command as the node does on its arrival.
+    fn accept<'c>(&self, encoded: &'c [u8]) -> Option<(&'static Spec, Command<'c>)> {
+        let command = Command::decode(encoded);
+        // No parser has checked these bytes, so the last word may be incomplete.
+        let is_whole = command.words_after(command.len()).rest().encoded().is_empty();
+        let spec = check(command).ok().filter(|_| is_whole)?;
+        authorize(self.connection, spec, self.users).ok()?;
+        check_rights(self.users, self.login, spec, command).ok()?;
+        check_version(spec, self.store_version).ok()?;
+        Some((spec, command))
+    }
+}

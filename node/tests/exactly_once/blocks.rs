@@ -1,0 +1,169 @@
+//! Transactions and `SELECT` behind the first command of a chunk.
+
+use store::resp::gateway::Request;
+
+use super::chunks::link::{SESSION, settle};
+use super::chunks::linked;
+use super::cluster::as_text;
+use super::links::Link;
+use super::moves::rig::{Rig, Way};
+use super::users::{ALL, with_user};
+use super::waiting::{blocked, tell};
+
+#[test]
+fn pipeline_of_200_blocks_takes_few_entries_and_gets_the_replies_of_a_direct_client() {
+    for block in [
+        "MULTI; INCR n; EXEC",
+        "SELECT 1; INCR n; SELECT 2; INCRBY n 2",
+        "SELECT 3; multi; INCR n; GET n; exec; SELECT 0; GET n",
+        "MULTI; DEL n; EXEC; MULTI; INCR n; EXEC",
+        "INCR n; MULTI; LPOP n; INCRBY n x; BLPOP q 0; EXEC; MULTI; EXEC",
+    ] {
+        let mut rig = Rig::new();
+        let expected = Vec::from_iter((0..200).map(|_| rig.tell(block))).join(" ");
+        rig.tell("FLUSHALL");
+        let next_slot = |rig: &Rig| rig.cluster.nodes[rig.leader].first_unapplied().0;
+        let first_slot = next_slot(&rig);
+        assert_eq!(rig.ask(&[block; 200].join("; ")), expected, "{block}");
+        let entry_count = next_slot(&rig) - first_slot;
+        assert!(entry_count <= 15, "{block}: {entry_count} entries");
+        rig.cluster.assert_equal();
+    }
+}
+
+#[test]
+fn blocks_are_executed_once_whenever_the_leader_is_lost() {
+    let lines = "MULTI; INCR n; EXEC; SELECT 1; MULTI; INCRBY n 5; EXEC; INCR n";
+    let expected = "+OK +QUEUED *1 :1 +OK +OK +QUEUED *1 :5 :6";
+    // The link also breaks: before the chunk is answered, behind the `SELECT`, or inside the next block.
+    for after_bytes in [24, 47, 57, 71] {
+        for step_count in 0..8 {
+            let mut rig = Rig::new();
+            rig.break_after(Way::FromNode, after_bytes);
+            rig.send(lines);
+            for _ in 0..step_count {
+                rig.step();
+            }
+            rig.stalled = Some(rig.leader);
+            rig.cluster.cut_off(rig.leader);
+            rig.leader = rig.cluster.leader();
+            rig.await_bytes(expected.replace(' ', "\r\n").len());
+            let replies = as_text(std::mem::take(&mut rig.received));
+            assert_eq!(replies, expected, "{after_bytes} bytes, {step_count} steps");
+            assert_eq!(rig.ask("GET n; SELECT 0; GET n"), "$6 +OK $1");
+        }
+    }
+}
+
+#[test]
+pub(crate) fn select_in_a_chunk_holds_for_its_rest_and_for_its_link() {
+    let (mut cluster, leader, link) = linked();
+    let waiter = blocked(&mut cluster, leader, "BLPOP q 0");
+    link.ask_plain(&mut cluster, "SELECT 1");
+    let lines = "SET k 1; SELECT 0; GET k; MULTI; SET k 0; RPUSH q job; EXEC";
+    let frames = link.ask_chunk(&mut cluster, 1, lines);
+    assert_eq!(frames, "[+OK] [+OK] [$-1] [+OK] [+QUEUED] [+QUEUED] [*2 +OK :1] end");
+    for place in 0..3 {
+        assert_eq!(settle(&mut cluster, place, 1), frames);
+    }
+    assert_eq!(link.ask_plain(&mut cluster, "GET k"), "0");
+    assert_eq!(cluster.replies(leader, waiter), "*2 $q $job");
+
+    // The store ends this chunk before the `SELECT`.
+    let lines = "SETRANGE long 299999 x; GET long; SELECT 1";
+    assert_eq!(link.ask_chunk(&mut cluster, 2, lines), "[:300000] end");
+    assert_eq!(link.ask_plain(&mut cluster, "GET k"), "0");
+    cluster.assert_equal();
+}
+
+#[test]
+fn chunk_ends_before_the_multi_of_an_unusual_transaction() {
+    let (mut cluster, leader, link) = linked();
+    let endings = [
+        "GET n",
+        "DISCARD",
+        "EXEC now",
+        "NOSUCH; EXEC",
+        "GET; EXEC",
+        "PING; EXEC",
+        "SELECT 1; EXEC",
+        "MULTI; EXEC",
+        "MULTI 0 2 INCR n; EXEC",
+        "WATCH k; EXEC",
+        "SUBSCRIBE c; EXEC",
+        "EVAL while\ttrue\tdo\tend 0; EXEC",
+    ];
+    for (ending, number) in endings.into_iter().zip(1..) {
+        let lines = format!("SET k v; MULTI; INCR n; {ending}; INCR n");
+        assert_eq!(link.ask_chunk(&mut cluster, number, &lines), "[+OK] end", "{ending}");
+        assert_eq!(settle(&mut cluster, leader, number), "[+OK] end", "{ending}");
+    }
+    assert_eq!(link.ask_plain(&mut cluster, "GET n"), "$-1");
+    cluster.assert_equal();
+}
+
+#[test]
+pub(crate) fn watch_aborts_only_the_next_transaction_of_a_pipeline() {
+    let mut rig = Rig::new();
+    let replies = rig.ask("WATCH n; INCR n; MULTI; INCR n; EXEC; MULTI; INCR n; EXEC");
+    assert_eq!(replies, "+OK :1 +OK +QUEUED *-1 +OK +QUEUED *1 :2");
+
+    let (mut cluster, _, link) = linked();
+    link.request(&mut cluster, &Request::BreakWatch);
+    assert_eq!(link.ask_chunk(&mut cluster, 1, "INCR n; MULTI; INCR n; EXEC"), "[:1] end");
+}
+
+#[test]
+fn chunk_ends_before_a_block_without_rights() {
+    let transaction = "MULTI; INCR n; EXEC";
+    for (name, block) in [
+        ("select", "SELECT 1"),
+        ("multi", transaction),
+        ("exec", transaction),
+        ("incr", transaction),
+    ] {
+        let (mut cluster, leader, _) = with_user(&format!("{ALL} -{name}"));
+        let link = Link::log_in(&mut cluster, leader);
+        link.request(&mut cluster, &Request::Open(SESSION));
+        link.answer(&mut cluster);
+        let frames = link.ask_chunk(&mut cluster, 1, &format!("SET k v; {block}"));
+        assert_eq!(frames, "[+OK] end", "{name}");
+    }
+}
+
+#[test]
+fn store_version_2_ends_a_chunk_before_multi_and_select() {
+    let (mut cluster, _, link) = linked();
+    cluster.wait(500);
+    for node in &mut cluster.nodes {
+        node.data.store.set_version(2);
+    }
+    assert_eq!(link.ask_chunk(&mut cluster, 1, "INCR n; SELECT 1; INCR n"), "[:1] end");
+    assert_eq!(link.ask_chunk(&mut cluster, 2, "INCR n; MULTI; INCR n; EXEC"), "[:2] end");
+}
+
+#[test]
+fn read_in_a_block_is_tracked_in_the_selected_database() {
+    let (mut cluster, _, link) = linked();
+    link.ask_plain(&mut cluster, "HELLO 3; CLIENT TRACKING ON");
+    let lines = "DEL k; SELECT 1; MULTI; GET k; EXEC; MULTI; INCR k; EXEC";
+    assert_eq!(
+        link.ask_chunk(&mut cluster, 1, lines),
+        "[:0] [+OK] [+OK] [+QUEUED] [*1 _] [+OK] [+QUEUED] [*1 :1] >2 invalidate *1 k end"
+    );
+}
+
+#[test]
+pub(crate) fn full_leader_executes_a_deleting_transaction_with_a_producer_behind_it() {
+    let (mut cluster, _, link) = linked();
+    link.ask_plain(&mut cluster, "MULTI; DEL a");
+    cluster.lose_forwards();
+    link.send_chunk(&mut cluster, 1, "EXEC; DEL b; SET k v");
+    cluster.step();
+    for place in 0..3 {
+        cluster.set_full(place, true);
+    }
+    cluster.wait(100);
+    cluster.lose(|_| false);
+    assert_eq!(link.answer(&mut cluster), "[*1 :0] [:0] end");
+}
