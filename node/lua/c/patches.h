@@ -182,7 +182,7 @@ static inline int sandbox_printed(int bytes) {
 #define strtoul(text, end, base) strtoul(sandbox_scanned(text), end, base)
 #define sprintf(...) sandbox_printed(sprintf(__VA_ARGS__))
 
-/* Each call of a script loads its bytecode, so this must be fast. The bytecode always comes from our
+/* A call without an image loads its bytecode, so this must be fast. The bytecode always comes from our
  * own compiler, in one piece. So it needs no checks, and no refill of the input. */
 #define LUAC_TRUST_BINARIES
 static inline size_t sandbox_readlzio_c(ZIO *input, void *to, size_t bytes) {

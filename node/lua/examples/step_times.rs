@@ -52,6 +52,7 @@ fn input(steps: u64) -> Input<'static> {
         name: "example",
         keys: &[b"lock:1234"],
         arguments: &[b"token"],
+        uses_image: true,
         protocol: Protocol::Resp2,
         seed: 1,
         budget: Budget { steps, memory_bytes: lua::MEMORY_BYTES },

@@ -4,8 +4,8 @@
 //! the same result everywhere. Four rules provide that:
 //!
 //! 1. **One block of memory.** Each thread has a block from which Lua allocates. Before each script,
-//!    the block is restored to its first state. So a script sees nothing of earlier scripts,
-//!    and each call of a function first runs the body of its library again.
+//!    the block is restored to its first state, or to the *image* of this script: the state just after
+//!    it was loaded. An image depends only on the text. So a script sees nothing of earlier calls.
 //! 2. **Allocator and garbage collector are deterministic.** They depend only on the script and on
 //!    [`Budget::memory_bytes`]. The collector runs between two instructions (`c/collector.h`).
 //! 3. **All work costs steps.** `c/patches.h` makes each loop in Lua's C source count its rounds.
@@ -28,6 +28,7 @@
 
 mod flags;
 mod host;
+mod images;
 mod library;
 mod replies;
 mod script;
@@ -36,6 +37,7 @@ mod vm;
 
 pub use flags::Flags;
 pub use host::{Answer, Host, Protocol, Stop};
+pub use images::IMAGES_BYTES_MAX;
 pub use library::{INVALID_NAME, is_valid_name, sha1_hex};
 pub use script::{CompileError, Function, Input, Kind, LoadError, Outcome, Script};
 pub use vm::{Budget, MEMORY_BYTES};

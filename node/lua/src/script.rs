@@ -4,8 +4,9 @@ use std::cell::RefCell;
 
 use crate::flags::Flags;
 use crate::host::{Host, Protocol, Stop};
+use crate::images::{Images, ScriptId};
 use crate::library::Registered;
-use crate::vm::{Budget, Bytecode, Lua, Machine, Session, Value};
+use crate::vm::{Budget, Bytecode, Image, Lua, Machine, Session, Value};
 use crate::{library, replies};
 
 /// The budget of the compiler. It is enough for a text of some megabytes.
@@ -14,11 +15,17 @@ const COMPILE_STEPS_MAX: u64 = 100_000_000;
 const COMPILE_STEPS_PER_BYTE: u64 = 200;
 const COMPILE_STEPS_MIN: u64 = 200_000;
 const COMPILE_MEMORY_BYTES: usize = 16 << 20;
+/// The budget for making an image. It is small, because no call pays for it. A script that needs more is
+/// loaded in each call. So a change of these numbers changes results.
+const IMAGE_STEPS_MIN: u64 = 10_000;
+const IMAGE_STEPS_PER_BYTE: u64 = 8;
+const IMAGE_MEMORY_BYTES: usize = 768 << 10;
 /// About the memory of a [`Function`] without its texts.
 const FUNCTION_BYTES: usize = 56;
 
 thread_local! {
     static MACHINE: RefCell<Machine> = RefCell::new(Machine::new(library::install));
+    static IMAGES: RefCell<Images> = RefCell::default();
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +38,7 @@ pub enum Kind {
 
 /// A compiled script or library. It depends only on the text, so a cache cannot change any result.
 pub struct Script {
+    id: ScriptId,
     kind: Kind,
     bytecode: Bytecode,
     compile_steps: u64,
@@ -66,6 +74,9 @@ pub struct Input<'a> {
     pub name: &'a str,
     pub keys: &'a [&'a [u8]],
     pub arguments: &'a [&'a [u8]],
+    /// Whether the call begins with the image of the script, instead of loading it. This changes the
+    /// steps, and the addresses of objects.
+    pub uses_image: bool,
     /// The protocol of the client that gets the reply. It does not affect the steps.
     pub protocol: Protocol,
     /// The seed of `math.random`.
@@ -104,7 +115,7 @@ impl Script {
         match (stop, message) {
             (Some(_), _) => Err(CompileError::TooLarge),
             (None, Some(message)) => Err(CompileError::Syntax(message)),
-            (None, None) => Ok(Script { kind, bytecode, compile_steps }),
+            (None, None) => Ok(Script { id: ScriptId::unique(), kind, bytecode, compile_steps }),
         }
     }
 
@@ -162,10 +173,18 @@ impl Script {
 
     pub fn run(&self, input: &Input, host: &mut dyn Host) -> Outcome {
         let mut reply = Vec::new();
-        let mut body = |lua: Lua| reply = self.execute(lua, input).to_vec();
         let session = Session::new(Some(host), input.seed);
-        let (stop, steps) =
-            MACHINE.with_borrow_mut(|machine| machine.run(&session, input.budget, &mut body));
+        let (stop, steps) = IMAGES.with_borrow_mut(|images| {
+            let image = self.image(images, input);
+            MACHINE.with_borrow_mut(|machine| match image {
+                Some(image) => machine.resume(image, &session, input.budget, &mut |lua, loaded| {
+                    reply = self.execute(lua, Some(loaded), input).to_vec();
+                }),
+                None => machine.run(&session, input.budget, &mut |lua| {
+                    reply = self.execute(lua, None, input).to_vec();
+                }),
+            })
+        });
         // Integers and single strings are equal in both protocols.
         if input.protocol == Protocol::Resp2 && !matches!(reply.first(), Some(b':' | b'$' | b'+')) {
             reply = replies::to_resp2(&reply).expect("the encoder writes valid RESP3");
@@ -173,31 +192,60 @@ impl Script {
         Outcome { reply: stop.map_or(Ok(reply), Err), steps }
     }
 
+    /// Returns the image with which a call begins. The result does not depend on the cache, because an
+    /// image is made with its own budget.
+    fn image<'i>(&self, images: &'i mut Images, input: &Input) -> Option<&'i Image> {
+        if !input.uses_image {
+            return None;
+        }
+        let steps = IMAGE_STEPS_MIN + IMAGE_STEPS_PER_BYTE * self.bytecode.len() as u64;
+        let budget = Budget { steps, memory_bytes: IMAGE_MEMORY_BYTES };
+        let image = images.get_or_capture(self.id, || {
+            MACHINE.with_borrow_mut(|machine| machine.capture(budget, &|lua| self.load(lua).ok()))
+        });
+        image.filter(|image| image.fits(input.budget))
+    }
+
     /// Only `try_call` and `load_bytecode` may run code that raises a Lua error, because Lua ends
     /// the process if nothing catches an error.
-    fn execute<'a>(&self, lua: Lua<'a>, input: &Input) -> &'a [u8] {
-        let result = match self.kind {
-            Kind::Script => self.call_script(lua, input),
-            Kind::Library => self.call_function(lua, input),
-        };
-        match result {
+    fn execute<'a>(&self, lua: Lua<'a>, loaded: Option<Value<'a>>, input: &Input) -> &'a [u8] {
+        match self.call(lua, loaded, input) {
             Ok(value) => replies::encode(lua, value),
             Err(error) => replies::encode_error(lua, error_message(lua, error, input.name)),
         }
     }
 
-    fn call_script<'a>(&self, lua: Lua<'a>, input: &Input) -> Result<Value<'a>, Value<'a>> {
-        let globals = lua.globals();
-        lua.set_field(globals, "KEYS", array(lua, input.keys));
-        lua.set_field(globals, "ARGV", array(lua, input.arguments));
-        lua.try_call(lua.load_bytecode(&self.bytecode)?, &[], describe_error)
-    }
-
-    fn call_function<'a>(&self, lua: Lua<'a>, input: &Input) -> Result<Value<'a>, Value<'a>> {
-        let function = self.register(lua)?.get(lua, input.name.as_bytes());
+    /// `loaded` is the result of [`Script::load`], if the call has begun with an image.
+    fn call<'a>(
+        &self,
+        lua: Lua<'a>,
+        loaded: Option<Value<'a>>,
+        input: &Input,
+    ) -> Result<Value<'a>, Value<'a>> {
+        if self.kind == Kind::Script {
+            let globals = lua.globals();
+            lua.set_field(globals, "KEYS", array(lua, input.keys));
+            lua.set_field(globals, "ARGV", array(lua, input.arguments));
+        }
+        let loaded = match loaded {
+            Some(loaded) => loaded,
+            None => self.load(lua)?,
+        };
+        let Value::Table(functions) = loaded else {
+            return lua.try_call(loaded, &[], describe_error);
+        };
+        let function = Registered(functions).get(lua, input.name.as_bytes());
         let function = function.ok_or_else(|| lua.string(b"the library has no such function"))?;
         let arguments = [array(lua, input.keys), array(lua, input.arguments)];
         lua.try_call(function.callback, &arguments, describe_error)
+    }
+
+    /// Returns the function of a script, or the table with the functions of a library.
+    fn load<'a>(&self, lua: Lua<'a>) -> Result<Value<'a>, Value<'a>> {
+        match self.kind {
+            Kind::Script => lua.load_bytecode(&self.bytecode),
+            Kind::Library => Ok(Value::Table(self.register(lua)?.0)),
+        }
     }
 
     /// Runs the body of a library.

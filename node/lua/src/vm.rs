@@ -9,6 +9,6 @@ mod value;
 
 pub(crate) use buffer::Buffer;
 pub(crate) use handle::{Bytecode, JsonSettings, Lua, Native, Session};
-pub(crate) use machine::Machine;
 pub use machine::{Budget, MEMORY_BYTES};
+pub(crate) use machine::{Image, Machine};
 pub(crate) use value::{Table, Text, Value};

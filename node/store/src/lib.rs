@@ -31,6 +31,7 @@ pub use commands::check_rules;
 pub use keyspace::{
     DATABASES, HASH_SLOTS, KeyId, KeyList, Publication, Recording, Topic, hash_slot,
 };
+pub use lua::IMAGES_BYTES_MAX;
 pub use resp;
 pub use rights::Categories;
 #[cfg(feature = "mutants")]

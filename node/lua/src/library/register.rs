@@ -57,7 +57,7 @@ impl<'a> Registration<'a> {
 
 /// The functions that the body of a library has registered.
 #[derive(Clone, Copy)]
-pub(crate) struct Registered<'a>(Table<'a>);
+pub(crate) struct Registered<'a>(pub(crate) Table<'a>);
 
 impl<'a> Registered<'a> {
     /// Ignores the case of the name.

@@ -73,6 +73,17 @@ impl Heap {
         heap
     }
 
+    /// Returns a heap with the same cells, and with another end.
+    ///
+    /// # Safety
+    /// The new heap must own the bytes up to `end`. They must be as this heap has left them.
+    pub(super) unsafe fn resume(&self, end: usize) -> Heap {
+        assert!(self.touched_bytes() <= end && end < NO_CELL, "the cells must fit into the heap");
+        let mut heap = Heap { end, ..*self };
+        heap.plan_collection();
+        heap
+    }
+
     /// The end of the last object.
     pub(super) fn top(&self) -> usize {
         self.top

@@ -6,6 +6,7 @@ use std::{io, ptr, slice};
 use super::ffi::{self, Limits, State};
 use super::handle::{Lua, SESSION, Session};
 use super::heap::Heap;
+use super::value::Value;
 use crate::host::Stop;
 
 /// The size of the block. A higher [`Budget::memory_bytes`] has no effect.
@@ -37,15 +38,39 @@ pub(crate) struct Machine {
     accessible_bytes: usize,
     state: *mut State,
     /// The start of the block after the libraries were loaded. The rest was zero.
-    image: Vec<u8>,
+    sealed: Vec<u8>,
+    /// Between two runs, the block is zero from this offset on.
+    dirty_bytes: usize,
+}
+
+/// The state of a machine at the end of a run. Further runs can each begin with a copy of it.
+pub(crate) struct Image {
+    /// The content has pointers, so it is valid only in this block.
+    block: *mut u8,
+    /// The start of the block. The rest was zero.
+    content: Vec<u8>,
+    heap: Heap,
+    /// The part of the content that counts for [`Budget::memory_bytes`].
+    heap_bytes: usize,
+    object_count: i64,
+}
+
+impl Image {
+    pub(crate) fn bytes(&self) -> usize {
+        self.content.len()
+    }
+
+    pub(crate) fn fits(&self, budget: Budget) -> bool {
+        self.heap_bytes <= budget.memory_bytes
+    }
 }
 
 /// How a run has ended.
 struct End {
     stop: Option<Stop>,
     steps: u64,
-    top: usize,
-    touched_bytes: usize,
+    heap: Heap,
+    object_count: i64,
 }
 
 impl Machine {
@@ -55,12 +80,13 @@ impl Machine {
             block: map_block(),
             accessible_bytes: 0,
             state: ptr::null_mut(),
-            image: Vec::new(),
+            sealed: Vec::new(),
+            dirty_bytes: 0,
         };
         let mut state = ptr::null_mut();
         let budget = Budget { steps: u64::MAX, memory_bytes: RESIDENT_BYTES };
         // SAFETY: This runs inside `sandbox_enter`. A new state has room for some values.
-        let end = machine.enter(&Session::new(None, 0), budget, &mut || unsafe {
+        let end = machine.enter(None, &Session::new(None, 0), budget, &mut || unsafe {
             state = ffi::lua_newstate(sandbox_allocate, ptr::null_mut());
             for open in
                 [ffi::luaopen_base, ffi::luaopen_table, ffi::luaopen_string, ffi::luaopen_math]
@@ -72,9 +98,7 @@ impl Machine {
         });
         assert_eq!(end.stop, None, "the libraries of Lua do not fit into its memory");
         machine.state = state;
-        // SAFETY: These bytes are inside the block.
-        machine.image = unsafe { slice::from_raw_parts(machine.block, end.top) }.to_vec();
-        machine.restore(end.touched_bytes);
+        machine.sealed = machine.copy_of_start(end.heap.top());
         machine
     }
 
@@ -87,22 +111,72 @@ impl Machine {
     ) -> (Option<Stop>, u64) {
         let state = self.state;
         // SAFETY: This runs inside `sandbox_enter`.
-        let end = self.enter(session, budget, &mut || body(unsafe { Lua::new(state) }));
-        self.restore(end.touched_bytes);
+        let end = self.enter(None, session, budget, &mut || body(unsafe { Lua::new(state) }));
         (end.stop, end.steps)
     }
 
-    fn enter(&mut self, session: &Session, budget: Budget, mut body: &mut dyn FnMut()) -> End {
+    /// Calls `load` with a fresh Lua that has no host. Returns the state afterwards, unless `load` has
+    /// reached a limit or has returned no value.
+    pub(crate) fn capture(
+        &mut self,
+        budget: Budget,
+        load: &dyn Fn(Lua<'_>) -> Option<Value<'_>>,
+    ) -> Option<Image> {
+        let state = self.state;
+        let mut is_loaded = false;
+        let end = self.enter(None, &Session::new(None, 0), budget, &mut || {
+            // SAFETY: This runs inside `sandbox_enter`.
+            let lua = unsafe { Lua::new(state) };
+            if let Some(value) = load(lua) {
+                lua.give(value);
+                is_loaded = true;
+            }
+        });
+        is_loaded.then(|| Image {
+            block: self.block,
+            content: self.copy_of_start(end.heap.touched_bytes()),
+            heap_bytes: end.heap.touched_bytes() - self.sealed.len(),
+            heap: end.heap,
+            object_count: end.object_count,
+        })
+    }
+
+    /// Like `run`, but begins with a copy of an image, which must fit into the budget. `body` gets the
+    /// value that `load` has returned in `capture`.
+    pub(crate) fn resume(
+        &mut self,
+        image: &Image,
+        session: &Session,
+        budget: Budget,
+        body: &mut dyn for<'a> FnMut(Lua<'a>, Value<'a>),
+    ) -> (Option<Stop>, u64) {
+        assert!(image.block == self.block, "the image belongs to another machine");
+        let state = self.state;
+        let end = self.enter(Some(image), session, budget, &mut || {
+            // SAFETY: This runs inside `sandbox_enter`.
+            let lua = unsafe { Lua::new(state) };
+            lua.spend(image.heap_bytes / MOVED_BYTES_PER_STEP);
+            body(lua, lua.argument(lua.argument_count()));
+        });
+        (end.stop, end.steps)
+    }
+
+    fn enter(
+        &mut self,
+        image: Option<&Image>,
+        session: &Session,
+        budget: Budget,
+        mut body: &mut dyn FnMut(),
+    ) -> End {
         unsafe extern "C" fn call(body: *mut c_void) {
             // SAFETY: `enter` passes a pointer to its variable `body`.
             unsafe { (*body.cast::<&mut dyn FnMut()>())() }
         }
         assert!(SESSION.get().is_null(), "a script has started another script");
-        let sealed_bytes = self.image.len();
+        let sealed_bytes = self.sealed.len();
         let end = sealed_bytes.saturating_add(budget.memory_bytes).min(MEMORY_BYTES);
         self.make_accessible(end);
-        // SAFETY: The block is zero behind the image.
-        let mut heap = unsafe { Heap::new(self.block, sealed_bytes, end) };
+        let mut heap = self.restore(image, end);
         let steps = budget.steps.try_into().unwrap_or(i64::MAX);
         session.steps_max.set(steps);
         let limits = Limits {
@@ -110,7 +184,7 @@ impl Machine {
             block: self.block,
             sealed_bytes,
             heap: (&raw mut heap).cast(),
-            object_count: 0,
+            object_count: image.map_or(0, |image| image.object_count),
             is_collection_due: false,
         };
         SESSION.set(ptr::from_ref(session).cast());
@@ -126,7 +200,8 @@ impl Machine {
             _ => None,
         };
         let steps = steps.abs_diff(limits.steps_left.max(0));
-        End { stop, steps, top: heap.top(), touched_bytes: heap.touched_bytes() }
+        self.release_pages(heap.touched_bytes());
+        End { stop, steps, heap, object_count: limits.object_count }
     }
 
     /// A kernel that does not overcommit counts all accessible pages, even if they are never used.
@@ -141,25 +216,40 @@ impl Machine {
         assert!(status == 0, "cannot reserve memory for scripts: {}", io::Error::last_os_error());
     }
 
-    /// Gives each byte of the block the value that it had before the first script.
-    fn restore(&mut self, used_bytes: usize) {
-        let image_bytes = self.image.len();
+    fn copy_of_start(&self, bytes: usize) -> Vec<u8> {
+        assert!(bytes <= self.dirty_bytes, "an image must fit into the resident part of the block");
+        // SAFETY: These bytes are accessible, and no script is running.
+        unsafe { slice::from_raw_parts(self.block, bytes) }.to_vec()
+    }
+
+    /// Gives each byte of the block the value that it had in the image, or else before the first script.
+    /// Returns the heap of that state. The block must be accessible up to `end`.
+    fn restore(&mut self, image: Option<&Image>, end: usize) -> Heap {
+        let content = image.map_or(&self.sealed, |image| &image.content);
+        let stale_bytes = self.dirty_bytes.saturating_sub(content.len());
+        // SAFETY: All ranges are in the resident part of the block, and no script is running.
+        unsafe {
+            ptr::copy_nonoverlapping(content.as_ptr(), self.block, content.len());
+            self.block.add(content.len()).write_bytes(0, stale_bytes);
+            match image {
+                Some(image) => image.heap.resume(end),
+                None => Heap::new(self.block, content.len(), end),
+            }
+        }
+    }
+
+    /// Returns the pages behind the resident part to the kernel. They are zero afterwards.
+    fn release_pages(&mut self, touched_bytes: usize) {
+        self.dirty_bytes = touched_bytes.min(RESIDENT_BYTES);
+        if touched_bytes <= RESIDENT_BYTES {
+            return;
+        }
         // SAFETY: All ranges are inside the block, and no script is running.
         unsafe {
-            ptr::copy_nonoverlapping(self.image.as_ptr(), self.block, image_bytes);
-            self.block
-                .add(image_bytes)
-                .write_bytes(0, used_bytes.min(RESIDENT_BYTES) - image_bytes);
-            if used_bytes > RESIDENT_BYTES {
-                let rest = self.block.add(RESIDENT_BYTES);
-                if libc::madvise(
-                    rest.cast(),
-                    self.accessible_bytes - RESIDENT_BYTES,
-                    libc::MADV_DONTNEED,
-                ) != 0
-                {
-                    rest.write_bytes(0, used_bytes - RESIDENT_BYTES);
-                }
+            let rest = self.block.add(RESIDENT_BYTES);
+            let rest_bytes = self.accessible_bytes - RESIDENT_BYTES;
+            if libc::madvise(rest.cast(), rest_bytes, libc::MADV_DONTNEED) != 0 {
+                rest.write_bytes(0, touched_bytes - RESIDENT_BYTES);
             }
         }
     }
@@ -182,7 +272,7 @@ unsafe extern "C" fn sandbox_allocate(
             limits.object_count += 1;
             heap.allocate(new_bytes)
         } else if new_bytes == 0 {
-            // The objects of the image were not counted.
+            // The sealed objects were not counted.
             limits.object_count = (limits.object_count - 1).max(0);
             heap.free(old);
             Some(ptr::null_mut())

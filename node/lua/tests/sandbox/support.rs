@@ -50,10 +50,16 @@ pub(crate) fn run_with(text: &[u8], budget: Budget) -> String {
             }
         }
     }
+    call(&script, budget, true)
+}
+
+/// Like [`run`], for a compiled script or library.
+pub(crate) fn call(script: &Script, budget: Budget, uses_image: bool) -> String {
     let input = Input {
         name: "test",
         keys: &[b"key"],
         arguments: &[b"1"],
+        uses_image,
         protocol: Protocol::Resp3,
         seed: 7,
         budget,

@@ -62,6 +62,7 @@ pub(super) fn run(
         name: str::from_utf8(callee.name).unwrap_or_default(),
         keys,
         arguments,
+        uses_image: target.store().version() >= 3,
         protocol: match reply.protocol() {
             Protocol::Resp2 => lua::Protocol::Resp2,
             Protocol::Resp3 => lua::Protocol::Resp3,
