@@ -164,7 +164,10 @@ async fn transfer_during_a_membership_change_can_be_repeated() {
             ["admin", "member", "add"].map(str::to_owned).to_vec(),
             vec![id.to_string(), format!("x{id}"), format!("{id:016x}"), format!("{id:064x}")],
             vec![port(0), port(1), port(2)],
-            ["--store-version-newest", "2"].map(str::to_owned).to_vec(),
+            vec![
+                "--store-version-newest".to_owned(),
+                crate::node_program::store_version().to_string(),
+            ],
         ]
         .concat();
         let config = cluster.node(leader).config_path();

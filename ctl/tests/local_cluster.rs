@@ -261,7 +261,8 @@ pub(crate) fn description(verb: &str, new: &MemberConfig) -> Vec<String> {
         &new.client,
         &new.http,
     ];
-    let version = ["--store-version-newest", "2"].into_iter().filter(|_| verb == "add");
+    let newest = crate::node_program::store_version().to_string();
+    let version = ["--store-version-newest", &newest].into_iter().filter(|_| verb == "add");
     words.into_iter().chain(version).map(str::to_owned).collect()
 }
 

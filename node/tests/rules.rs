@@ -135,7 +135,7 @@ pub(crate) fn snapshot_with_a_wrong_state_hash_gets_no_name() {
     let mut files = Files::new(Arc::new(disk.clone()));
     let done = work(&mut files, jobs(10, b"a value", members()));
     assert!(matches!(done[..], [Done::Written { .. }]));
-    let other_version = Configuration { store_version: 2, ..members() };
+    let other_version = Configuration { store_version: store::STORE_VERSION_NEWEST, ..members() };
     let done = work(&mut files, jobs(20, b"a value", other_version));
     let [Done::WriteFailed { error, .. }] = &done[..] else {
         panic!("the wrong snapshot was accepted")

@@ -57,9 +57,10 @@ impl UnsupportedStoreVersion {
 
     /// Returns `Some` if this program no longer has the store version of the configuration.
     pub fn dropped(configuration: &Configuration) -> Option<UnsupportedStoreVersion> {
-        let store_version = configuration.store_version.max(1);
+        let store_version = configuration.store_version;
         let oldest = store_versions().oldest;
-        (store_version < oldest).then_some(Self::TooOld { store_version, oldest })
+        // Only the configurations of tests have no version, which is 0.
+        (1..oldest).contains(&store_version).then_some(Self::TooOld { store_version, oldest })
     }
 }
 

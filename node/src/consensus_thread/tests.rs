@@ -73,7 +73,11 @@ impl Alone {
             ..Member::default()
         };
         let members = [(identity.id, member)].into();
-        let configuration = Configuration { members, store_version: 1, ..Default::default() };
+        let configuration = Configuration {
+            members,
+            store_version: store::STORE_VERSION_NEWEST,
+            ..Default::default()
+        };
         let (mut output, now) = (Output::default(), clock::now());
         let settings = settings::settings(&config.behaviour, identity.id, process.nonce);
         let (known, on_disk) = (configuration.clone(), OnDisk::default());
@@ -100,7 +104,7 @@ impl Alone {
             security: PeerSecurity::Plain,
             limits: LinkLimits::for_window(16 << 20),
             remembered: Remembered::of(&engine.replica),
-            store_version_newest: 1,
+            store_version_newest: store::STORE_VERSION_NEWEST,
             versions: Versions::OURS,
         };
         let port = peers::reserve_port(address, PeerSecurity::Plain).expect("port");

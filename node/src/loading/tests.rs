@@ -1,6 +1,7 @@
 use faulty_disk::FaultyDisk;
 use journal::Group;
 use paxos::{Ballot, Member, NodeId, Record, Value};
+use store::{STORE_VERSION_NEWEST, STORE_VERSION_OLDEST};
 
 use super::*;
 use crate::disk::identity::FORMER_COUNT;
@@ -224,9 +225,14 @@ const RAISED: u64 = 100;
 const LAST: u64 = 140;
 
 /// Returns a log of `LAST` slots. If `raises` is true, slot `RAISED` holds a configuration that
-/// raises the store version to 2.
+/// raises the store version to the newest one.
 fn a_log(raises: bool) -> Vec<Record> {
-    let raised = Configuration { number: 1, slot: Slot(RAISED), store_version: 2, ..members() };
+    let raised = Configuration {
+        number: 1,
+        slot: Slot(RAISED),
+        store_version: STORE_VERSION_NEWEST,
+        ..members()
+    };
     let value = |slot: u64| {
         let id = paxos::BatchId { incarnation: 5, counter: slot };
         if slot == RAISED && raises {
@@ -245,11 +251,11 @@ fn a_log(raises: bool) -> Vec<Record> {
     (1..=LAST).map(|slot| Record::Chosen { slot: Slot(slot), value: value(slot) }).collect()
 }
 
-/// Starts a node whose program supports store version 2.
+/// Starts a node whose program supports the newest store version.
 fn start_newer(journal: &FaultyDisk, snapshots: &FaultyDisk) -> Engine {
     journal.kill();
     let mut origin = origin(journal, snapshots);
-    origin.settings.store_version_newest = 2;
+    origin.settings.store_version_newest = STORE_VERSION_NEWEST;
     load(origin, now(), &mut |_| ()).unwrap_or_else(|error| panic!("{error:#}")).engine
 }
 
@@ -266,11 +272,11 @@ fn each_slot_is_applied_by_the_version_in_effect() {
     let of_whole_log = start_newer(&journal_with(&log), &nowhere);
     assert_eq!(
         (of_whole_log.data.store.version(), of_whole_log.first_unapplied()),
-        (2, Slot(LAST + 1))
+        (STORE_VERSION_NEWEST, Slot(LAST + 1))
     );
     let expected = hashes(&of_whole_log);
     assert_eq!(expected.iter().map(|(slot, _)| *slot).collect::<Vec<_>>(), [64, 128]);
-    // In both logs, version 1 is in effect until slot `RAISED`, so the states after slot 64 are
+    // In both logs, the oldest version is in effect until slot `RAISED`, so the states after slot 64 are
     // equal. Only one log then raises the version, so the states after slot 128 differ.
     let never_raised = start(&journal_with(&a_log(false)), &nowhere).engine;
     assert_eq!(hashes(&never_raised)[0], expected[0]);
@@ -325,5 +331,31 @@ fn snapshot_has_the_configuration_in_effect_at_its_slot() {
     snapshot_of(&mut node, &again);
     let taken = snapshot::load_newest(&again).expect("it can be read").newest.expect("a file");
     assert_eq!((taken.below, taken.configuration.number), (Slot(11), 0));
-    assert_eq!((taken.store.version(), node.data.store.version()), (1, 1));
+    assert_eq!([taken.store.version(), node.data.store.version()], [STORE_VERSION_OLDEST; 2]);
+}
+
+#[test]
+fn cluster_that_began_with_a_dropped_version_starts_only_from_a_later_snapshot() {
+    const DROPPED: u32 = STORE_VERSION_OLDEST - 1;
+    for (first_version, snapshot_version, starts) in [
+        (DROPPED, None, false),
+        (DROPPED, Some(DROPPED), false),
+        (DROPPED, Some(STORE_VERSION_OLDEST), true),
+        (STORE_VERSION_OLDEST, None, true),
+    ] {
+        let (journal, snapshots) = (journal_with(&a_log(false)), FaultyDisk::new(2));
+        if let Some(store_version) = snapshot_version {
+            let mut state = RestoredState::nothing(Configuration { store_version, ..members() });
+            state.below = Slot(LAST + 1);
+            state.store.set_version(store_version);
+            Files::new(Arc::new(snapshots.clone())).work(Job::write(state));
+        }
+        journal.kill();
+        let mut origin = origin(&journal, &snapshots);
+        origin.initial.store_version = first_version;
+        origin.settings.store_version_newest = STORE_VERSION_NEWEST;
+        let refusal = load(origin, now(), &mut |_| ()).err().map(|error| error.to_string());
+        assert_eq!(refusal.is_none(), starts, "{first_version}, {snapshot_version:?}: {refusal:?}");
+        assert!(refusal.is_none_or(|text| text.contains("paxosctl up --finish")));
+    }
 }

@@ -258,7 +258,8 @@ mod tests {
         }
         store.open_session(CHUNK.session, store::LoginId::OPEN).expect("the first session");
         let head = (store.snapshot_head(), Order::default());
-        let former = Configuration { number: 7, store_version: 1, ..Configuration::default() };
+        let former =
+            Configuration { number: 7, store_version: store.version(), ..Configuration::default() };
         let mut writer = Writer::create(&disk, Slot(40), &head, &former, None).expect("create");
         store.snapshot_chunks(|chunk| writer.chunk(chunk)).expect("write");
         writer.finish().expect("finish");

@@ -113,7 +113,8 @@ fn a_snapshot_that_does_not_read_back_gets_no_name() {
     let disk: Arc<dyn Disk> = Arc::new(FaultyDisk::new(1));
     let mut files = Files::new(Arc::clone(&disk));
     // The state hash includes the store version, so this file is read as another state.
-    let other_version = Configuration { store_version: 2, ..Configuration::default() };
+    let other_version =
+        Configuration { store_version: store::STORE_VERSION_NEWEST, ..Configuration::default() };
     let done = Vec::from_iter(files.work(Job::write(RestoredState {
         below: Slot(10),
         ..RestoredState::nothing(other_version)

@@ -160,7 +160,7 @@ pub struct Store {
     time_ms: u64,
     /// Wall time minus log time. It changes after a time without a leader, and with the clocks.
     behind_ms: i64,
-    /// The store version says how log entries are applied. 0 stands for the first version.
+    /// The store version says how log entries are applied. It is 0 until it is set.
     version: u32,
     /// The limits of the log entry that is being applied.
     limits: Limits,
@@ -261,12 +261,12 @@ impl Store {
         std::mem::take(&mut self.expired_field_count)
     }
 
-    /// The store version for the next log entry.
+    /// The store version for the next log entry. A node always sets it. Otherwise it is the oldest one.
     pub fn version(&self) -> u32 {
-        self.version.max(1)
+        if self.version == 0 { STORE_VERSION_OLDEST } else { self.version }
     }
 
-    /// Sets the store version for the next entries. 0 stands for the first version.
+    /// Sets the store version for the next entries.
     pub fn set_version(&mut self, version: u32) {
         self.version = version;
     }

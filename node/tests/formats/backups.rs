@@ -10,7 +10,7 @@ use node::snapshot::{backup, load_newest};
 use paxos::{Configuration, Slot};
 use store::resp::gateway::SessionId;
 use store::resp::{Protocol, Reply};
-use store::{Applying, LoginId, STORE_VERSION_NEWEST, Store};
+use store::{Applying, LoginId, STORE_VERSION_NEWEST, STORE_VERSION_OLDEST, Store};
 
 use super::disk::{a_snapshot, a_store};
 use super::golden;
@@ -132,8 +132,8 @@ fn backups_of_all_store_versions_are_restored() {
         );
         let facts = backup::check(&golden::path(&name)).expect(ADVICE).facts;
         assert_eq!((facts.store_version, facts.cluster_uuid), (version, "c1".repeat(16)));
-        // The second version stands for a release that no longer applies the version of the backup.
-        for new_version in [STORE_VERSION_NEWEST, STORE_VERSION_NEWEST + 2] {
+        // The last version stands for a later release.
+        for new_version in version.max(STORE_VERSION_OLDEST)..=STORE_VERSION_NEWEST + 1 {
             let mut store = restore(&name, new_version);
             assert!(users(&store) == users(&a_store()), "users of {name}: {ADVICE}");
             for line in golden::read(&format!("backup-{version}.txt")).lines() {

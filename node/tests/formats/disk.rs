@@ -205,6 +205,7 @@ const CHUNK: ChunkId = ChunkId { session: SessionId(0x0102), number: 3 };
 /// a user, and the slots in which keys were last changed (needed for `WATCH`).
 pub(super) fn a_store() -> Store {
     let mut store = Store::new();
+    store.set_version(store::STORE_VERSION_NEWEST);
     let commands: [&[&[u8]]; 3] = [
         &[b"SET", b"plain", b"value"],
         &[b"SET", b"short-lived", b"\x00\xff", b"PXAT", b"99999999999"],

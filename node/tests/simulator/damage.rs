@@ -195,8 +195,9 @@ impl Simulation {
         let configuration = Configuration { cluster_uuid: [9; 16], ..self.configuration.clone() };
         let below = Slot(self.checker.first_unchosen().0 + 1_000);
         let disk = FaultyDisk::new(1);
-        Files::new(Arc::new(disk.clone()))
-            .work(Job::write(RestoredState { below, ..RestoredState::nothing(configuration) }));
+        let mut state = RestoredState { below, ..RestoredState::nothing(configuration) };
+        state.store.set_version(state.configuration.store_version);
+        Files::new(Arc::new(disk.clone())).work(Job::write(state));
         disk
     }
 

@@ -89,8 +89,9 @@ impl Fleet {
         // An id is never used twice.
         let id = self.all.keys().next_back().expect("there are nodes") + 1;
         let new = self.format(id, &host);
+        let newest = crate::node_program::store_version();
         let words = format!(
-            "add {id} n{id} {} {} {} {} {} --store-version-newest 2",
+            "add {id} n{id} {} {} {} {} {} --store-version-newest {newest}",
             new.incarnation, new.public_key, new.peer, new.client, new.http
         );
         self.change(&words, |now| has(now, id));

@@ -13,6 +13,7 @@ use crate::engine::Engine;
 use crate::loading::{Origin, load};
 use crate::log::order::ProcessId;
 use crate::wire::PeerDisks;
+use store::STORE_VERSION_NEWEST;
 use store::commands::ConnectionState;
 
 const OPTIONS: Options = Options {
@@ -39,7 +40,11 @@ impl Alone {
             journal: Arc::new(disk.clone()),
             options: OPTIONS,
             snapshots: Arc::new(FaultyDisk::new(2)),
-            initial: Configuration { members, store_version: 1, ..Configuration::default() },
+            initial: Configuration {
+                members,
+                store_version: STORE_VERSION_NEWEST,
+                ..Configuration::default()
+            },
             settings: crate::settings::settings(&behaviour, NodeId(1), mono_us),
             granted_us: 0,
             behaviour,
@@ -92,7 +97,12 @@ impl Alone {
 
     fn add_member(&mut self) -> Result<(), Error> {
         let (node, member) = (NodeId(2), Member::default());
-        let change = Change::Add { node, member, in_place_of: None, store_version: Some(1) };
+        let change = Change::Add {
+            node,
+            member,
+            in_place_of: None,
+            store_version: Some(STORE_VERSION_NEWEST),
+        };
         self.engine.change(self.now, &change).expect("it may be added");
         self.turns()
     }

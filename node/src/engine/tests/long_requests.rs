@@ -208,7 +208,6 @@ fn reads_in_the_batch_of_a_write_get_their_values() {
 fn reads_of_a_large_hash_wait_for_the_client() {
     const ASKED: usize = 200;
     let (mut node, client) = TestNode::single();
-    node.engine.data.store.set_version(2);
     node.ask(client, &[b"HSET", b"h", b"f", &vec![b'v'; 200_000]]);
     node.turn();
     node.ask(client, &[b"SET", b"x", b"1"]);
@@ -229,7 +228,6 @@ fn repeated_fields_count_for_the_memory_of_clients() {
         (&fields, false),
     ] {
         let (mut node, writer) = TestNode::single();
-        node.engine.data.store.set_version(2);
         node.engine.data.clients.table.memory.limit_bytes(16 << 20);
         node.ask(writer, &[b"HSET", b"h", b"f", &[b'v'; 5_000]]);
         if is_applied {

@@ -28,12 +28,13 @@ fn heartbeats_go_on_while_the_data_half_stands_still() {
 #[test]
 fn node_without_a_store_keeps_its_store_version() {
     let mut node = TestNode::new(3);
-    node.engine.data.store.set_version(2);
+    node.engine.data.store.set_version(store::STORE_VERSION_NEWEST);
     let (client, configuration) = (node.connect(), node.engine.configuration().clone());
     assert!(node.engine.give_up_store(node.now, Slot(9), &configuration));
     node.turn();
     node.ask(client, &[b"HGET", b"h", b"f"]);
     assert_eq!(node.read(client), b"");
+    assert_eq!(node.engine.data.store.version(), store::STORE_VERSION_NEWEST);
 }
 
 /// Waking a thread takes longer than applying a slot. So slots for which no client of this node

@@ -9,11 +9,16 @@ use store::{Applying, Limits, Loader, Reading, Store};
 
 const APPLYING: Applying = Applying { slot: 1, time_ms: 1_700_000_000_000, seed: 1 };
 /// The limits are low, so that a short payload cannot expand to a value that takes seconds.
-const LIMITS: Limits =
-    Limits { data_bytes_max: 1 << 20, value_bytes_max: 64 << 10, steps_max: 1 << 25, working_bytes: 16 << 20 };
+const LIMITS: Limits = Limits {
+    data_bytes_max: 1 << 20,
+    value_bytes_max: 64 << 10,
+    steps_max: 1 << 25,
+    working_bytes: 16 << 20,
+};
 
 libfuzzer_sys::fuzz_target!(|value: &[u8]| {
     let mut store = Store::new();
+    store.set_version(store::STORE_VERSION_NEWEST);
     store.set_limits(LIMITS);
     run(&mut store, "SET k old");
     let hash_before = store.state_hash();

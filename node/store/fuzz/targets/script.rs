@@ -11,11 +11,16 @@ use store::{Applying, Limits, Sender, Store};
 
 const APPLYING: Applying = Applying { slot: 1, time_ms: 1_700_000_000_000, seed: 1 };
 /// The steps are enough for the deepest recursion in C, and for a `FLUSHALL`.
-const LIMITS: Limits =
-    Limits { data_bytes_max: 2 << 20, value_bytes_max: 64 << 10, steps_max: 50_000, working_bytes: 1 << 20 };
+const LIMITS: Limits = Limits {
+    data_bytes_max: 2 << 20,
+    value_bytes_max: 64 << 10,
+    steps_max: 50_000,
+    working_bytes: 1 << 20,
+};
 
 static PREPARED: LazyLock<Store> = LazyLock::new(|| {
     let mut store = Store::new();
+    store.set_version(store::STORE_VERSION_NEWEST);
     store.set_limits(LIMITS);
     for line in ["SET a 1", "HSET h f v", "RPUSH l x y", "SADD s m", "ZADD z 1 m", "XADD x 1 f v"] {
         store.apply(APPLYING, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
@@ -53,7 +58,13 @@ fn run(text: &[u8]) -> Vec<(String, u128)> {
         // A collection costs some thousand steps of Lua.
         let factor = if words[1] == collecting { 5 } else { 1 };
         store.set_limits(Limits { steps_max: factor * LIMITS.steps_max, ..LIMITS });
-        store.apply_command(APPLYING, (Sender::OPEN, CommandBuf::of(words).as_command()), &[], &Default::default(), &mut reply);
+        store.apply_command(
+            APPLYING,
+            (Sender::OPEN, CommandBuf::of(words).as_command()),
+            &[],
+            &Default::default(),
+            &mut reply,
+        );
         results.push((reply.into_bytes().escape_ascii().to_string(), store.state_hash()));
     }
     results

@@ -100,7 +100,9 @@ fn apply(store: &mut Store, entry: &Entry) -> Vec<u8> {
 }
 
 fn newest_store() -> Store {
-    Store { version: STORE_VERSION_NEWEST, ..Store::new() }
+    let mut store = Store::new();
+    store.set_version(STORE_VERSION_NEWEST);
+    store
 }
 
 fn applying(entry: &Entry) -> Applying {

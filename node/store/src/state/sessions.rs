@@ -5,7 +5,7 @@
 //! *shards* of a fixed size. In a full shard, a new session replaces the one that was not used for the
 //! longest time. A copy of the store shares the shards, so a change copies at most one of them.
 //!
-//! Since store version 2, a session belongs to the login that has used it last, and each login has a *share*
+//! A session belongs to the login that has used it last, and each login has a *share*
 //! of each shard. A login may use more, until another login needs the room.
 
 use std::collections::BTreeMap;
@@ -70,7 +70,7 @@ struct Session {
     was_executed: bool,
     /// The log time of the last use.
     used_ms: u64,
-    /// [`LoginId::OPEN`] in store version 1. A snapshot has it in the key of the piece.
+    /// The login that has used the session last. A snapshot has it in the key of the piece.
     #[borsh(skip)]
     login: LoginId,
 }
@@ -94,7 +94,7 @@ impl Store {
         let index = shard_of(self.keyspace.secret, id);
         let shard = &self.sessions.shards[index];
         if shard.len() >= SHARD_SESSIONS_MAX {
-            let place = self.replaceable(shard, self.owner(login)).ok_or(TooManySessions)?;
+            let place = self.replaceable(shard, login).ok_or(TooManySessions)?;
             self.sessions.remove(index, place);
         }
         self.use_number(ChunkId { session: id, number: 0 }, false, login);
@@ -121,10 +121,6 @@ impl Store {
         }
         let oldest = beyond_share.or_else(|| (0..shard.len()).min_by_key(used_ms));
         oldest.filter(|place| self.time_ms.saturating_sub(used_ms(place)) >= IDLE_MS_MIN)
-    }
-
-    fn owner(&self, login: LoginId) -> LoginId {
-        if self.version() >= 2 { login } else { LoginId::OPEN }
     }
 
     /// Whether the commands of this chunk may be executed now.
@@ -188,7 +184,7 @@ impl Store {
             last_number: id.number,
             was_executed,
             used_ms: self.time_ms,
-            login: self.owner(login),
+            login,
         };
         self.sessions.put(self.keyspace.secret, session);
     }

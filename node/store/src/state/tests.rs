@@ -44,7 +44,7 @@ pub(super) fn reloaded(store: &Store) -> Store {
 }
 
 fn load(head: &SnapshotHead, chunks: &[Vec<u8>]) -> Result<Store, LoadError> {
-    let mut loader = Loader::new(head.clone(), 1);
+    let mut loader = Loader::new(head.clone(), STORE_VERSION_OLDEST);
     for chunk in chunks {
         loader.add(chunk)?;
     }

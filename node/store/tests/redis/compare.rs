@@ -128,6 +128,7 @@ impl Pair {
             protocol,
             history: Vec::new(),
         };
+        pair.store.set_version(store::STORE_VERSION_NEWEST);
         pair.theirs(&["HELLO", if protocol == Protocol::Resp3 { "3" } else { "2" }]);
         pair.theirs(&["FLUSHALL"]);
         pair

@@ -196,7 +196,7 @@ impl<'a> Calls<'a> {
                 let parts = [(ms / 1000).to_string(), (ms % 1000 * 1000).to_string()];
                 Reply::Array(Reply::bulks(parts)).write(reply);
             }
-            ("info", count) if self.target.store().version() >= 2 => {
+            ("info", count) => {
                 self.outer.spend(INFO_STEPS)?;
                 self.outer.budget().hold_items::<&[u8]>(count)?;
                 info::info_for_script(self.target.store(), &Vec::from_iter(args)).write(reply);

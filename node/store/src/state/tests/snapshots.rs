@@ -62,24 +62,24 @@ fn state_hash_includes_the_store_version() {
     apply(&mut store, 1, &["SET", "a", "1"]);
     let first = store.state_hash();
     store.set_version(0);
-    assert_eq!((store.version(), store.state_hash()), (1, first));
-    store.set_version(2);
+    assert_eq!((store.version(), store.state_hash()), (STORE_VERSION_OLDEST, first));
+    store.set_version(STORE_VERSION_NEWEST);
     assert_ne!(store.state_hash(), first);
     check_state_hash(&store);
 
     let (head, chunks) = snapshot(&store);
     check_encoding(&head);
-    for version in 0..4 {
+    for version in 0..=STORE_VERSION_NEWEST + 1 {
         let (mut loader, mut verifier) =
             (Loader::new(head.clone(), version), Loader::only_checking(head.clone(), version));
         for chunk in &chunks {
             loader.add(chunk).unwrap();
             verifier.add(chunk).unwrap();
         }
-        assert_eq!(verifier.finish().is_ok(), version == 2, "version {version}");
+        assert_eq!(verifier.finish().is_ok(), version == STORE_VERSION_NEWEST, "version {version}");
         match loader.finish() {
-            Ok(loaded) => assert_eq!((loaded.version(), version), (2, 2)),
-            Err(LoadError::StateHash { .. }) => assert_ne!(version, 2),
+            Ok(loaded) => assert_eq!([loaded.version(), version], [STORE_VERSION_NEWEST; 2]),
+            Err(LoadError::StateHash { .. }) => assert_ne!(version, STORE_VERSION_NEWEST),
             Err(other) => panic!("version {version}: {other}"),
         }
     }
@@ -118,7 +118,7 @@ fn a_snapshot_is_cut_between_records() {
     }
     apply(&mut store, 1, &["SET", "huge", &"y".repeat(3 << 20)]);
     let (head, chunks) = snapshot(&store);
-    let mut verifier = Loader::only_checking(head.clone(), 1);
+    let mut verifier = Loader::only_checking(head.clone(), STORE_VERSION_OLDEST);
     for chunk in &chunks {
         assert!(chunk.len() <= (3 << 20) + (512 << 10) + 100, "a chunk of {} bytes", chunk.len());
         verifier.add(chunk).expect("each chunk holds whole records");
@@ -134,7 +134,7 @@ fn a_snapshot_is_cut_between_records() {
 /// chunk. Returns whether both are refused.
 fn verify_tampered(head: &SnapshotHead, chunks: &[Vec<u8>]) -> bool {
     let refused = |chunks: &[Vec<u8>]| {
-        let mut verifier = Loader::only_checking(head.clone(), 1);
+        let mut verifier = Loader::only_checking(head.clone(), STORE_VERSION_OLDEST);
         chunks.iter().any(|chunk| verifier.add(chunk).is_err()) || verifier.finish().is_err()
     };
     let chunks: Vec<Vec<u8>> = chunks.iter().filter(|chunk| !chunk.is_empty()).cloned().collect();
