@@ -7,6 +7,7 @@ pub(crate) mod follower;
 pub(crate) mod owners;
 pub(crate) mod repair;
 pub(crate) mod replay;
+pub(crate) mod shared_tables;
 
 use std::sync::Arc;
 

@@ -103,7 +103,7 @@ impl Keyspace {
     /// The memory of the records and the indexes. It decides which commands are refused. So it must
     /// depend only on the state, and not on the build or on the order of earlier changes.
     pub(crate) fn memory_bytes(&self) -> usize {
-        /// The table for `WATCH`, and its copy for a snapshot.
+        /// The table for `WATCH` of one database, and its copy for a snapshot.
         const KEY_VERSIONS: usize = 1 << 20;
         let data = self.used_below(USERS).map(|db| self.database(db).memory_bytes());
         data.sum::<usize>() + KEY_VERSIONS

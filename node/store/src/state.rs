@@ -269,6 +269,7 @@ impl Store {
     /// Sets the store version for the next entries.
     pub fn set_version(&mut self, version: u32) {
         self.version = version;
+        self.keyspace.key_versions.set_store_version(version);
     }
 
     /// Log time: the highest time stamp in the log so far.

@@ -62,6 +62,7 @@ const CONTENTS: &[(&str, &str)] = &[
         "XLEN large-stream; XRANGE large-stream 1-7 1-9",
     ),
     ("SCRIPT LOAD return~1", "EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0"),
+    ("EVAL return~2 0", "EVAL return~3 0; EVALSHA 7f923f79fe76194c868d7e1d0820de36700eb649 0"),
     (
         "FUNCTION LOAD #!lua~name=lib\nredis.register_function('seven',function()return~7~end)",
         "FCALL seven 0",

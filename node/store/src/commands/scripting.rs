@@ -126,6 +126,7 @@ fn evalsha(args: Args<'_>, db: Access<Db<'_>>, reply: &mut ReplyWriter) -> Outco
     let (sha, arguments) = parse_with_sha(args)?;
     let db = db.open()?;
     let script = find(db.view(), sha)?;
+    texts::note_use(db.store, &script.sha);
     run(Callee::script(&script), arguments, (Target::Writable(db.store), db.execution), reply)
 }
 

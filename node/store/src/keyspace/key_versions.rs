@@ -3,25 +3,34 @@
 //!
 //! To keep the table small, several keys share an entry, called a bucket. So a transaction sometimes
 //! aborts because another key in the same bucket was changed.
+//!
+//! Each database has its own *section* of the table, of at most 0.5 MiB. In store version 2, all
+//! databases share the first section.
+
+use std::sync::Arc;
 
 use rules::rule;
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::DATABASES;
 use super::record::Record;
 use super::table::{Place, Table};
 
 const BUCKETS: usize = 1 << 16;
-/// This bucket counts for all keys. It holds the slot of the last `SWAPDB`, or of a flush of many keys.
+/// This bucket counts for all keys of its section. It holds the slot of the last `SWAPDB`, or of a flush of many keys.
 const ALL_KEYS: usize = BUCKETS;
 /// The buckets are allocated in pages of this size, so that a small store needs little memory.
 const PAGE: usize = 256;
+const SECTION_PAGES: usize = ALL_KEYS / PAGE + 1;
+const SECTION_BUCKETS: usize = SECTION_PAGES * PAGE;
 
 #[derive(Clone, Default)]
 pub(crate) struct KeyVersions {
     /// The log slot that is being applied. 0 while a snapshot is loaded, which changes no key.
     pub(crate) slot: u64,
-    /// For each bucket, the log slot of the last change, or 0.
-    pages: Vec<Option<Box<[u64; PAGE]>>>,
+    /// For each bucket, the log slot of the last change, or 0. A copy of the store shares the pages.
+    pages: Vec<Option<Arc<[u64; PAGE]>>>,
+    has_section_per_database: bool,
     /// The sum of the hashes of all buckets, for the state hash. It may wrap around.
     sum: u128,
 }
@@ -31,14 +40,35 @@ impl KeyVersions {
         rule!(SnapshotContainsKeyVersions, self.sum)
     }
 
+    pub(crate) fn set_store_version(&mut self, version: u32) {
+        let was_shared = !self.has_section_per_database;
+        self.has_section_per_database = rule!(WatchIgnoresOtherDatabases, version >= 3);
+        // The new sections lack the earlier changes, so all their keys count as changed.
+        if rule!(WatchSurvivesNewStoreVersion, was_shared && self.has_section_per_database)
+            && let Some(newest) = self.changes_in(0).into_iter().map(|(_, slot)| slot).max()
+        {
+            for db in 1..DATABASES {
+                self.set(self.section_start(db) + ALL_KEYS, newest);
+            }
+        }
+    }
+
+    fn section_start(&self, db: u8) -> usize {
+        if self.has_section_per_database { usize::from(db) * SECTION_BUCKETS } else { 0 }
+    }
+
+    fn bucket_of(&self, db: u8, key: Place) -> usize {
+        self.section_start(db) + (key.0 as usize + usize::from(db)) % BUCKETS
+    }
+
     pub(crate) fn last(&self, db: u8, key: Place) -> u64 {
         let last = |bucket: usize| Some(self.pages.get(bucket / PAGE)?.as_ref()?[bucket % PAGE]);
-        last(bucket_of(db, key)).max(last(ALL_KEYS)).unwrap_or(0)
+        last(self.bucket_of(db, key)).max(last(self.section_start(db) + ALL_KEYS)).unwrap_or(0)
     }
 
     pub(crate) fn touch(&mut self, db: u8, key: Place) {
         if self.slot != 0 {
-            self.set(bucket_of(db, key), self.slot);
+            self.set(self.bucket_of(db, key), self.slot);
         }
     }
 
@@ -48,18 +78,20 @@ impl KeyVersions {
         const ONE_BY_ONE_MAX: usize = 128;
         match table.len() {
             ..=ONE_BY_ONE_MAX => table.iter_from(0).for_each(|(place, _)| self.touch(db, *place)),
-            _ => self.touch_all(),
+            _ => self.touch_all(db),
         }
     }
 
-    pub(crate) fn touch_all(&mut self) {
-        self.set(ALL_KEYS, self.slot);
+    pub(crate) fn touch_all(&mut self, db: u8) {
+        self.set(self.section_start(db) + ALL_KEYS, self.slot);
     }
 
     fn set(&mut self, bucket: usize, slot: u64) {
-        self.pages.resize(ALL_KEYS / PAGE + 1, None);
-        let page = self.pages[bucket / PAGE].get_or_insert_with(|| Box::new([0; PAGE]));
-        let last = &mut page[bucket % PAGE];
+        if self.pages.len() <= bucket / PAGE {
+            self.pages.resize(bucket / PAGE + 1, None);
+        }
+        let page = self.pages[bucket / PAGE].get_or_insert_with(|| Arc::new([0; PAGE]));
+        let last = &mut Arc::make_mut(page)[bucket % PAGE];
         if *last != slot {
             let change = weight(bucket, slot).wrapping_sub(weight(bucket, *last));
             self.sum = self.sum.wrapping_add(change);
@@ -67,9 +99,10 @@ impl KeyVersions {
         }
     }
 
-    /// Returns each bucket with a change, and the log slot of this change.
-    pub(crate) fn save(&self) -> Vec<(u32, u64)> {
+    /// Returns each bucket of a section that has a change, and the log slot of this change.
+    fn changes_in(&self, section: usize) -> Vec<(u32, u64)> {
         let pages = (0..).step_by(PAGE).zip(&self.pages);
+        let pages = pages.skip(section * SECTION_PAGES).take(SECTION_PAGES);
         let buckets = pages.filter_map(|(first, page)| Some((first..).zip(**page.as_ref()?)));
         buckets
             .flatten()
@@ -77,17 +110,20 @@ impl KeyVersions {
             .collect()
     }
 
-    /// Returns `None` if a bucket does not exist.
+    /// Returns the changes of each section up to the last used one. A snapshot always has the first one.
+    pub(crate) fn save(&self) -> impl Iterator<Item = Vec<(u32, u64)>> {
+        let section_count = self.pages.len().div_ceil(SECTION_PAGES).max(1);
+        (0..section_count).map(move |section| self.changes_in(section))
+    }
+
+    /// Adds an item of [`KeyVersions::save`]. Returns `None` if a bucket does not exist.
     pub(crate) fn load(&mut self, saved: Vec<(u32, u64)>) -> Option<()> {
+        let last = self.section_start(DATABASES - 1) + ALL_KEYS;
         for (bucket, slot) in saved {
-            self.set(Some(bucket as usize).filter(|bucket| *bucket <= ALL_KEYS)?, slot);
+            self.set(Some(bucket as usize).filter(|bucket| *bucket <= last)?, slot);
         }
         Some(())
     }
-}
-
-fn bucket_of(db: u8, key: Place) -> usize {
-    (key.0 as usize + usize::from(db)) % BUCKETS
 }
 
 /// Returns the hash of one bucket. A bucket without changes has the hash 0.
@@ -110,13 +146,17 @@ mod tests {
         assert_eq!(key_versions.last(0, Place(6_900)), 489);
         key_versions.set(ALL_KEYS, 500);
         let mut loaded = KeyVersions::default();
-        loaded.load(key_versions.save()).expect("its own bytes");
+        for section in key_versions.save() {
+            loaded.load(section).expect("its own bytes");
+        }
         assert_eq!(loaded.sum(), key_versions.sum());
-        assert_eq!(loaded.save(), key_versions.save());
+        assert!(loaded.save().eq(key_versions.save()));
     }
 
     #[test]
     fn bucket_outside_of_the_table_is_refused() {
-        assert!(KeyVersions::default().load(vec![(ALL_KEYS as u32 + 1, 1)]).is_none());
+        for bucket in [ALL_KEYS + 1, SECTION_BUCKETS] {
+            assert!(KeyVersions::default().load(vec![(bucket as u32, 1)]).is_none());
+        }
     }
 }

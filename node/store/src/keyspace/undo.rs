@@ -207,8 +207,9 @@ impl Keyspace {
                 self.key_versions.touch_table(db, &old.table);
                 self.effects.touch_all();
             }
-            Change::Swapped { .. } => {
-                self.key_versions.touch_all();
+            Change::Swapped { other } => {
+                self.key_versions.touch_all(db);
+                self.key_versions.touch_all(*other);
                 self.effects.touch_all();
             }
             _ => {

@@ -23,7 +23,7 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// A key with a large collection. The value is the number of its `Kind`.
 const COLLECTION: u8 = 8;
 const ELEMENT: u8 = 9;
-/// The table for `WATCH`.
+/// A section of the table for `WATCH`.
 const KEY_VERSIONS: u8 = 16;
 /// The following records belong to the database whose number is the value.
 const DATABASE: u8 = 17;
@@ -77,8 +77,10 @@ impl Store {
         for (key, value) in self.sessions.save() {
             add(SESSIONS, natural(&key, &value, ExpiresAt::NEVER))?;
         }
-        let numbers = borsh::to_vec(&self.keyspace.key_versions.save());
-        add(KEY_VERSIONS, natural(b"", &numbers.expect("the table is short"), ExpiresAt::NEVER))?;
+        for section in self.keyspace.key_versions.save() {
+            let numbers = borsh::to_vec(&section).expect("a section is short");
+            add(KEY_VERSIONS, natural(b"", &numbers, ExpiresAt::NEVER))?;
+        }
         for (key, value) in self.long_writes.save() {
             add(LONG_WRITE, natural(&key, value, ExpiresAt::NEVER))?;
         }
@@ -141,7 +143,8 @@ impl Loader {
     /// configuration.
     pub fn new(head: SnapshotHead, version: u32) -> Loader {
         let SnapshotHead { time_ms, behind_ms, .. } = head;
-        let mut store = Store { time_ms, behind_ms, version, ..Store::new() };
+        let mut store = Store { time_ms, behind_ms, ..Store::new() };
+        store.set_version(version);
         store.keyspace.secret = Secret(head.secret);
         Loader { head, store, db: None, incomplete: None, record_count: 0, only_checks: false }
     }

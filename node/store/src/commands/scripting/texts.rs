@@ -3,8 +3,16 @@
 //! | key | value |
 //! |---|---|
 //! | the SHA-1 in small letters | [`LOADED`] or [`EVALUATED`], and then the text |
+//! | [`ORDER`] | the SHA-1 of each text of `EVAL`, the least recently used one first |
+//!
+//! Store version 2 has a *ring* instead of the order. Version 3 converts it at the first use.
+//!
+//! | key | value |
+//! |---|---|
 //! | a position in the ring, as two bytes | the SHA-1 of a text of `EVAL` |
 //! | [`NEXT_POSITION`] | the position that the next text of `EVAL` takes |
+
+use rules::rule;
 
 use crate::budget::Limit;
 use crate::keyspace::{ExpiresAt, Form, Parts, Record, SCRIPTS};
@@ -15,11 +23,14 @@ pub(super) type Sha = [u8; SHA_BYTES];
 
 /// A text of `SCRIPT LOAD`. It stays until `SCRIPT FLUSH`.
 const LOADED: u8 = b'L';
-/// A text of `EVAL`. It stays until the ring needs its position.
+/// A text of `EVAL`. It stays until a new text needs its place.
 const EVALUATED: u8 = b'E';
+const ORDER: &[u8] = b"order";
 const NEXT_POSITION: &[u8] = b"next";
 /// The number of texts of `EVAL` that are kept. Some programs send a new text with each call.
-const RING_LENGTH: u16 = 500;
+const EVALUATED_MAX: u16 = 500;
+/// The use of a text among this many last ones does not change the order. So most calls write nothing.
+const RECENT_COUNT: usize = 64;
 /// The texts may take this much even if memory is full, because clients need scripts to release locks.
 const RESERVE_BYTES: usize = 2 << 20;
 
@@ -32,10 +43,10 @@ pub(super) fn find<'a>(store: &'a Store, sha: &[u8]) -> Option<(Sha, &'a [u8])> 
 
 /// Returns the number of texts.
 pub(super) fn count(store: &Store) -> usize {
-    let is_ring_full = get(store, &(RING_LENGTH - 1).to_be_bytes()).is_some();
+    let is_ring_full = get(store, &(EVALUATED_MAX - 1).to_be_bytes()).is_some();
     let other_keys = match next_position(store) {
-        None => 0,
-        Some(_) if is_ring_full => 1 + RING_LENGTH,
+        None => u16::from(get(store, ORDER).is_some()),
+        Some(_) if is_ring_full => 1 + EVALUATED_MAX,
         Some(next) => 1 + u16::from_be_bytes(next),
     };
     store.keyspace.database(SCRIPTS).table.len() - usize::from(other_keys)
@@ -50,25 +61,73 @@ pub(super) fn load(store: &mut Store, sha: &Sha, text: &[u8]) -> Outcome {
     check_memory(store)
 }
 
-/// Stores the text of `EVAL` if there is room for it, and removes the oldest of these texts.
+/// Stores the text of `EVAL` if there is room for it. It may replace another of these texts.
 pub(super) fn remember(store: &mut Store, sha: &Sha, text: &[u8]) {
     if origin(store, sha).is_some() {
-        return;
+        return note_use(store, sha);
     }
     // The script runs even if its text cannot be stored.
     let _ = store.atomically(|store| {
-        let position = next_position(store).unwrap_or([0; 2]);
-        if let Some(oldest) = get(store, &position).map(<[u8]>::to_vec)
-            && origin(store, &oldest) == Some(EVALUATED)
+        let displaced =
+            if store.version() >= 3 { put_last(store, sha) } else { put_into_ring(store, sha) };
+        if let Some(displaced) = displaced
+            && origin(store, &displaced) == Some(EVALUATED)
         {
-            store.keyspace.remove(SCRIPTS, &oldest);
+            store.keyspace.remove(SCRIPTS, &displaced);
         }
-        let next = u16::from_be_bytes(position).wrapping_add(1) % RING_LENGTH;
-        put(store, NEXT_POSITION, &next.to_be_bytes());
-        put(store, &position, sha);
         put(store, sha, &[&[EVALUATED], text].concat());
         check_memory(store)
     });
+}
+
+/// Notes that a write has called a stored text, so that new texts replace others first.
+pub(super) fn note_use(store: &mut Store, sha: &Sha) {
+    if rule!(UsedScriptStays, store.version() >= 3)
+        && origin(store, sha) == Some(EVALUATED)
+        && !order(store).iter().rev().take(RECENT_COUNT).any(|recent| recent == sha)
+    {
+        put_last(store, sha);
+    }
+}
+
+fn order(store: &Store) -> &[Sha] {
+    get(store, ORDER).unwrap_or_default().as_chunks().0
+}
+
+/// Moves or adds a text to the end of the order. Returns the first one if it no longer fits.
+fn put_last(store: &mut Store, sha: &Sha) -> Option<Sha> {
+    let mut texts = take_ring(store).unwrap_or_else(|| order(store).to_vec());
+    texts.retain(|other| other != sha);
+    let displaced = (texts.len() >= usize::from(EVALUATED_MAX)).then(|| texts.remove(0));
+    texts.push(*sha);
+    put(store, ORDER, texts.as_flattened());
+    displaced
+}
+
+/// Removes the ring, if there is one. Returns its texts, the oldest one first.
+fn take_ring(store: &mut Store) -> Option<Vec<Sha>> {
+    let next = u16::from_be_bytes(next_position(store)?);
+    store.keyspace.remove(SCRIPTS, NEXT_POSITION);
+    let mut texts = Vec::new();
+    for position in (next..EVALUATED_MAX).chain(0..next).map(u16::to_be_bytes) {
+        texts.extend(in_ring(store, position));
+        store.keyspace.remove(SCRIPTS, &position);
+    }
+    Some(texts)
+}
+
+/// Gives a text the next position of the ring. Returns the text that had this position.
+fn put_into_ring(store: &mut Store, sha: &Sha) -> Option<Sha> {
+    let position = next_position(store).unwrap_or([0; 2]);
+    let displaced = in_ring(store, position);
+    let next = u16::from_be_bytes(position).wrapping_add(1) % EVALUATED_MAX;
+    put(store, NEXT_POSITION, &next.to_be_bytes());
+    put(store, &position, sha);
+    displaced
+}
+
+fn in_ring(store: &Store, position: [u8; 2]) -> Option<Sha> {
+    get(store, &position)?.try_into().ok()
 }
 
 fn next_position(store: &Store) -> Option<[u8; 2]> {
