@@ -4,7 +4,8 @@
 //! a copy with the marker of the next store version is the newer one.
 //!
 //! The clients are behind gateways, one of each release, and none may get an error. Only some waiters and
-//! subscribers connect to the nodes, so they notice restarts.
+//! subscribers connect to the nodes, so they notice restarts. Pipelines and the other waiters and subscribers
+//! use only one of the gateways, so the update runs once for each.
 
 mod services;
 
@@ -42,18 +43,36 @@ use crate::show;
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 /// After each step, the clients must complete this many writes.
 const WRITES_MIN: u64 = 500;
+/// After each step, each gateway must give this many answers.
+const ANSWERS_MIN: usize = 100;
+
+#[derive(Clone, Copy, Debug)]
+enum Release {
+    Older,
+    Newer,
+}
 
 mod long_runs {
     use super::*;
 
     #[test]
     fn update_under_load_loses_nothing_and_no_client_gets_an_error() {
-        let Some(site) = Site::new("upgrade", NODES.len()) else { return };
+        update_under_load("upgrade", [Release::Newer, Release::Older]);
+    }
+
+    #[test]
+    fn pipelines_and_waiters_at_the_newer_gateway_notice_no_update() {
+        update_under_load("upnewer", [Release::Older, Release::Newer]);
+    }
+
+    /// `releases` has the release of the gateway for each of [`Route::ALL`].
+    fn update_under_load(site_name: &str, releases: [Release; 2]) {
+        let Some(site) = Site::new(site_name, NODES.len()) else { return };
         let cluster = Cluster::of_older_release(site);
         let _guardian = Guardian::of(&cluster.site);
-        let gateways = [paxosctl_binary(), &cluster.old_paxosctl].map(|it| cluster.gateway(it));
+        let gateways = releases.map(|it| cluster.gateway(it));
         let clock = Stats::new(0);
-        // The direct clients of the nemesis use the newer gateway here.
+        // The direct clients of the nemesis use the first gateway here.
         let routes = Routes::new(target(&gateways[0]), target(&gateways[1]), Arc::clone(&clock));
         // `PUBLISH` must count each direct subscriber, which a gateway does not promise during a move.
         let actor_routes = Routes::new(cluster.target(), target(&gateways[1]), clock);
@@ -62,7 +81,8 @@ mod long_runs {
         let actors = Actors::start(cluster.runtime.handle(), &actor_routes, seed);
 
         let load = Arc::clone(&clients.shared);
-        let mut update = Update { cluster: &cluster, load, leader_changes_ns: Vec::new() };
+        let mut update =
+            Update { cluster: &cluster, routes: &routes, load, leader_changes_ns: Vec::new() };
         let backup_ns = update.run();
 
         let missing = clients.shared.missing();
@@ -76,10 +96,10 @@ mod long_runs {
         let (count, varied) = (history.operations.len(), shared.varied());
         show(&format!("{count} operations: {verdict}; {varied} random commands of all types"));
         show(&format!("waiters and subscribers: {delivery}; {:?}", record.effects()));
-        for (route, name) in Route::ALL.into_iter().zip(["newer", "older"]) {
+        for (route, release) in Route::ALL.into_iter().zip(releases) {
             let tally = routes.tally(route);
             let (answers, errors) = (tally.answered_count, tally.incidents.len());
-            show(&format!("{name} gateway: {answers} answers, {errors} errors"));
+            show(&format!("{release:?} gateway: {answers} answers, {errors} errors"));
             assert_eq!(tally.incidents, []);
         }
         assert_eq!(actor_routes.tally(Route::Gateway).incidents, []);
@@ -93,6 +113,7 @@ mod long_runs {
 
 struct Update<'a> {
     cluster: &'a Cluster,
+    routes: &'a Routes,
     load: Arc<Shared>,
     leader_changes_ns: Vec<Range<u64>>,
 }
@@ -154,10 +175,15 @@ impl Update<'_> {
     }
 
     /// Checks that only the nodes `updated` run the newer release, and that all nodes have the same state
-    /// after more writes.
+    /// after more requests through both gateways.
     fn check(&self, what: &str, updated: &[&str]) {
         let cluster = self.cluster;
         let enough = self.load.writes_ok() + WRITES_MIN;
+        for route in Route::ALL {
+            let answers = || self.routes.tally(route).answered_count;
+            let before = answers();
+            until("more answers of each gateway", || answers() >= before + ANSWERS_MIN);
+        }
         until("more writes", || self.load.writes_ok() >= enough);
         let slot = cluster.status("n1").chosen_slot;
         until("a new slot whose state hash all nodes publish", || {
@@ -230,7 +256,11 @@ impl Cluster {
         self.new_ctl(&format!("{words} --settle 10m")).expect(0);
     }
 
-    fn gateway(&self, paxosctl: &str) -> Gateway {
+    fn gateway(&self, release: Release) -> Gateway {
+        let paxosctl = match release {
+            Release::Older => self.old_paxosctl.as_str(),
+            Release::Newer => paxosctl_binary(),
+        };
         let (seed, hold) = (self.site.address("n1"), SOON.as_secs());
         Gateway::start_program(
             paxosctl,
