@@ -52,8 +52,8 @@ pub(crate) fn store_versions_of(program: &Path) -> StoreVersions {
 
 /// Returns the store version of a new cluster.
 pub(crate) fn store_version() -> u32 {
-    static NEWEST: OnceLock<u32> = OnceLock::new();
-    *NEWEST.get_or_init(|| store_versions_of(node_binary()).newest)
+    static NEWEST: LazyLock<u32> = LazyLock::new(|| store_versions_of(node_binary()).newest);
+    *NEWEST
 }
 
 /// Writes a node program that poses as the release `count` store versions after this one. Only its marker

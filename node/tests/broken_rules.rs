@@ -18,7 +18,8 @@ use crate::exactly_once::{
 };
 #[cfg(feature = "mutants")]
 use crate::{
-    follower_reads, peers::fencing, rules, rules::owners, rules::repair, rules::replay, survivors,
+    follower_reads, peers::fencing, rules, rules::owners, rules::repair, rules::replay,
+    rules::shared_tables, survivors,
 };
 #[cfg(feature = "mutants")]
 use gateway_core::Rule as GatewayRule;
@@ -168,10 +169,9 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     UnknownSessionHasUnknownOutcome: chunks::removed_session_executes_nothing_and_has_no_outcome,
     ExpiryTouchesKey: exactly_once::write_or_expiry_of_a_watched_key_aborts_the_transaction,
     WatchIgnoresOtherDatabases:
-        rules::shared_tables::changes_of_many_keys_abort_only_watches_in_their_database,
-    WatchSurvivesNewStoreVersion:
-        rules::shared_tables::watch_sees_a_change_from_before_store_version_3,
-    UsedScriptStays: rules::shared_tables::script_in_use_outlives_other_texts,
+        shared_tables::changes_of_many_keys_abort_only_watches_in_their_database,
+    WatchSurvivesNewStoreVersion: shared_tables::watch_sees_a_change_from_before_store_version_3,
+    UsedScriptStays: shared_tables::script_in_use_outlives_other_texts,
     SnapshotContainsKeyVersions:
         exactly_once::watched_key_changed_in_a_snapshot_aborts_the_transaction,
     TouchedKeyAbortsTransaction:

@@ -111,9 +111,13 @@ pub(crate) fn watch_sees_a_change_from_before_store_version_3() {
 #[test]
 pub(crate) fn script_in_use_outlives_other_texts() {
     let in_transaction = format!("MULTI 0 3 {EVALSHA}");
-    for (call, first_version, earlier_count) in
-        [(EVALSHA, 3, 0), (EVAL, 3, 0), (&in_transaction, 3, 0), (EVALSHA, 2, 0), (EVAL, 2, 600)]
-    {
+    for (call, first_version, earlier_count) in [
+        (EVALSHA, 3, 0),
+        (EVAL, 3, 0),
+        (in_transaction.as_str(), 3, 0),
+        (EVALSHA, 2, 0),
+        (EVAL, 2, 600),
+    ] {
         let mut log = Log::new(first_version);
         log.evaluate_others(earlier_count);
         log.apply(EVAL);
