@@ -7,7 +7,6 @@
 //! If a node cannot serve, it ends its links instead of refusing their commands. It also ends a link that
 //! sends a write outside a [`Chunk`], and executes nothing from this write on.
 
-use borsh::io::{self, Read, Write};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut};
 
@@ -140,19 +139,44 @@ pub struct Status {
     pub repeatable: Vec<String>,
     /// The commands that clients with the same login, database and protocol may send on one link: writes
     /// that never block, and quick reads. Empty like `repeatable`, and at a node of release 0.1.
-    #[borsh(serialize_with = "put_unless_empty", deserialize_with = "take_unless_ended")]
+    #[borsh(skip)]
     pub shareable: Vec<String>,
+    #[borsh(skip)]
+    pub abilities: Abilities,
 }
 
-/// Writes the last field of a message. Without items, the message is the same as before the field existed.
-fn put_unless_empty(names: &[String], out: &mut impl Write) -> io::Result<()> {
-    if names.is_empty() { Ok(()) } else { names.serialize(out) }
+/// The requests that a node understands within [`VERSION`]. A higher value includes the lower ones. A new
+/// request does not raise `VERSION`, because nodes would refuse the gateway after their rollback.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Abilities(u8);
+
+impl Abilities {
+    /// Earlier releases announce nothing, which is the default value.
+    pub const RELEASE_0_3: Abilities = Abilities(1);
 }
 
-fn take_unless_ended(input: &mut impl Read) -> io::Result<Vec<String>> {
-    let mut rest = Vec::new();
-    input.read_to_end(&mut rest)?;
-    if rest.is_empty() { Ok(Vec::new()) } else { Vec::deserialize(&mut &rest[..]) }
+impl Status {
+    /// Leaves out the last fields if they are empty, like the releases that lack them.
+    fn encode(&self) -> Vec<u8> {
+        let mut bytes = encode(self);
+        if self.abilities != Abilities::default() {
+            bytes.extend(encode(&(&self.shareable, self.abilities.0)));
+        } else if !self.shareable.is_empty() {
+            bytes.extend(encode(&self.shareable));
+        }
+        bytes
+    }
+
+    fn decode(mut body: &[u8]) -> Option<Box<Status>> {
+        let mut status: Box<Status> = decode(&mut body)?;
+        if !body.is_empty() {
+            status.shareable = decode(&mut body)?;
+        }
+        if !body.is_empty() {
+            status.abilities = Abilities(decode(&mut body)?);
+        }
+        Some(status)
+    }
 }
 
 /// Each frame has one byte for its kind, the length of its body as a little-endian u32, and its body.
@@ -271,7 +295,7 @@ impl<'a> Frame<'a> {
             Frame::Message(position, bytes) => (kind::MESSAGE, encode(position), bytes),
             Frame::Position(position) => (kind::POSITION, encode(position), b""),
             Frame::Close => (kind::CLOSE, Vec::new(), b""),
-            Frame::Status(status) => (kind::STATUS, encode(status), b""),
+            Frame::Status(status) => (kind::STATUS, status.encode(), b""),
             Frame::Refusal(line) => return out.put_slice(line),
         };
         out.put_slice(&header(kind, head.len() + rest.len()));
@@ -294,7 +318,7 @@ impl<'a> Frame<'a> {
             kind::MESSAGE => |mut body| Some(Frame::Message(decode(&mut body)?, body)),
             kind::POSITION => |mut body| decode(&mut body).map(Frame::Position),
             kind::CLOSE => |_| Some(Frame::Close),
-            kind::STATUS => |mut body| decode(&mut body).map(Frame::Status),
+            kind::STATUS => |body| Status::decode(body).map(Frame::Status),
             b'-' => return Frame::take_refusal(input),
             _ => return Err(InvalidFrame),
         };
@@ -338,6 +362,10 @@ mod tests {
             Frame::Close,
             Frame::Status(Box::default()),
             Frame::Status(Box::new(Status { shareable: vec!["get".into()], ..Status::default() })),
+            Frame::Status(Box::new(Status {
+                abilities: Abilities::RELEASE_0_3,
+                ..Status::default()
+            })),
             Frame::Refusal(b"-ERR no\r\n"),
         ] {
             let mut bytes = Vec::new();

@@ -6,7 +6,7 @@
 use rules::rule;
 use store::apply::SessionAction;
 use store::commands;
-use store::resp::gateway::{Request, Resumption, Status, VERSION};
+use store::resp::gateway::{Abilities, Request, Resumption, Status, VERSION};
 use store::resp::{Command, Reply, longer_than};
 
 use super::Data;
@@ -116,6 +116,7 @@ impl Data {
             members: self.consensus_status.members.to_vec(),
             repeatable: if with_commands { commands::repeatable_names() } else { Vec::new() },
             shareable: if with_commands { commands::shareable_names() } else { Vec::new() },
+            abilities: Abilities::RELEASE_0_3,
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use store::resp::CommandBuf;
 use store::resp::gateway::{
-    Chunk, ChunkId, Frame, NAME, Position, Request, Resumption, SessionId, Status, VERSION,
+    Abilities, Chunk, ChunkId, Frame, NAME, Position, Request, Resumption, SessionId, Status,
+    VERSION,
 };
 
 use super::golden;
@@ -38,6 +39,7 @@ fn gateway_protocol_keeps_its_format() {
         members: vec![(2, "10.0.0.2:6379".to_owned())],
         repeatable: vec!["get".to_owned()],
         shareable: Vec::new(),
+        abilities: Abilities::default(),
     };
     let pop = CommandBuf::of(["BLPOP", "k", "0"]);
     let mut today = Vec::new();

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use resp::Command;
-use resp::gateway::{FURTHER_BYTES_MAX, Frame, InvalidFrame, Request, Status, VERSION};
+use resp::gateway::{Abilities, FURTHER_BYTES_MAX, Frame, InvalidFrame, Request, Status, VERSION};
 use rustc_hash::FxHashSet;
 
 use crate::events::{Condition, Event};
@@ -46,6 +46,7 @@ struct Node {
     is_new_seed: bool,
     /// The id of the member that last answered at this address.
     id: Option<u32>,
+    abilities: Abilities,
     condition: Condition,
     socket: Option<Socket>,
     connects_at_tick: u64,
@@ -106,6 +107,7 @@ impl Nodes {
             is_seed,
             is_new_seed: is_seed && self.tick > 0,
             id: None,
+            abilities: Abilities::default(),
             condition: Condition::Unknown,
             socket: None,
             connects_at_tick: 0,
@@ -174,6 +176,7 @@ impl Nodes {
         }
         node.asked_at_tick = None;
         node.id = Some(status.node);
+        node.abilities = status.abilities;
         if !status.repeatable.is_empty() {
             self.repeatable = status.repeatable.drain(..).map(String::into_bytes).collect();
         }
@@ -300,6 +303,11 @@ impl Nodes {
 
     pub(crate) fn serves(&self, key: NodeKey) -> bool {
         self.by_key.get(&key).is_some_and(|node| node.condition.serves())
+    }
+
+    /// Whether this node has announced these abilities in its last status.
+    pub(crate) fn has(&self, key: NodeKey, abilities: Abilities) -> bool {
+        self.by_key.get(&key).is_some_and(|node| node.abilities >= abilities)
     }
 
     pub(crate) fn is_silent(&self, key: NodeKey) -> bool {

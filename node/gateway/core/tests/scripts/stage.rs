@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gateway_core::{Event, Gateway, Output, Reason, Settings, Socket, TICK_US};
-use resp::gateway::{Frame, Request, Status};
+use resp::gateway::{Abilities, Frame, Request, Status};
 use resp::{Command, RequestLimits, RequestParser};
 
 pub(crate) const HOLD_TICKS: u64 = 50;
@@ -35,6 +35,7 @@ pub(crate) fn status(node: u32, members: &[u32]) -> Status {
         members: members.iter().map(|id| (*id, format!("n{id}"))).collect(),
         repeatable: vec!["get".into(), "object|encoding".into()],
         shareable: Vec::new(),
+        abilities: Abilities::default(),
     }
 }
 
