@@ -14,6 +14,8 @@ use crate::log::order::ProcessId;
 pub struct Engine {
     pub consensus: Consensus,
     pub data: Data,
+    /// A test sets this to act while a request is postponed.
+    pub holds_dry_runs: bool,
 }
 
 impl Engine {
@@ -47,8 +49,11 @@ impl Engine {
         if below > Slot::FIRST {
             consensus.add_state((below.previous(), store.state_hash()));
         }
-        let mut engine =
-            Engine { consensus, data: Data::new(below, store, behaviour, !process.nonce) };
+        let mut engine = Engine {
+            consensus,
+            data: Data::new(below, store, behaviour, !process.nonce),
+            holds_dry_runs: false,
+        };
         engine.turn_data(now, &mut data::Effects::default());
         engine
     }
@@ -73,7 +78,9 @@ impl Engine {
         if let Some(read) = of_data.long_read {
             self.data.finish_long_read(read.run());
         }
-        while let Some(trial) = self.data.begin_trial() {
+        while !self.holds_dry_runs
+            && let Some(trial) = self.data.begin_trial()
+        {
             self.data.finish_trial(trial.run());
             effects.more = true;
         }

@@ -45,6 +45,8 @@ rules::names! {
     RestoreClearsOrder,
     ReadIndexCarriesClock,
     WritersAreThrottledForPeer,
+    DroppedReplyIsUnknown,
+    PostponedChunkDropsNeighbours,
     CachedRepliesBelongToOneNumber,
     CachedRepliesUseFreeDataMemory,
     LinkWithoutMemoryIsSettled,

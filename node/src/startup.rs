@@ -206,7 +206,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let (peer, http) = (config.listen.peer, config.listen.http);
     tracing::info!(name = config.name, id = config.id, %client, %peer, %http, "node started");
     let (mailboxes, orders) = Mailboxes::new(wake);
-    let Engine { consensus, mut data } = engine;
+    let Engine { consensus, mut data, .. } = engine;
     data.clients.table.use_ids_of(config.id);
     data.profile.cluster_uuid = identity.cluster.to_string();
     data.profile.cluster_name = config.cluster.clone();

@@ -13,8 +13,8 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(feature = "mutants")]
 use crate::exactly_once::{
-    self, chunks, delivery, forwarding, full, held, links, long_requests, moves, order, pace,
-    resuming, sessions, time, tracking, users, waiting,
+    self, chunks, delivery, forwarding, full, held, links, long_requests, moves, neighbours, order,
+    pace, resuming, sessions, time, tracking, users, waiting,
 };
 #[cfg(feature = "mutants")]
 use crate::{
@@ -79,6 +79,9 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     RestoreClearsOrder: order::restored_cluster_can_write,
     ReadIndexCarriesClock: follower_reads::follower_never_returns_a_key_that_is_due_at_the_leader,
     WritersAreThrottledForPeer: pace::throttled_writers_let_a_peer_catch_up_with_one_snapshot,
+    DroppedReplyIsUnknown: neighbours::reply_that_no_node_keeps_costs_its_neighbour_nothing,
+    PostponedChunkDropsNeighbours:
+        neighbours::neighbour_of_a_postponed_write_is_executed_once_and_settles_nothing,
     CachedRepliesBelongToOneNumber:
         chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
     CachedRepliesUseFreeDataMemory: moves::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
@@ -209,6 +212,10 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     SharedLinkHasModeOfItsClients: moves::clients_of_other_databases_share_no_link,
     ClosedSharedLinkIsSettled: moves::shared_writes_are_executed_once_wherever_their_link_breaks,
     SettleSkipsRepliesOfOthers: moves::shared_writes_are_executed_once_wherever_their_link_breaks,
+    ClientSettlesOnlyItsCommand: neighbours::reply_that_no_node_keeps_costs_its_neighbour_nothing,
+    HangUpVoidsPostponedChunk: neighbours::postponed_write_is_void_if_its_client_has_given_up,
+    LateInputHidesNoHangUp: neighbours::postponed_write_is_void_if_its_client_has_given_up,
+    PostponedClientIsRead: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     SettledSessionIsNotUsedAgain:
         moves::client_that_moves_alone_still_learns_the_outcome_of_its_shared_write,
 });

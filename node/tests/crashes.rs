@@ -7,7 +7,7 @@ use api::crash::{Cause, CrashReport};
 use node::snapshot::load_newest;
 use node::survivor;
 use store::resp::CommandBuf;
-use store::resp::gateway::{Chunk, ChunkId, Request, SessionId, VERSION, kind};
+use store::resp::gateway::{Chunk, ChunkId, LinkKind, Request, SessionId, VERSION, kind};
 use wait::blocking::{eventually, until};
 
 use crate::processes::Site;
@@ -83,7 +83,12 @@ fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
 /// Sends a request and a command on a new link to node 1. Returns the kind of the first frame.
 fn ask_on_link(site: &Site, request: &Request, command: &str) -> Option<u8> {
     let (config, mut bytes) = (&site.configs[0], Vec::new());
-    Request::Link { version: VERSION, cluster_uuid: config.cluster_uuid.clone() }.put(&mut bytes);
+    Request::Link {
+        version: VERSION,
+        cluster_uuid: config.cluster_uuid.clone(),
+        kind: LinkKind::Unstated,
+    }
+    .put(&mut bytes);
     request.put(&mut bytes);
     let mut link = TcpStream::connect(config.listen.client).ok()?;
     link.write_all(&[&bytes, command.as_bytes()].concat()).ok()?;

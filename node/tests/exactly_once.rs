@@ -14,6 +14,7 @@ pub(crate) mod long_requests;
 mod long_writes;
 mod minority;
 pub(crate) mod moves;
+pub(crate) mod neighbours;
 pub(crate) mod order;
 pub(crate) mod pace;
 pub(crate) mod resuming;

@@ -7,6 +7,7 @@
 //! If a node cannot serve, it ends its links instead of refusing their commands. It also ends a link that
 //! sends a write outside a [`Chunk`], and executes nothing from this write on.
 
+use borsh::io::{self, Read, Write};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut};
 
@@ -17,8 +18,8 @@ pub const NAME: &[u8] = b"GATEWAY";
 /// A node serves the gateways of this version and of all earlier ones, because they are updated after
 /// the cluster. It answers a request for a newer version with a [`Frame::Refusal`].
 pub const VERSION: u16 = 1;
-/// The client name of a link that several clients share. The node ends such a link instead of letting one
-/// command delay the others for long.
+/// The client name of a shared link, for operators. Only nodes of release 0.2 act on it, because they
+/// know no [`LinkKind`].
 pub const SHARED_LINK_NAME: &str = "gateway-shared";
 /// Limits for [`Chunk::further`].
 pub const FURTHER_COUNT_MAX: usize = 511;
@@ -93,6 +94,37 @@ pub struct Resumption {
     pub names: [Vec<Vec<u8>>; 3],
 }
 
+/// Whose commands a link carries. It is the last field of [`Request::Link`], where older nodes ignore it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LinkKind {
+    /// The gateway is older than release 0.3, and knows no [`Frame::Postponed`].
+    #[default]
+    Unstated,
+    Own,
+    /// Each command of a chunk comes from another client.
+    Shared,
+}
+
+impl BorshSerialize for LinkKind {
+    fn serialize<W: Write>(&self, out: &mut W) -> io::Result<()> {
+        match self {
+            LinkKind::Unstated => Ok(()),
+            LinkKind::Own => out.write_all(&[1]),
+            LinkKind::Shared => out.write_all(&[2]),
+        }
+    }
+}
+
+impl BorshDeserialize for LinkKind {
+    fn deserialize_reader<R: Read>(input: &mut R) -> io::Result<LinkKind> {
+        Ok(match u8::deserialize_reader(input) {
+            Ok(1) => LinkKind::Own,
+            Ok(2) => LinkKind::Shared,
+            _ => LinkKind::Unstated,
+        })
+    }
+}
+
 /// These requests are not commands of the client. `MULTI`, subscriptions, `CLIENT REPLY`, `CLIENT CACHING`
 /// and the rights to commands do not apply to them. `Open`, `Settle` and `Resume` need a login, and can
 /// fail with an error in a [`Frame::Reply`].
@@ -107,6 +139,7 @@ pub enum Request {
     Link {
         version: u16,
         cluster_uuid: String,
+        kind: LinkKind,
     },
     /// Creates a session through the log. The answer is [`Frame::End`].
     Open(SessionId),
@@ -120,6 +153,12 @@ pub enum Request {
     /// Subscribes without confirmations. The answer is the missed messages and [`Frame::End`], or
     /// [`Frame::Unknown`] if this node lacks some of them.
     Resume(Resumption),
+    /// Like `Settle`, but the answer has only the reply to the command at `index`. [`Frame::End`] alone
+    /// means that this command was not executed. It needs [`Abilities::RELEASE_0_3`].
+    SettleOne {
+        id: ChunkId,
+        index: u32,
+    },
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -191,6 +230,9 @@ pub enum Frame<'a> {
     /// The first command of the chunk has begun to wait for a key. This form of the command continues the
     /// wait at another node: it has an ID for each `$` of `XREAD`.
     Blocked(Command<'a>),
+    /// The first command of the chunk is long, and waits for its dry run. Its number is still free. On a
+    /// shared link, the node has dropped the further commands, so the gateway may send them again at once.
+    Postponed,
     /// Bytes that answer no command and are no message: an invalidation, or a line of `MONITOR`.
     Push(&'a [u8]),
     Message(Position, &'a [u8]),
@@ -211,6 +253,7 @@ pub mod kind {
     pub const END: u8 = b'E';
     pub const UNKNOWN: u8 = b'U';
     pub const BLOCKED: u8 = b'B';
+    pub const POSTPONED: u8 = b'L';
     pub const PUSH: u8 = b'I';
     pub const MESSAGE: u8 = b'M';
     pub const POSITION: u8 = b'P';
@@ -236,6 +279,14 @@ pub fn header(kind: u8, body_bytes: usize) -> [u8; HEADER_BYTES] {
 /// Returns the length of the frame that begins with `start`, or `None` if its header is incomplete.
 pub fn frame_bytes(start: &[u8]) -> Option<usize> {
     Some(HEADER_BYTES + start.get(1..)?.try_get_u32_le().ok()? as usize)
+}
+
+/// Splits whole frames. Each item includes its header.
+pub fn split_frames(mut frames: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let length = frame_bytes(frames)?;
+        frames.split_off(..length)
+    })
 }
 
 /// Writes a command as RESP.
@@ -291,6 +342,7 @@ impl<'a> Frame<'a> {
             Frame::End => (kind::END, Vec::new(), b""),
             Frame::Unknown => (kind::UNKNOWN, Vec::new(), b""),
             Frame::Blocked(command) => (kind::BLOCKED, Vec::new(), command.encoded()),
+            Frame::Postponed => (kind::POSTPONED, Vec::new(), b""),
             Frame::Push(bytes) => (kind::PUSH, Vec::new(), bytes),
             Frame::Message(position, bytes) => (kind::MESSAGE, encode(position), bytes),
             Frame::Position(position) => (kind::POSITION, encode(position), b""),
@@ -314,6 +366,7 @@ impl<'a> Frame<'a> {
             kind::END => |_| Some(Frame::End),
             kind::UNKNOWN => |_| Some(Frame::Unknown),
             kind::BLOCKED => |body| Some(Frame::Blocked(Command::decode(body))),
+            kind::POSTPONED => |_| Some(Frame::Postponed),
             kind::PUSH => |body| Some(Frame::Push(body)),
             kind::MESSAGE => |mut body| Some(Frame::Message(decode(&mut body)?, body)),
             kind::POSITION => |mut body| decode(&mut body).map(Frame::Position),
@@ -355,6 +408,7 @@ mod tests {
             Frame::Executed(b"+OK\r\n"),
             Frame::End,
             Frame::Unknown,
+            Frame::Postponed,
             Frame::Blocked(pop.as_command()),
             Frame::Push(b"+line\r\n"),
             Frame::Message(position, b"text"),

@@ -108,7 +108,7 @@ impl Alone {
         let (links, events) = started.expect("links");
         let membership = Membership::new(identity.id, &configuration, configuration.clone());
         let (mailboxes, orders) = Mailboxes::new(synced);
-        let Engine { consensus, data } = engine;
+        let Engine { consensus, data, .. } = engine;
         let handle = Handle::new(data_thread::Setup {
             data,
             behaviour: config.behaviour.clone(),

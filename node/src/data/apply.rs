@@ -218,7 +218,10 @@ impl Data {
                 self.choose_recording();
                 self.pass_on_changes(current.client_id());
             }
-            Applied::Postponed(first) => self.send_to_trial(current, first),
+            Applied::Postponed(first) => {
+                self.clients.table.report_postponement(id.client_id);
+                self.send_to_trial(current, first);
+            }
             Applied::ChunkEnded => {
                 let replies = current.chunk.take().expect("only a chunk ends");
                 self.reply_cache.keep(replies, &self.clients.table.memory);
@@ -351,8 +354,9 @@ impl Data {
     }
 
     fn answer_settle(&mut self, id: RequestId, chunk: ChunkId, settled: Settled) {
-        match (settled, self.reply_cache.get(chunk)) {
-            (Settled::Executed, Some(frames)) => self.clients.table.send_kept(id, frames),
+        let index = self.clients.table.get_mut(id.client_id).and_then(|it| it.settled_index.take());
+        match (settled, self.reply_cache.get(chunk, index, &self.clients.table.memory)) {
+            (Settled::Executed, Some(frames)) => self.clients.table.send_kept(id, &frames),
             (Settled::Void, _) => self.reply_cache.forget(chunk.session),
             (Settled::Executed, None) | (Settled::Unknown, _) => {
                 return self.clients.complete_frame(id, &Frame::Unknown);

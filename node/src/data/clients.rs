@@ -32,6 +32,7 @@ use crate::status::metrics::{Code, Op};
 use store::LoginId;
 use store::activity::CallLog;
 use store::commands::{ConnectionState, Transaction};
+use store::resp::gateway::LinkKind;
 use store::resp::{Command, CommandBuf, Reply, ReplyWriter};
 
 pub use call::{Call, Growth, OwnedCommand, ScriptKey};
@@ -77,6 +78,9 @@ pub struct Client {
     /// The command that waits for a barrier (`data/users.rs`).
     deferred: Option<CommandBuf>,
     chunk: Option<LinkChunk>,
+    pub(super) link_kind: LinkKind,
+    /// The only command whose reply the link's current settle asks for.
+    pub(super) settled_index: Option<usize>,
     replies: ReplyQueue,
     /// The commands that the client has sent since `MULTI`. `None` outside a transaction.
     pub queue: Option<Queue>,

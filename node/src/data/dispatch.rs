@@ -3,7 +3,6 @@
 use rules::rule;
 use store::apply::SessionAction;
 use store::resp::Reply;
-use store::resp::gateway::SHARED_LINK_NAME;
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind, own_steps};
@@ -13,7 +12,6 @@ use super::clients::{
 };
 use super::hold::Hold;
 use super::route::Route;
-use super::trials::Verdict;
 use crate::status::metrics::Op;
 
 impl Data {
@@ -145,12 +143,7 @@ impl Data {
             }
             Route::Resume(resume) => self.messages.request_resume(clients, batches, id, resume),
             Route::Try(candidate) => {
-                let is_long = self.trials.begin(&self.store, id, candidate) == Verdict::InTrial;
-                let name =
-                    clients.table.get(id.client_id).map(|client| &client.connection.name[..]);
-                if is_long && name == Some(SHARED_LINK_NAME) {
-                    clients.table.end_link(id.client_id);
-                }
+                self.trials.begin(&self.store, id, candidate);
                 return self.dispatch(id, request);
             }
             Route::Sleep => self.blocking.sleep(clients, &self.store, id),

@@ -54,15 +54,19 @@ impl Data {
                 let status = self.status(with_commands);
                 self.clients.answer_heartbeat(id, status);
             }
-            Request::Link { cluster_uuid, .. } if client.is_new() => {
+            Request::Link { cluster_uuid, kind, .. } if client.is_new() => {
                 if rule!(LinkNamesItsCluster, cluster_uuid != self.profile.cluster_uuid) {
                     return self.refuse_gateway(id, "this node belongs to another cluster");
                 }
                 client.connection.is_link = true;
+                client.link_kind = kind;
             }
             _ if !client.connection.is_link => self.refuse(id, &Reply::error(INVALID)),
             Request::BreakWatch => self.clients.watch_failed(id),
-            Request::Open(_) | Request::Settle(_) | Request::Resume(_)
+            Request::Open(_)
+            | Request::Settle(_)
+            | Request::SettleOne { .. }
+            | Request::Resume(_)
                 if client.connection.is_unauthenticated() =>
             {
                 if let Some(id) = self.clients.add_own_request(id, Op::Invalid, 0) {
@@ -76,6 +80,10 @@ impl Data {
             Request::Open(session) => self.submit_session_action(id, SessionAction::Open(session)),
             Request::Chunk(chunk) => self.clients.table.announce_chunk(id, chunk),
             Request::Settle(chunk) => self.submit_session_action(id, SessionAction::Settle(chunk)),
+            Request::SettleOne { id: chunk, index } => {
+                client.settled_index = Some(index as usize);
+                self.submit_session_action(id, SessionAction::Settle(chunk));
+            }
         }
     }
 

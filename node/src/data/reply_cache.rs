@@ -5,14 +5,17 @@
 //!
 //! The replies first use the memory that the data leaves free, because a pop frees as much as its reply needs.
 //! Beyond that, they get a third of the memory for clients.
+//!
+//! A chunk ends behind a *long* reply. It is kept and dropped apart, because the others may have other clients.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
+use rules::{required, rule};
+use store::CHUNK_LIMITS;
 use store::apply::ChunkHead;
 use store::resp::ReplyWriter;
-use store::resp::gateway::{ChunkId, Frame, SessionId};
+use store::resp::gateway::{ChunkId, Frame, SessionId, split_frames};
 
 use super::clients::{MemoryLimit, SharedBytes};
 
@@ -39,20 +42,26 @@ struct Kept {
     second: u64,
     /// The value of [`ReplyCache::chunk_count`] before this chunk.
     index: u64,
-    frames: Arc<SharedBytes>,
+    reply_count: usize,
+    short: Arc<SharedBytes>,
+    long: Option<Arc<SharedBytes>>,
 }
 
 impl Kept {
     fn bytes(&self) -> usize {
-        ENTRY_BYTES + self.frames.as_slice().len()
+        ENTRY_BYTES
+            + self.short.as_slice().len()
+            + self.long.as_ref().map_or(0, |it| it.as_slice().len())
     }
 }
 
 /// The replies of the chunk that the node applies.
 pub(super) struct ChunkReplies {
     head: ChunkHead,
-    /// `None` if the replies are too long to keep.
-    frames: Option<Vec<u8>>,
+    short: Vec<u8>,
+    /// Empty if no reply is long, or if it is too long to keep.
+    long: Vec<u8>,
+    reply_count: usize,
     reply_bytes: usize,
     bytes_max: usize,
 }
@@ -65,22 +74,23 @@ impl ChunkReplies {
 
     pub(super) fn add(&mut self, reply: &mut ReplyWriter) {
         self.reply_bytes += reply.len_bytes();
+        self.reply_count += 1;
         if self.reply_bytes > self.bytes_max {
-            self.frames = None;
+            return self.long.clear();
         }
-        if let Some(frames) = &mut self.frames {
-            let reply = if self.head.is_muted { b"" } else { reply.in_one_piece() };
-            // The header needs no allocation of its own.
-            frames.reserve(size_of::<u64>() + reply.len());
-            Frame::Executed(reply).put(frames);
-        }
+        let is_long = self.reply_bytes >= CHUNK_LIMITS.reply_bytes_max;
+        let frames = if is_long { &mut self.long } else { &mut self.short };
+        let reply = if self.head.is_muted { b"" } else { reply.in_one_piece() };
+        // The header needs no allocation of its own.
+        frames.reserve(size_of::<u64>() + reply.len());
+        Frame::Executed(reply).put(frames);
     }
 }
 
 impl ReplyCache {
     pub(super) fn begin(&self, head: ChunkHead, memory: &MemoryLimit) -> ChunkReplies {
-        let frames = Some(Vec::new());
-        ChunkReplies { head, frames, reply_bytes: 0, bytes_max: self.bytes_max(memory) }
+        let (short, long, bytes_max) = (Vec::new(), Vec::new(), self.bytes_max(memory));
+        ChunkReplies { head, short, long, reply_count: 0, reply_bytes: 0, bytes_max }
     }
 
     /// The limit for the frames of one chunk, and for all frames after an eviction. The longest value takes at
@@ -89,25 +99,42 @@ impl ReplyCache {
         self.unused_bytes.saturating_add(memory.bytes_max() / 3)
     }
 
-    pub(super) fn get(&self, id: ChunkId) -> Option<&Arc<SharedBytes>> {
-        let kept = self.by_session.get(&id.session)?;
-        rules::required!(CachedRepliesBelongToOneNumber, kept.number == id.number)
-            .then_some(&kept.frames)
+    /// Returns the frames of all executed commands, or of the one at `index`. `None` if one of them is dropped.
+    pub(super) fn get(
+        &self,
+        id: ChunkId,
+        index: Option<usize>,
+        memory: &MemoryLimit,
+    ) -> Option<Vec<Arc<SharedBytes>>> {
+        let is_wanted =
+            |it: &&Kept| required!(CachedRepliesBelongToOneNumber, it.number == id.number);
+        let Kept { reply_count, short, long, .. } =
+            self.by_session.get(&id.session).filter(is_wanted)?;
+        let frames = Vec::from_iter(split_frames(short.as_slice()));
+        let count = rule!(DroppedReplyIsUnknown, *reply_count, instead_of = frames.len());
+        Some(match index {
+            None if count == frames.len() => vec![Arc::clone(short)],
+            None => vec![Arc::clone(short), long.clone()?],
+            Some(index) if index < frames.len() => vec![memory.share(frames[index].to_vec())],
+            Some(index) if index < count => vec![long.clone()?],
+            Some(_) => Vec::new(),
+        })
     }
 
     /// Replaces the frames of a session. Call [`ReplyCache::limit`] next.
     pub(super) fn keep(&mut self, replies: ChunkReplies, memory: &MemoryLimit) {
         let id = replies.head.id;
-        let Some(frames) = replies.frames else { return self.forget(id.session) };
         assert!(
-            !frames.is_empty(),
+            replies.reply_count > 0,
             "{id:?} was executed but has no reply, so its gateway would send it again"
         );
         let kept = Kept {
             number: id.number,
             second: self.second,
             index: self.chunk_count,
-            frames: memory.share(frames),
+            reply_count: replies.reply_count,
+            short: memory.share(replies.short),
+            long: (!replies.long.is_empty()).then(|| memory.share(replies.long)),
         };
         self.chunk_count += 1;
         self.bytes += kept.bytes();
@@ -150,14 +177,20 @@ impl ReplyCache {
     /// Drops the replies with the highest product of size and age. So a long reply never pushes out a
     /// much shorter one. The age is counted in chunks, because many long replies can come in one second.
     fn evict(&mut self, bytes_max: usize) {
-        let weight = |kept: &Kept| kept.bytes() as u64 * (self.chunk_count - kept.index);
-        let mut order = Vec::from_iter(self.by_session.iter().map(|(id, it)| (weight(it), *id)));
-        order.sort_unstable_by_key(|entry| Reverse(*entry));
-        for (_, id) in order {
-            if self.bytes <= bytes_max {
-                break;
+        let chunk_count = self.chunk_count;
+        let weight = |kept: &Kept| kept.bytes() as u64 * (chunk_count - kept.index);
+        let mut order =
+            BinaryHeap::from_iter(self.by_session.iter().map(|(id, it)| (weight(it), *id)));
+        while self.bytes > bytes_max
+            && let Some((_, id)) = order.pop()
+        {
+            let kept = self.by_session.get_mut(&id).expect("the order has each session once");
+            if let Some(long) = kept.long.take() {
+                self.bytes -= long.as_slice().len();
+                order.push((weight(kept), id));
+            } else {
+                self.forget(id);
             }
-            self.forget(id);
         }
     }
 }
@@ -174,7 +207,8 @@ mod tests {
 
     fn replies(session: u64, bytes: usize) -> ChunkReplies {
         let head = ChunkHead { id: chunk(session), kind: ChunkKind::Untried, is_muted: false };
-        ChunkReplies { head, frames: Some(vec![0; bytes]), reply_bytes: bytes, bytes_max: bytes }
+        let (short, long) = (Vec::new(), vec![0; bytes]);
+        ChunkReplies { head, short, long, reply_count: 1, reply_bytes: bytes, bytes_max: bytes }
     }
 
     #[test]
@@ -185,7 +219,9 @@ mod tests {
         for second in 1..=KEPT_SECONDS {
             kept.keep(replies(second, 1 << 20), &memory);
             kept.tick(second * 1_000_000, &mut memory);
-            assert!(kept.get(chunk(0)).is_some() && kept.get(chunk(second)).is_some());
+            let knows = |session, index| kept.get(chunk(session), index, &memory).is_some();
+            assert!(knows(0, None) && knows(second, None) && knows(1, Some(1)));
+            assert_eq!(knows(1, Some(0)), second == 1);
             assert_eq!(memory.bytes(), 1_000 + (1 << 20));
         }
         for second in KEPT_SECONDS..=2 * KEPT_SECONDS {

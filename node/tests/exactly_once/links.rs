@@ -4,7 +4,7 @@ use config::Behaviour;
 use node::data::clients::ClientId;
 use store::UserChange;
 use store::resp::CommandBuf;
-use store::resp::gateway::{Frame, NAME, Request, Status, VERSION};
+use store::resp::gateway::{Frame, LinkKind, NAME, Request, Status, VERSION};
 
 use super::answering;
 use super::cluster::Cluster;
@@ -34,7 +34,14 @@ impl Link {
     }
 
     fn greet(self, cluster: &mut Cluster) -> Link {
-        self.request(cluster, &Request::Link { version: VERSION, cluster_uuid: String::new() });
+        self.request(
+            cluster,
+            &Request::Link {
+                version: VERSION,
+                cluster_uuid: String::new(),
+                kind: LinkKind::Unstated,
+            },
+        );
         self
     }
 
@@ -123,7 +130,10 @@ pub(crate) fn link_of_another_cluster_or_version_is_refused() {
     let (mut cluster, place, _) = Cluster::with_follower();
     for (version, uuid) in [(VERSION, "other"), (VERSION + 1, "")] {
         let link = Link { place, id: cluster.client(place) };
-        link.request(&mut cluster, &Request::Link { version, cluster_uuid: uuid.into() });
+        link.request(
+            &mut cluster,
+            &Request::Link { version, cluster_uuid: uuid.into(), kind: LinkKind::Unstated },
+        );
         assert!(
             !cluster.nodes[place].data.clients.table.has_room(link.id),
             "its commands are executed"

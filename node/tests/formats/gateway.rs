@@ -2,8 +2,8 @@
 
 use store::resp::CommandBuf;
 use store::resp::gateway::{
-    Abilities, Chunk, ChunkId, Frame, NAME, Position, Request, Resumption, SessionId, Status,
-    VERSION,
+    Abilities, Chunk, ChunkId, Frame, LinkKind, NAME, Position, Request, Resumption, SessionId,
+    Status, VERSION,
 };
 
 use super::golden;
@@ -17,7 +17,14 @@ fn requests() -> [(&'static str, Request); 7] {
     let names = ["channel", "pattern", "shard"].map(|name| vec![name.into()]);
     [
         ("ask_status", Request::Status { version: VERSION, with_commands: true }),
-        ("link", Request::Link { version: VERSION, cluster_uuid: "c1".to_owned() }),
+        (
+            "link",
+            Request::Link {
+                version: VERSION,
+                cluster_uuid: "c1".to_owned(),
+                kind: LinkKind::Unstated,
+            },
+        ),
         ("open", Request::Open(id.session)),
         ("chunk", Request::Chunk(chunk)),
         ("settle", Request::Settle(id)),
@@ -75,5 +82,33 @@ fn only_requests_with_a_version_may_have_unknown_fields() {
         let longer = borsh::to_vec(&(&request, "of tomorrow")).unwrap();
         let read = Request::read(CommandBuf::of([NAME, &longer]).as_command());
         assert_eq!(read, matches!(name, "ask_status" | "link").then_some(request));
+    }
+}
+
+#[test]
+fn additions_of_release_0_3_keep_their_format() {
+    let link = |kind| Request::Link { version: VERSION, cluster_uuid: "c".to_owned(), kind };
+    let id = ChunkId { session: SessionId(2), number: 3 };
+    for (request, hex) in [
+        (link(LinkKind::Unstated), "0101000100000063"),
+        (link(LinkKind::Own), "010100010000006301"),
+        (link(LinkKind::Shared), "010100010000006302"),
+        (
+            Request::SettleOne { id, index: 4 },
+            "0702000000000000000000000000000000030000000000000004000000",
+        ),
+    ] {
+        let bytes = borsh::to_vec(&request).unwrap();
+        assert_eq!(golden::hex(&bytes), hex);
+        assert_eq!(Request::read(CommandBuf::of([NAME, &bytes]).as_command()), Some(request));
+    }
+    let status = Status { abilities: Abilities::RELEASE_0_3, ..Status::default() };
+    for (frame, hex) in [
+        (Frame::Postponed, "4c00000000".to_owned()),
+        (Frame::Status(Box::new(status)), format!("4124000000{}01", "00".repeat(35))),
+    ] {
+        let mut bytes = Vec::new();
+        frame.put(&mut bytes);
+        assert_eq!(golden::hex(&bytes), hex);
     }
 }

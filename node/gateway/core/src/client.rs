@@ -3,9 +3,7 @@
 
 mod sharing;
 
-use std::collections::VecDeque;
-
-use resp::gateway::{Chunk, ChunkId, FURTHER_COUNT_MAX, Frame, Request};
+use resp::gateway::{Abilities, Chunk, ChunkId, FURTHER_COUNT_MAX, Frame, Request};
 use rules::{required, rule};
 
 use self::sharing::Sharing;
@@ -13,7 +11,10 @@ use crate::events::{Event, Reason};
 use crate::link::{Awaited, Link};
 use crate::nodes::{NodeKey, Nodes};
 use crate::offers::Key;
+use crate::patience::Patience;
 use crate::requests::Requests;
+use crate::search::Search;
+use crate::sent_chunk::{Delay, Receipt, SentChunk};
 use crate::sessions::Sessions;
 use crate::sockets::{Role, Socket, Sockets};
 use crate::state::{Effect, State, is_error};
@@ -25,9 +26,6 @@ const PAUSE_BYTES: usize = 1 << 20;
 const PLAIN_MAX: usize = 1_024;
 /// Maximum length of a command, until the first node has reported the limit of the cluster.
 const FIRST_COMMAND_BYTES_MAX: u64 = 512 << 20;
-/// If a client closes this long after its last bytes, the gateway assumes that its timeout has
-/// expired. A client that does not want its replies closes sooner.
-const TIMED_OUT_US: u64 = 100_000;
 const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 const NO_SERVICE: &[u8] =
     b"-CLUSTERDOWN The gateway finds no node that can serve, the command was not executed\r\n";
@@ -39,6 +37,8 @@ pub(crate) struct Shared {
     pub(crate) nodes: Nodes,
     pub(crate) sessions: Sessions,
     pub(crate) now_us: u64,
+    /// Whether the clients use less than half of their memory.
+    pub(crate) has_spare_memory: bool,
     /// The commands that clients have offered to the shared links since the last flush.
     pub(crate) offers: Vec<(Key, Socket)>,
     pub(crate) answered_count: u64,
@@ -64,12 +64,8 @@ pub(crate) struct Client {
     sharing: Sharing,
     /// The client offers no command before this time.
     shares_from_us: u64,
-    search: Option<Search>,
-    last_input_us: u64,
-    /// Whether the client has closed its side at least [`TIMED_OUT_US`] after its last bytes.
-    has_timed_out: bool,
-    /// Whether [`Event::LeftInDoubt`] was reported for this client.
-    is_reported: bool,
+    search: Search,
+    patience: Patience,
     /// The error reply to invalid bytes from the client. It is sent after the replies to all
     /// earlier commands.
     protocol_error: Vec<u8>,
@@ -87,52 +83,6 @@ enum Phase {
     Closing,
 }
 
-#[derive(Debug)]
-struct SentChunk {
-    id: ChunkId,
-    /// The number of commands, up to the last one of this client.
-    command_count: usize,
-    /// How many replies to this chunk the client does not need: it has got them, or they belong to the
-    /// clients before it in a shared chunk.
-    answered_count: usize,
-    /// How many replies to this chunk have arrived on the current link. A new link gets all of them
-    /// again.
-    received_count: usize,
-    is_blocked: bool,
-    /// Whether the chunk was sent on a shared link. Other clients may settle it too.
-    is_shared: bool,
-}
-
-impl SentChunk {
-    fn own(id: ChunkId, command_count: usize) -> SentChunk {
-        SentChunk {
-            id,
-            command_count,
-            answered_count: 0,
-            received_count: 0,
-            is_blocked: false,
-            is_shared: false,
-        }
-    }
-
-    /// The client has one command in this chunk, behind `index` commands of others.
-    fn shared(id: ChunkId, index: usize) -> SentChunk {
-        SentChunk { answered_count: index, is_shared: true, ..SentChunk::own(id, index + 1) }
-    }
-}
-
-/// The search of a client for a node that can serve it. It ends when the client makes progress.
-#[derive(Debug)]
-struct Search {
-    since_tick: u64,
-    /// The nodes whose links have broken since the last tick.
-    broken: Vec<NodeKey>,
-    /// The nodes that have refused the link, or lack the replies or messages that the client needs.
-    useless: Vec<NodeKey>,
-    /// How often the client has left a node that seemed lost.
-    suspicion_count: u32,
-}
-
 impl Client {
     pub(crate) fn new(socket: Socket) -> Client {
         Client {
@@ -146,20 +96,21 @@ impl Client {
             further_count_max: FURTHER_COUNT_MAX,
             sharing: Sharing::No,
             shares_from_us: 0,
-            search: None,
-            last_input_us: 0,
-            has_timed_out: false,
-            is_reported: false,
+            search: Search::default(),
+            patience: Patience::default(),
             protocol_error: Vec::new(),
         }
     }
 
     /// Parses bytes from the client. Returns how many bytes of `input` the caller may drop.
     pub(crate) fn on_input(&mut self, input: &[u8], shared: &Shared) -> usize {
+        self.patience.note_input(shared.now_us);
         if self.phase != Phase::Open {
             return input.len();
         }
-        self.last_input_us = shared.now_us;
+        if self.requests.is_empty() {
+            self.patience.begin_wait(shared.now_us);
+        }
         let cluster = shared.nodes.cluster();
         let bytes_max = cluster.map_or(FIRST_COMMAND_BYTES_MAX, |it| it.command_bytes_max);
         self.requests.parse(input, bytes_max as usize).unwrap_or_else(|error| {
@@ -175,9 +126,7 @@ impl Client {
 
     /// Call this if the client has closed its side.
     pub(crate) fn hang_up(&mut self, shared: &mut Shared) {
-        if self.phase == Phase::Open {
-            self.has_timed_out = shared.now_us >= self.last_input_us + TIMED_OUT_US;
-        }
+        self.patience.note_hang_up(shared.now_us);
         self.end_input();
     }
 
@@ -188,14 +137,7 @@ impl Client {
     }
 
     pub(crate) fn tick(&mut self, shared: &mut Shared) {
-        if let Some(search) = &mut self.search {
-            search.broken.clear();
-            // A client that does not read its replies delays itself, so its time limit begins
-            // again.
-            if shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES {
-                search.since_tick = shared.nodes.current_tick();
-            }
-        }
+        self.search.tick(shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES, &shared.nodes);
         if self.is_left_behind(&shared.nodes) {
             return self.lose_link(shared);
         }
@@ -209,21 +151,22 @@ impl Client {
         // replies may be too long for the other nodes to keep.
         let is_active = link.input_tick.is_some_and(|tick| tick + 1 >= shared.nodes.current_tick());
         let gets_replies = is_active && self.chunk.is_some();
-        let suspicion_count = self.search.as_ref().map_or(0, |search| search.suspicion_count);
-        if shared.nodes.is_lost(link.node, suspicion_count, is_urgent) && !gets_replies {
+        if !gets_replies && self.search.suspect(link.node, is_urgent, &shared.nodes) {
             self.lose_link(shared);
-            self.begin_search(shared).suspicion_count += 1;
         }
     }
 
     /// Opens a link, sends commands or closes the client, as far as possible now. Call this after
     /// each other method. Returns false if the client is closed.
     pub(crate) fn advance(&mut self, shared: &mut Shared) -> bool {
-        let is_blocked = self.chunk.as_ref().is_some_and(|chunk| chunk.is_blocked);
+        let is_blocked = self.delay() == Some(Delay::Blocked);
+        let is_postponed = self.delay() == Some(Delay::Postponed);
         let is_idle = self.requests.is_empty() && self.chunk.is_none();
         // After its timeout, a client may send newer writes on another connection. So the gateway
-        // drops its old commands, instead of sending them when a node serves again.
-        let is_too_late = self.has_timed_out && self.lacks_node(&shared.nodes);
+        // drops its old commands, which would run when a node serves again, or after a dry run.
+        let is_too_late = (self.patience.has_timed_out() && self.lacks_node(&shared.nodes))
+            || (rule!(HangUpVoidsPostponedChunk, is_postponed)
+                && self.patience.has_left_while_waiting());
         if self.phase == Phase::Draining && (is_blocked || is_idle || is_too_late) {
             if is_idle {
                 shared.sockets.send(self.socket, &self.protocol_error);
@@ -247,7 +190,9 @@ impl Client {
         // before they read its first reply, and would wait for ever.
         let has_room =
             self.requests.unanswered_bytes() < PAUSE_BYTES || unread_bytes >= PAUSE_BYTES;
-        shared.sockets.set_may_read(self.socket, has_room);
+        // A hang-up arrives only behind all bytes of the client.
+        let reads_ahead = rule!(PostponedClientIsRead, is_postponed && shared.has_spare_memory);
+        shared.sockets.set_may_read(self.socket, has_room || reads_ahead);
         if let Some(link) = &self.link {
             // Always read the replies to a chunk, because nodes keep them only for a short time.
             let may_read = unread_bytes < PAUSE_BYTES || self.chunk.is_some();
@@ -260,7 +205,7 @@ impl Client {
     fn choose_link(&mut self, shared: &mut Shared) {
         if let Some(link) = &self.link {
             let is_at_rest = link.awaited.is_empty()
-                && self.search.is_none()
+                && !self.is_searching()
                 && self.chunk.is_none()
                 && !self.is_sharing();
             if !(link.has_new_leader(&shared.nodes) && is_at_rest && self.state.moves_freely()) {
@@ -269,32 +214,20 @@ impl Client {
             self.drop_link(shared);
         }
         if self.requests.is_empty() && self.chunk.is_none() && !self.state.listens() {
-            self.search = None;
+            self.search.end();
             return;
         }
-        let search = self.search.as_ref();
-        if shared.nodes.is_down() || search.is_some_and(|it| shared.nodes.is_overdue(it.since_tick))
-        {
+        if shared.nodes.is_down() || self.search.is_overdue(&shared.nodes) {
             return self.give_up(NO_SERVICE, Reason::NoService, shared);
         }
-        let avoids =
-            |node| search.is_some_and(|it| it.broken.contains(&node) || it.useless.contains(&node));
+        let avoids = |node| self.search.avoids(node);
         let Some((node, socket)) =
             shared.nodes.link(Role::Link { client: self.socket }, avoids, &mut shared.sockets)
         else {
-            self.begin_search(shared);
+            self.search.begin(&shared.nodes);
             return;
         };
-        let awaited = VecDeque::new();
-        let mut link = Link {
-            socket,
-            node,
-            leader: shared.nodes.leader(),
-            awaited,
-            has_state: false,
-            input_tick: None,
-            queues: false,
-        };
+        let mut link = Link::new(socket, node, &shared.nodes);
         if let Some(login) = self.state.login() {
             link.send(login, Awaited::Repeated { has_failed: false }, &mut shared.sockets);
         }
@@ -307,8 +240,9 @@ impl Client {
         if let Some(chunk) = &mut self.chunk {
             // The chunk was sent on another link.
             if !matches!(link.awaited.back(), Some(Awaited::Chunk | Awaited::Settle)) {
-                chunk.received_count = 0;
-                link.ask(&Request::Settle(chunk.id), Some(Awaited::Settle), &mut shared.sockets);
+                let request =
+                    chunk.begin_settle(shared.nodes.has(link.node, Abilities::RELEASE_0_3));
+                link.ask(&request, Some(Awaited::Settle), &mut shared.sockets);
             }
             return;
         }
@@ -321,7 +255,7 @@ impl Client {
             return;
         }
         match link.awaited.back() {
-            None if self.requests.is_empty() => self.search = None,
+            None if self.requests.is_empty() => self.search.end(),
             None => link.queues = self.state.is_in_transaction(),
             Some(Awaited::Plain) => {}
             Some(_) => return,
@@ -330,7 +264,7 @@ impl Client {
         if !self.requests.is_empty()
             && rule!(SilentNodeGetsNoWrite, shared.nodes.is_silent(link.node))
         {
-            self.begin_search(shared);
+            self.search.begin(&shared.nodes);
             return;
         }
         if link.awaited.is_empty() {
@@ -427,9 +361,10 @@ impl Client {
             (Some(Awaited::Settle), Frame::End) => self.end_chunk(true, shared),
             (Some(Awaited::Chunk), Frame::Blocked(command)) => {
                 rule!(BlockedCommandKeepsItsIds, self.requests.replace_first(command.to_buf()));
-                self.chunk.as_mut().expect("a chunk is awaited").is_blocked = true;
-                self.search = None;
+                self.note_delay(Delay::Blocked);
+                self.search.end();
             }
+            (Some(Awaited::Chunk), Frame::Postponed) => self.note_delay(Delay::Postponed),
             (Some(Awaited::Open(session)), Frame::End) => {
                 shared.sessions.put_back(ChunkId { session, number: 0 });
             }
@@ -474,53 +409,39 @@ impl Client {
         let command = self.requests.remove_first().expect("a sent command is kept until its reply");
         shared.sockets.send(self.socket, reply);
         shared.answered_count += 1;
+        self.patience.begin_wait(shared.now_us);
         self.first_sent_us = None;
         self.sharing = Sharing::No;
-        self.search = None;
+        self.search.end();
         if self.state.note(command, reply) == Effect::Quit {
             self.leave(shared);
         }
     }
 
     fn on_executed(&mut self, reply: &[u8], shared: &mut Shared) {
-        let chunk = self.chunk.as_mut().expect("a chunk is awaited");
-        assert!(
-            chunk.received_count <= chunk.answered_count || chunk.is_shared,
-            "the gateway has received a reply to a chunk, but has not passed it on to the client"
-        );
-        chunk.is_blocked = false;
-        chunk.received_count += 1;
-        if rule!(SettledRepliesArePassedOnOnce, chunk.received_count <= chunk.answered_count) {
-            return;
-        }
-        if chunk.answered_count == chunk.command_count {
-            // In a shared chunk, the further replies belong to other clients.
-            if !chunk.is_shared {
-                self.close(Some(Reason::UnknownOutcome), shared);
+        match self.chunk.as_mut().expect("a chunk is awaited").note_reply() {
+            Receipt::New => {
+                self.patience.report_if_late(&mut shared.sockets);
+                self.answer(reply, shared);
             }
-            return;
+            Receipt::Needless => {}
+            Receipt::Invalid => self.close(Some(Reason::UnknownOutcome), shared),
         }
-        chunk.answered_count += 1;
-        self.report_if_late(shared);
-        self.answer(reply, shared);
     }
 
-    /// Call this for a write that was executed, or whose outcome stays unknown.
-    fn report_if_late(&mut self, shared: &mut Shared) {
-        if self.has_timed_out && !std::mem::replace(&mut self.is_reported, true) {
-            shared.sockets.report(Event::LeftInDoubt);
-        }
+    pub(crate) fn note_delay(&mut self, delay: Delay) {
+        self.chunk.as_mut().expect("a chunk is awaited").delay = Some(delay);
+    }
+
+    fn delay(&self) -> Option<Delay> {
+        self.chunk.as_ref()?.delay
     }
 
     /// Ends the open chunk. Its commands without a reply were not executed, so the gateway may send
     /// them again.
     fn end_chunk(&mut self, is_settled: bool, shared: &mut Shared) {
         let Some(chunk) = self.chunk.take() else { return };
-        assert!(
-            chunk.answered_count <= chunk.command_count,
-            "the client has got more replies to a chunk than the chunk has commands"
-        );
-        let was_executed = chunk.received_count > 0;
+        let was_executed = chunk.was_executed();
         if is_settled {
             shared.sockets.report(Event::Settled { was_executed });
         } else if !was_executed {
@@ -532,13 +453,11 @@ impl Client {
             }
             return;
         }
-        if rule!(SettledSessionIsNotUsedAgain, chunk.is_shared) {
+        if rule!(SettledSessionIsNotUsedAgain, chunk.is_shared()) {
             return;
         }
         shared.sessions.put_back(chunk.id);
-        let is_cut = chunk.answered_count < chunk.command_count;
-        let count = if is_cut { chunk.answered_count } else { self.further_count_max };
-        self.further_count_max = (2 * count + 1).min(FURTHER_COUNT_MAX);
+        self.further_count_max = chunk.next_further_count_max(self.further_count_max);
     }
 
     fn invalidate_cache(&self, shared: &mut Shared) {
@@ -551,7 +470,7 @@ impl Client {
     pub(crate) fn lose_link(&mut self, shared: &mut Shared) {
         let Some(node) = self.drop_link(shared) else { return };
         shared.sockets.report(Event::LinkLost);
-        self.begin_search(shared).broken.push(node);
+        self.search.note_broken_link(node, &shared.nodes);
         self.chunk = rule!(ChunkIsSettledBeforeItIsRepeated, self.chunk.take());
         self.invalidate_cache(shared);
         if !self.state.can_move() && self.phase < Phase::Leaving {
@@ -562,29 +481,11 @@ impl Client {
 
     /// Leaves a node that cannot help this client. Gives up if no other node is left.
     fn try_other_node(&mut self, error: &[u8], reason: Reason, shared: &mut Shared) {
-        let node = self.link.as_ref().map(|link| link.node);
+        let node = self.link.as_ref().expect("the node has answered on the link").node;
         self.lose_link(shared);
-        let search = self.begin_search(shared);
-        search.useless.extend(node);
-        if shared.nodes.any_answers_except(&search.useless) {
-            return;
-        }
-        if reason != Reason::Refused && shared.nodes.any_may_return_except(&search.useless) {
-            // The client asks this node again after the next tick, and then decides again.
-            search.useless.pop();
-        } else {
+        if !self.search.rule_out(node, reason, &shared.nodes) {
             self.give_up(error, reason, shared);
         }
-    }
-
-    fn begin_search(&mut self, shared: &Shared) -> &mut Search {
-        let since_tick = shared.nodes.current_tick();
-        self.search.get_or_insert(Search {
-            since_tick,
-            broken: Vec::new(),
-            useless: Vec::new(),
-            suspicion_count: 0,
-        })
     }
 
     fn drop_link(&mut self, shared: &mut Shared) -> Option<NodeKey> {
@@ -603,8 +504,8 @@ impl Client {
         if self.chunk.is_none() && !self.requests.is_empty() {
             shared.sockets.send(self.socket, error);
         }
-        if self.chunk.as_ref().is_some_and(|chunk| !chunk.is_blocked) {
-            self.report_if_late(shared);
+        if self.chunk.is_some() && self.delay() != Some(Delay::Blocked) {
+            self.patience.report_if_late(&mut shared.sockets);
         }
         self.close(Some(reason), shared);
     }
@@ -612,7 +513,7 @@ impl Client {
     /// Drops the link, and sends no further command of this client. An open chunk is still settled.
     pub(crate) fn leave(&mut self, shared: &mut Shared) {
         if let (Some(node), Phase::Leaving) = (self.drop_link(shared), self.phase) {
-            self.begin_search(shared).broken.push(node);
+            self.search.note_broken_link(node, &shared.nodes);
         }
         self.phase = self.phase.max(Phase::Leaving);
     }
@@ -626,13 +527,13 @@ impl Client {
     }
 
     pub(crate) fn is_searching(&self) -> bool {
-        self.search.is_some()
+        self.search.is_active()
     }
 
     /// Whether a program waits for this client, so that its timeout may end. A blocked command or a
     /// subscriber expects to wait.
     pub(crate) fn is_urgent(&self) -> bool {
-        !self.requests.is_empty() && !self.chunk.as_ref().is_some_and(|chunk| chunk.is_blocked)
+        !self.requests.is_empty() && self.delay() != Some(Delay::Blocked)
     }
 
     /// Whether [`Client::tick`] has something to do.

@@ -66,6 +66,7 @@ impl Gateway {
             nodes: Nodes::new(seeds, hold_us),
             sessions: Sessions::new(secret),
             now_us: 0,
+            has_spare_memory: true,
             offers: Vec::new(),
             answered_count: 0,
             shared_count: 0,
@@ -276,6 +277,7 @@ impl Gateway {
     }
 
     fn limit_memory(&mut self) {
+        self.shared.has_spare_memory = self.memory_bytes() < self.memory_bytes_max / 2;
         while self.memory_bytes() > self.memory_bytes_max
             && let Some((_, socket)) = self.clients.largest().max(self.shared_links.largest())
         {

@@ -13,6 +13,7 @@
 //! 4. The new link gets the login, the settings, the open transaction and the subscriptions of the client.
 //! 5. The gateway closes the client if it cannot learn the outcome of a chunk, or if a subscriber
 //!    would miss messages.
+//! 6. If a client gives up while its chunk is blocked or postponed, the gateway settles the chunk at once.
 //!
 //! `client.rs` has these rules, and `nodes.rs` decides which node to use. Under load, short commands of many
 //! clients travel together (`shared_links.rs`). [`Gateway`] is the interface.
@@ -26,9 +27,12 @@ mod gateway;
 mod link;
 mod nodes;
 mod offers;
+mod patience;
 mod requests;
 #[cfg(feature = "mutants")]
 mod rule;
+mod search;
+mod sent_chunk;
 mod sessions;
 mod shared_links;
 mod sockets;

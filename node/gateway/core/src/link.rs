@@ -40,6 +40,18 @@ pub(crate) enum Awaited {
 }
 
 impl Link {
+    pub(crate) fn new(socket: Socket, node: NodeKey, nodes: &Nodes) -> Link {
+        Link {
+            socket,
+            node,
+            leader: nodes.leader(),
+            awaited: VecDeque::new(),
+            has_state: false,
+            input_tick: None,
+            queues: false,
+        }
+    }
+
     /// Whether another node leads, which this client has not tried yet.
     pub(crate) fn has_new_leader(&self, nodes: &Nodes) -> bool {
         nodes.leader().is_some_and(|leader| leader != self.node) && nodes.leader() != self.leader

@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use resp::Command;
-use resp::gateway::{Abilities, FURTHER_BYTES_MAX, Frame, InvalidFrame, Request, Status, VERSION};
+use resp::gateway::{
+    Abilities, FURTHER_BYTES_MAX, Frame, InvalidFrame, LinkKind, Request, Status, VERSION,
+};
 use rustc_hash::FxHashSet;
 
 use crate::events::{Condition, Event};
@@ -265,8 +267,9 @@ impl Nodes {
         let usable = self.by_key.iter().filter(|(key, it)| it.condition.serves() && !avoids(**key));
         let (key, node) = usable.min_by_key(|(key, _)| Some(**key) != self.leader)?;
         let socket = sockets.connect(role, &node.address);
+        let kind = if matches!(role, Role::SharedLink) { LinkKind::Shared } else { LinkKind::Own };
         let request =
-            Request::Link { version: VERSION, cluster_uuid: cluster.cluster_uuid.clone() };
+            Request::Link { version: VERSION, cluster_uuid: cluster.cluster_uuid.clone(), kind };
         sockets.write(socket, |out| request.put(out));
         Some((*key, socket))
     }

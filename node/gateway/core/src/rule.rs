@@ -16,5 +16,9 @@ rules::names! {
     SharedLinkHasModeOfItsClients,
     ClosedSharedLinkIsSettled,
     SettleSkipsRepliesOfOthers,
+    ClientSettlesOnlyItsCommand,
+    HangUpVoidsPostponedChunk,
+    LateInputHidesNoHangUp,
+    PostponedClientIsRead,
     SettledSessionIsNotUsedAgain,
 }

@@ -7,7 +7,9 @@
 //!    and reads plainly. A shared link has at most one batch in flight.
 //! 3. **A shared link never repeats a command, and never moves.** If anything is unusual, each command without
 //!    a reply goes back to its client. If it may have been executed, the client first settles the chunk on its
-//!    own link, and skips the replies to the others.
+//!    own link, and takes only its own reply.
+//! 4. A postponed write keeps its link for itself, so that it need not begin again. The other commands go back
+//!    to their clients, and no offer waits for this link.
 //!
 //! Each client keeps its own link too. So the node checks its login, lists it, and can close it.
 
@@ -19,6 +21,7 @@ use rules::rule;
 use crate::client::Shared;
 use crate::clients::Clients;
 use crate::offers::{Key, Mode, REPLY_BYTES_MAX};
+use crate::sent_chunk::Delay;
 use crate::sockets::{Role, Socket};
 use crate::state::is_error;
 
@@ -69,12 +72,21 @@ enum Work {
         was_executed: bool,
         /// Whether a client settles this chunk by itself. The session must then stay at this number.
         is_settled: bool,
+        is_postponed: bool,
     },
 }
 
 impl SharedLinks {
     /// Sends or declines the offers, except those that wait for a busy link.
     pub(crate) fn flush(&mut self, clients: &mut Clients, shared: &mut Shared) {
+        // The node cancels a dry run when its link closes.
+        let abandoned = self
+            .links
+            .iter()
+            .filter(|(socket, link)| link.is_postponed() && link.is_abandoned(**socket, clients));
+        for socket in Vec::from_iter(abandoned.map(|(socket, _)| *socket)) {
+            self.close(socket, clients, shared);
+        }
         for (key, client) in shared.offers.drain(..) {
             self.offers.entry(key).or_default().push_back(client);
         }
@@ -99,7 +111,8 @@ impl SharedLinks {
         shared: &mut Shared,
     ) -> bool {
         while !offers.is_empty() {
-            let links = || self.links.iter().filter(|(_, link)| link.key == *key);
+            let links =
+                || self.links.iter().filter(|(_, link)| link.key == *key && !link.is_postponed());
             let busy_count = links().filter(|(_, link)| link.has_batch()).count();
             // A lone command gains nothing.
             if offers.len() == 1 && busy_count == 0 {
@@ -110,7 +123,7 @@ impl SharedLinks {
                 if count == busy_count && count < LINKS_OF_KEY_MAX {
                     self.open(key, shared);
                 }
-                return busy_count == LINKS_OF_KEY_MAX;
+                return busy_count >= LINKS_OF_KEY_MAX;
             };
             let link = self.links.get_mut(&socket).expect("it was just found");
             link.send_batch(socket, offers, clients, shared);
@@ -194,12 +207,10 @@ impl SharedLinks {
     pub(crate) fn tick(&mut self, clients: &mut Clients, shared: &mut Shared) {
         let tick = shared.nodes.current_tick();
         let is_over = |socket: Socket, link: &SharedLink| {
-            let waits =
-                |client: &Socket| clients.get(*client).is_some_and(|it| it.has_lent_to(socket));
             match link.work {
                 Work::Idle => tick >= link.active_at_tick + IDLE_TICKS,
                 // A write would be no faster on another link. Its clients leave a lost node by themselves.
-                Work::Chunk { .. } if link.clients.iter().any(waits) => false,
+                Work::Chunk { .. } if !link.is_abandoned(socket, clients) => false,
                 _ => tick >= link.active_at_tick + STALLED_TICKS,
             }
         };
@@ -247,6 +258,16 @@ impl SharedLinks {
 impl SharedLink {
     fn has_batch(&self) -> bool {
         matches!(self.work, Work::Reads | Work::Chunk { .. })
+    }
+
+    fn is_postponed(&self) -> bool {
+        matches!(self.work, Work::Chunk { is_postponed: true, was_executed: false, .. })
+    }
+
+    /// Whether no client waits for a reply on this link.
+    fn is_abandoned(&self, socket: Socket, clients: &Clients) -> bool {
+        let waits = |client: &Socket| clients.get(*client).is_some_and(|it| it.has_lent_to(socket));
+        !self.clients.iter().any(waits)
     }
 
     /// Sends the oldest offers. If they are writes and no session is free, only opens one.
@@ -299,7 +320,12 @@ impl SharedLink {
         }
         shared.shared_count += self.clients.len() as u64;
         let Some(chunk) = chunk else { return self.work = Work::Reads };
-        self.work = Work::Chunk { id: chunk.id, was_executed: false, is_settled: false };
+        self.work = Work::Chunk {
+            id: chunk.id,
+            was_executed: false,
+            is_settled: false,
+            is_postponed: false,
+        };
         let first = clients.get(self.clients[0]).expect("it has just lent its command");
         shared.sockets.write(socket, |out| {
             Request::Chunk(chunk).put(out);
@@ -337,6 +363,9 @@ impl SharedLink {
                 self.pass_on(socket, Some(reply), clients, shared);
                 self.end_chunk(socket, clients, shared);
             }
+            (Work::Chunk { was_executed: false, .. }, Frame::Postponed) => {
+                self.postpone(socket, clients, shared);
+            }
             (Work::Chunk { .. }, Frame::End) => self.end_chunk(socket, clients, shared),
             _ => return false,
         }
@@ -365,12 +394,30 @@ impl SharedLink {
         }
     }
 
+    /// Leaves only the first command on this link.
+    fn postpone(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
+        let first = self.clients.pop_front().expect("a chunk without a reply has a client");
+        while !self.clients.is_empty() {
+            self.pass_on(socket, None, clients, shared);
+        }
+        self.clients.push_back(first);
+        if let Work::Chunk { is_postponed, .. } = &mut self.work {
+            *is_postponed = true;
+        }
+        clients.change(first, shared, |client, shared| {
+            client.stop_sharing(shared);
+            if client.has_lent_to(socket) {
+                client.note_delay(Delay::Postponed);
+            }
+        });
+    }
+
     fn end_chunk(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
         while !self.clients.is_empty() {
             self.pass_on(socket, None, clients, shared);
         }
         // A chunk without a reply may have lost its session.
-        if let Work::Chunk { id, was_executed: true, is_settled: false } = self.work {
+        if let Work::Chunk { id, was_executed: true, is_settled: false, .. } = self.work {
             shared.sessions.put_back(id);
         }
         self.work = Work::Idle;

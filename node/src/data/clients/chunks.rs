@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rules::rule;
 use store::commands::TrackingMode;
-use store::resp::gateway::{Chunk, FURTHER_BYTES_MAX, Frame, header, kind};
+use store::resp::gateway::{Chunk, FURTHER_BYTES_MAX, Frame, LinkKind, header, kind};
 use store::resp::{Command, ReplyWriter};
 
 use super::reply_buffer::SharedBytes;
@@ -139,11 +139,24 @@ impl ClientTable {
         }
     }
 
+    /// Call this when the store has postponed a request. Does nothing if the connection is no link.
+    pub(in crate::data) fn report_postponement(&mut self, id: ClientId) {
+        let kind = self.get(id).map(|client| client.link_kind).unwrap_or_default();
+        if rule!(PostponedChunkDropsNeighbours, kind == LinkKind::Shared) {
+            self.update(id, Client::drop_further_commands);
+        }
+        if kind != LinkKind::Unstated {
+            self.send_frame(id, &Frame::Postponed);
+        }
+    }
+
     /// Sends the kept frames of a settled chunk.
-    pub(in crate::data) fn send_kept(&mut self, id: RequestId, frames: &Arc<SharedBytes>) {
+    pub(in crate::data) fn send_kept(&mut self, id: RequestId, pieces: &[Arc<SharedBytes>]) {
         self.add_output(id.client_id, |client| {
             if client.can_send_frames(id.sequence) {
-                client.replies.ready.push_shared(frames);
+                for frames in pieces {
+                    client.replies.ready.push_shared(frames);
+                }
             }
         });
     }

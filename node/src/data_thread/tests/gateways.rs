@@ -1,6 +1,6 @@
 //! The links and the heartbeats of gateways, with real sockets.
 
-use store::resp::gateway::{Frame, Request, VERSION};
+use store::resp::gateway::{Frame, LinkKind, Request, VERSION};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -14,7 +14,11 @@ async fn send(stream: &mut TcpStream, request: Request) {
 
 async fn link(alone: &Alone) -> TcpStream {
     let mut link = TcpStream::connect(alone.listen().await).await.expect("it listens");
-    send(&mut link, Request::Link { version: VERSION, cluster_uuid: String::new() }).await;
+    send(
+        &mut link,
+        Request::Link { version: VERSION, cluster_uuid: String::new(), kind: LinkKind::Unstated },
+    )
+    .await;
     assert_eq!(ask(&mut link, "PING\r\n").await, "R\x07\0\0\0+PONG\r\n");
     link
 }

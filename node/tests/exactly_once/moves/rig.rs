@@ -40,6 +40,8 @@ pub(crate) struct Rig {
     received_by_neighbour: Vec<u8>,
     /// What each client of [`Rig::add_worker`] has got.
     pub(crate) workers: BTreeMap<Socket, Vec<u8>>,
+    /// Whether the client has closed, but the gateway has not read this yet.
+    has_unread_end: bool,
     gateway: Gateway,
     client: Socket,
     neighbour: Socket,
@@ -78,6 +80,7 @@ impl Rig {
             settled_count: 0,
             received_by_neighbour: Vec::new(),
             workers: BTreeMap::new(),
+            has_unread_end: false,
             client: gateway.accept(),
             neighbour: gateway.accept(),
             gateway,
@@ -93,6 +96,10 @@ impl Rig {
     /// Sends commands as one pipeline. A semicolon and a space separate them.
     pub(crate) fn send(&mut self, lines: &str) {
         self.send_as(self.client, lines);
+    }
+
+    pub(crate) fn send_as_neighbour(&mut self, lines: &str) {
+        self.send_as(self.neighbour, lines);
     }
 
     /// Connects one more client, which sends these commands.
@@ -197,6 +204,11 @@ impl Rig {
         self.gateway.ended(self.now_us(), self.client);
     }
 
+    /// Like [`Rig::hang_up`], but the gateway notices it only when it reads from the client.
+    pub(crate) fn hang_up_behind_input(&mut self) {
+        self.has_unread_end = true;
+    }
+
     /// Afterwards, no node has a reply or a message from before. The gateway does not run meanwhile.
     pub(crate) fn restart_all_from_snapshots(&mut self) {
         self.cluster.wait(200);
@@ -245,6 +257,10 @@ impl Rig {
     }
 
     fn carry_out(&mut self) {
+        if self.has_unread_end && self.gateway.may_read(self.client) {
+            self.has_unread_end = false;
+            self.hang_up();
+        }
         self.gateway.flush();
         while let Some(output) = self.gateway.next_output() {
             match output {

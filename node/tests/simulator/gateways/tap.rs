@@ -1,7 +1,7 @@
 //! Reads along on a connection between a gateway and a node, to count the rare cases.
 
 use bytes::{Buf, BytesMut};
-use store::resp::gateway::{Frame, Request};
+use store::resp::gateway::{Frame, LinkKind, Request};
 use store::resp::{Command, CommandBuf, RequestLimits, RequestParser};
 
 use crate::coverage::{Coverage, Rare};
@@ -23,8 +23,8 @@ impl Tap {
         let (mut parser, limits) =
             (RequestParser::default(), RequestLimits::authenticated(1 << 20));
         while let Some(parsed) = parser.parse(bytes, &limits).expect("a gateway speaks RESP") {
-            self.is_shared |= parsed.command.words().last() == Some(b"gateway-shared");
             if let Some(request) = Request::read(parsed.command) {
+                self.is_shared |= matches!(request, Request::Link { kind: LinkKind::Shared, .. });
                 self.request = Some(request);
                 self.executed_count = 0;
                 self.is_blocked = false;
@@ -56,7 +56,9 @@ impl Tap {
                     coverage.count(Rare::SharedRead);
                 }
                 (Frame::End, _) | (Frame::Reply(_), Some(Request::Chunk(_))) => self.request = None,
-                (Frame::Unknown, Some(Request::Settle(_))) => coverage.count(Rare::SettledUnknown),
+                (Frame::Unknown, Some(Request::Settle(_) | Request::SettleOne { .. })) => {
+                    coverage.count(Rare::SettledUnknown)
+                }
                 (Frame::Message(..), Some(Request::Resume(resumption))) => {
                     coverage.count(Rare::MissedMessageResumed);
                     let is_inside = resumption.seen_count == 2;
@@ -85,7 +87,9 @@ impl Tap {
             Some(Request::Chunk(_)) if self.is_shared => coverage.count(Rare::LeftSharedChunk),
             Some(Request::Chunk(_)) if self.executed_count > 0 => coverage.count(Rare::LeftInChunk),
             Some(Request::Chunk(_)) if self.is_blocked => coverage.count(Rare::LeftBlocked),
-            Some(Request::Settle(_)) => coverage.count(Rare::LeftInSettle),
+            Some(Request::Settle(_) | Request::SettleOne { .. }) => {
+                coverage.count(Rare::LeftInSettle)
+            }
             _ => {}
         }
     }

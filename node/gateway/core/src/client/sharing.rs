@@ -4,8 +4,9 @@ use resp::Command;
 use resp::gateway::ChunkId;
 use rules::{required, rule};
 
-use super::{Client, Phase, SentChunk, Shared};
+use super::{Client, Phase, Shared};
 use crate::offers::{COMMAND_BYTES_MAX, Key, REPLY_BYTES_MAX};
+use crate::sent_chunk::SentChunk;
 use crate::sockets::Socket;
 
 /// A client that has delayed others uses only its own link for this long.
@@ -84,7 +85,7 @@ impl Client {
             self.stop_sharing(shared);
         }
         if self.chunk.take().is_some() {
-            self.report_if_late(shared);
+            self.patience.report_if_late(&mut shared.sockets);
         }
         self.answer(reply, shared);
     }
@@ -99,8 +100,7 @@ impl Client {
 
     /// Whether the client settles a shared chunk, and the next reply belongs to another client.
     pub(crate) fn skips_next_reply(&self) -> bool {
-        let chunk = self.chunk.as_ref().filter(|chunk| chunk.is_shared);
-        chunk.is_some_and(|chunk| chunk.received_count + 1 != chunk.command_count)
+        self.chunk.as_ref().is_some_and(SentChunk::skips_next_reply)
     }
 
     pub(crate) fn stop_sharing(&mut self, shared: &Shared) {

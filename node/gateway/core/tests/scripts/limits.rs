@@ -1,7 +1,7 @@
 //! The memory of a gateway.
 
 use gateway_core::Reason;
-use resp::gateway::Frame::{End, Reply};
+use resp::gateway::Frame::{End, Postponed, Reply};
 
 use crate::stage::{HOLD_TICKS, MEMORY_BYTES_MAX, OK, Stage};
 
@@ -36,6 +36,20 @@ fn slow_node_pauses_a_fast_client() {
     let (link, _) = stage.link();
     stage.answer(link, &[Reply(OK)]);
     assert!(stage.gateway.may_read(client));
+}
+
+#[test]
+fn endless_pipeline_behind_a_postponed_write_is_paused_and_not_closed() {
+    let mut stage = Stage::new(&["n1"]);
+    let client = stage.gateway.accept();
+    stage.send(client, "EVAL long 0");
+    stage.expect("link; open 1", &[End]);
+    stage.expect("chunk 1.1+0; EVAL long 0", &[Postponed]);
+    while stage.gateway.may_read(client) {
+        stage.send(client, "GET k");
+    }
+    assert!(stage.gateway.stats().memory_bytes >= MEMORY_BYTES_MAX / 2);
+    assert_eq!(stage.reasons(), []);
 }
 
 #[test]

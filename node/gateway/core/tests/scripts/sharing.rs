@@ -1,7 +1,7 @@
 //! What a shared link carries, and what becomes of its commands if something is unusual.
 
 use gateway_core::{Reason, Socket};
-use resp::gateway::Frame::{Close, End, Executed, Reply, Unknown};
+use resp::gateway::Frame::{Close, End, Executed, Postponed, Reply, Unknown};
 
 use crate::stage::{MEMORY_BYTES_MAX, OK, Stage};
 
@@ -121,6 +121,28 @@ fn unknown_outcome_closes_the_clients_of_the_chunk_that_have_no_reply() {
     }
     assert_eq!(crowd.clients.map(|it| crowd.stage.is_closed(it)), [false, false, true]);
     assert_eq!(crowd.stage.reasons(), [Reason::UnknownOutcome]);
+}
+
+#[test]
+fn postponed_write_keeps_the_link_and_its_neighbours_go_on_at_once() {
+    let mut crowd = Crowd::writing();
+    crowd.stage.answer(crowd.shared, &[Postponed]);
+    assert_eq!(crowd.sent_on_own(), ["", "chunk 2.2+0; INCR n", "chunk 1.2+0; INCR n"]);
+    crowd.stage.pass(30);
+    crowd.stage.answer(crowd.shared, &[Executed(b"a"), End]);
+    assert_eq!(crowd.replies(), ["a", "", ""]);
+    assert!(!crowd.stage.is_closed(crowd.shared));
+}
+
+#[test]
+fn hang_up_during_a_dry_run_closes_the_shared_link_and_settles() {
+    let mut crowd = Crowd::writing();
+    crowd.stage.answer(crowd.shared, &[Postponed]);
+    crowd.stage.pass(4);
+    crowd.stage.end(crowd.clients[0]);
+    assert!(crowd.stage.is_closed(crowd.shared));
+    crowd.stage.expect("link; AUTH app secret; settle 3.2", &[Reply(OK), End]);
+    assert!(crowd.stage.is_closed(crowd.clients[0]));
 }
 
 #[test]

@@ -1,0 +1,112 @@
+//! A long request or reply behind a gateway harms neither other clients nor the later writes of its program.
+
+use config::Behaviour;
+use store::commands::shareable_names;
+
+use super::moves::rig::{Rig, Way};
+
+/// It needs more steps than its first attempt in the log gets.
+const LONG: &str = "EVAL for\ti=1,1e6\tdo\tend\treturn(redis.call('INCR','n')) 0";
+
+fn few_steps() -> Behaviour {
+    Behaviour { steps_max: 1_000_000, ..Behaviour::default() }
+}
+
+fn hold_dry_runs(rig: &mut Rig, holds: bool) {
+    for node in &mut rig.cluster.nodes {
+        node.holds_dry_runs = holds;
+    }
+}
+
+/// Returns a rig whose two clients have a shared link for writes.
+fn sharing(behaviour: Behaviour) -> Rig {
+    let mut rig = Rig::with(behaviour);
+    for _ in 0..3 {
+        rig.ask_both("DEL nothing", "DEL nothing");
+    }
+    assert!(rig.shared_count() > 0);
+    rig
+}
+
+#[test]
+pub(crate) fn neighbour_of_a_postponed_write_is_executed_once_and_settles_nothing() {
+    for (first, second) in [(LONG, "INCR m"), ("INCR m", LONG)] {
+        let mut rig = sharing(few_steps());
+        assert_eq!(rig.ask_both(first, second), [":1", ":1"]);
+        assert_eq!(rig.tell("GET n; GET m"), "$1 $1");
+        assert_eq!(rig.settled_count, 0);
+    }
+}
+
+#[test]
+fn scripts_that_only_read_share_no_link() {
+    for name in ["eval_ro", "evalsha_ro", "fcall_ro"] {
+        assert!(!shareable_names().contains(&name.to_owned()), "{name}");
+    }
+}
+
+#[test]
+fn name_of_a_client_does_not_make_its_link_shared() {
+    let mut rig = Rig::with(few_steps());
+    rig.ask("CLIENT SETNAME gateway-shared");
+    assert_eq!(rig.ask(&format!("{LONG}; INCR n")), ":1 :2");
+    assert_eq!(rig.settled_count, 0);
+}
+
+#[test]
+pub(crate) fn reply_that_no_node_keeps_costs_its_neighbour_nothing() {
+    const HUGE: &str =
+        "EVAL redis.call('INCR','n')local\tv=redis.call('GET','v')return{v,v,v,v,v,v,v,v} 0";
+    for (first, second, expected) in [(HUGE, "LPOP q", ["", "$a"]), ("LPOP q", HUGE, ["$a", ""])] {
+        // An empty store counts as 1 MiB. So about 1.4 MB are left for a reply of 2.4 MB.
+        let mut rig = sharing(Behaviour {
+            store_bytes_max: 2 << 20,
+            clients_bytes_max: 2 << 20,
+            ..Behaviour::default()
+        });
+        assert_eq!(rig.tell("RPUSH q a b; SETRANGE v 299999 x"), ":2 :300000");
+        rig.break_after(Way::FromNode, 0);
+        let replies = rig.ask_both(first, second);
+        assert!(replies == expected, "{:.80}, {:.80}", replies[0], replies[1]);
+        assert_eq!(rig.tell("GET n; LLEN q"), "$1 :1");
+    }
+}
+
+#[test]
+pub(crate) fn postponed_write_is_void_if_its_client_has_given_up() {
+    let pipeline = vec![format!("SET n {}", "7".repeat(100_000)); 12].join("; ");
+    for behind in ["", "QUIT", &pipeline] {
+        for is_shared in [false, true] {
+            let mut rig = sharing(few_steps());
+            hold_dry_runs(&mut rig, true);
+            rig.send(LONG);
+            if is_shared {
+                rig.send_as_neighbour("INCR m");
+            }
+            assert_eq!(rig.replies(), "");
+            assert_eq!(rig.tell("GET m"), if is_shared { "$1" } else { "$-1" });
+            if !behind.is_empty() {
+                rig.send(behind);
+            }
+            rig.hang_up_behind_input();
+            rig.step();
+            rig.add_worker("SET n 100");
+            rig.replies();
+            hold_dry_runs(&mut rig, false);
+            rig.replies();
+            assert!(rig.tell("GET n") == "$100", "{behind:.9}, is_shared: {is_shared}");
+            assert!(rig.is_closed);
+        }
+    }
+}
+
+#[test]
+fn client_that_has_only_finished_sending_gets_its_writes_and_replies() {
+    for (first, ticks) in [("INCR n", 0), ("INCR n", 2), (LONG, 0)] {
+        let mut rig = Rig::with(few_steps());
+        rig.send(&format!("{first}; PING; INCR n; QUIT"));
+        rig.pass_without_nodes(ticks);
+        rig.hang_up();
+        assert_eq!(rig.replies(), ":1 +PONG :2 +OK", "{first}, after {ticks} ticks");
+    }
+}
