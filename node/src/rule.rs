@@ -75,6 +75,7 @@ rules::names! {
     EndedLeaseClosesSubscribers,
     NoMessageAfterEndedLease,
     RemovedLoginIsClosed,
+    ForbiddenSettingClosesLink,
     SnapshotReplacesUsers,
     RefusalWaitsForCurrentUsers,
     LinkNamesItsCluster,

@@ -14,7 +14,7 @@ use crate::exactly_once::tracking::caches;
 #[cfg(feature = "mutants")]
 use crate::exactly_once::{
     self, chunks, delivery, forwarding, full, held, links, long_requests, moves, order, pace,
-    resuming, sessions, time, tracking, users, waiting,
+    resuming, sessions, settings, time, tracking, users, waiting,
 };
 #[cfg(feature = "mutants")]
 use crate::{
@@ -115,6 +115,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
         delivery::subscriber_of_a_paused_node_is_closed_when_its_lease_has_ended,
     NoMessageAfterEndedLease: delivery::subscriber_of_a_paused_node_gets_no_message_after_a_gap,
     RemovedLoginIsClosed: users::removed_user_can_do_nothing_at_a_lagging_node,
+    ForbiddenSettingClosesLink: settings::loss_of_a_right_has_the_same_result_with_a_move,
     SnapshotReplacesUsers: users::removed_user_can_do_nothing_at_a_node_that_installs_a_snapshot,
     RefusalWaitsForCurrentUsers: users::new_user_and_wider_rules_work_at_once_at_a_lagging_node,
     LinkNamesItsCluster: links::link_of_another_cluster_or_version_is_refused,
@@ -186,6 +187,7 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
         sessions::waiting_worker_keeps_its_session_while_another_user_takes_all,
     LoginGetsItsShareOfSessions: sessions::user_with_all_sessions_is_refused_and_others_still_write,
     LimitStopsWholeRequest: exactly_once::read_beyond_a_limit_stops_its_transaction_at_all_nodes,
+    LoginNeedsRightsToSettings: settings::login_without_a_right_has_the_same_result_with_a_move,
     RightsAreCheckedAtExecution: users::removed_user_can_do_nothing_at_a_lagging_node,
     RightsAreCheckedAtExecution: users::narrower_rules_hold_at_once_at_a_lagging_node,
 });
@@ -200,6 +202,11 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     MoveBreaksWatch: moves::transaction_aborts_if_its_watched_key_has_changed_before_a_move,
     MoveRepeatsQueuedCommands: moves::open_transaction_moves_with_its_commands,
     MoveInvalidatesCache: moves::cache_keeps_no_old_value_if_its_invalidation_is_lost,
+    TrackerUsesItsOwnLink: settings::read_before_hello_3_is_tracked_beside_a_neighbour,
+    InvalidationWaitsForResp3: settings::move_before_hello_3_invalidates_all_keys_behind_it,
+    DefaultSettingIsNotRepeated: settings::loss_of_a_right_has_the_same_result_with_a_move,
+    LibraryIsNamedBeforeLogin: settings::loss_of_a_right_has_the_same_result_with_a_move,
+    FailedLinkPausesOnlyItsKey: settings::failed_shared_link_does_not_pause_other_databases,
     BlockedCommandKeepsItsIds: moves::reader_gets_the_entry_that_was_added_during_its_move,
     ResumptionSkipsSeenFrames: moves::moved_subscriber_gets_each_message_once,
     VoidTransactionIsQueuedAgain: moves::transaction_is_executed_although_its_session_was_removed,

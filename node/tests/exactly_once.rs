@@ -18,6 +18,7 @@ pub(crate) mod order;
 pub(crate) mod pace;
 pub(crate) mod resuming;
 pub(crate) mod sessions;
+pub(crate) mod settings;
 mod streams;
 pub(crate) mod time;
 pub(crate) mod tracking;

@@ -3,7 +3,7 @@
 //!
 //! - An operator's request joins a batch, and gets its answer at apply.
 //! - A change of the users closes the connections that have lost their login. New rules close only
-//!   connections that get data without a request, such as subscribers.
+//!   connections that get data without a request, such as subscribers, and links that could not move.
 //! - The node checks logins and rights when a command arrives, but its copy of the users may be
 //!   old. So before it refuses a command, it *defers* the command and waits for a *barrier*. The
 //!   barrier is confirmed like a read, so the node then has the current users, and decides again.
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use rules::rule;
 use store::resp::{CommandBuf, Reply};
-use store::{LoginId, Users, UsersRefusal, UsersRequest};
+use store::{LoginId, Users, UsersRefusal, UsersRequest, commands};
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind, own_steps};
@@ -79,8 +79,13 @@ impl Data {
         let must_close =
             |client: &Client, login: LoginId| match (former.of(login), self.users.of(login)) {
                 (Some(_), None) => rule!(RemovedLoginIsClosed, true),
-                (Some(old), Some(new)) => client.connection.is_listener() && old.rules != new.rules,
-                (None, _) => false,
+                (Some(old), Some(new)) if old.rules != new.rules => {
+                    let setting =
+                        commands::forbidden_setting(&self.users, login, &client.connection);
+                    client.connection.is_listener()
+                        || rule!(ForbiddenSettingClosesLink, setting.is_some())
+                }
+                _ => false,
             };
         let affected = self
             .clients

@@ -53,7 +53,7 @@ mod transaction;
 use std::sync::LazyLock;
 
 pub use access::{authorize, has_unknown_password};
-pub use acl::{check_rights, check_rules};
+pub use acl::{check_rights, check_rules, forbidden_setting};
 pub use blocking::{Awaited, BlockingCall, Readiness};
 pub use cluster::{moved, split_address};
 pub use entry_points::{Cost, Tried};

@@ -24,5 +24,6 @@ rules::names! {
     LoginKeepsItsShareOfSessions,
     LoginGetsItsShareOfSessions,
     LimitStopsWholeRequest,
+    LoginNeedsRightsToSettings,
     RightsAreCheckedAtExecution,
 }

@@ -20,7 +20,7 @@ fn digest(password: &str) -> Digest {
     ring::digest::digest(&ring::digest::SHA256, password.as_bytes()).as_ref().try_into().unwrap()
 }
 
-fn addition(number: u8, rules: &str) -> UserChange {
+pub(super) fn addition(number: u8, rules: &str) -> UserChange {
     UserChange::Add { digest: digest(&password(number)), rules: rules.to_owned() }
 }
 

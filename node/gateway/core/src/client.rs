@@ -28,7 +28,6 @@ const FIRST_COMMAND_BYTES_MAX: u64 = 512 << 20;
 /// If a client closes this long after its last bytes, the gateway assumes that its timeout has
 /// expired. A client that does not want its replies closes sooner.
 const TIMED_OUT_US: u64 = 100_000;
-const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 const NO_SERVICE: &[u8] =
     b"-CLUSTERDOWN The gateway finds no node that can serve, the command was not executed\r\n";
 
@@ -295,8 +294,8 @@ impl Client {
             input_tick: None,
             queues: false,
         };
-        if let Some(login) = self.state.login() {
-            link.send(login, Awaited::Repeated { has_failed: false }, &mut shared.sockets);
+        for command in self.state.greeting() {
+            link.send(command, Awaited::Repeated { has_failed: false }, &mut shared.sockets);
         }
         self.link = Some(link);
     }
@@ -440,7 +439,7 @@ impl Client {
                 // client must empty its cache when the link has the whole state.
                 let is_last = !matches!(link.awaited.front(), Some(Awaited::Repeated { .. }));
                 if is_last && link.has_state {
-                    self.invalidate_cache(shared);
+                    shared.sockets.send(self.socket, self.state.invalidate_cache());
                 }
             }
             (Some(Awaited::Resume), Frame::End) => {}
@@ -479,6 +478,8 @@ impl Client {
         self.search = None;
         if self.state.note(command, reply) == Effect::Quit {
             self.leave(shared);
+        } else if let Some(invalidation) = self.state.take_invalidation() {
+            shared.sockets.send(self.socket, invalidation);
         }
     }
 
@@ -541,19 +542,13 @@ impl Client {
         self.further_count_max = (2 * count + 1).min(FURTHER_COUNT_MAX);
     }
 
-    fn invalidate_cache(&self, shared: &mut Shared) {
-        if rule!(MoveInvalidatesCache, self.state.has_cache()) {
-            shared.sockets.send(self.socket, INVALIDATE_ALL);
-        }
-    }
-
     /// Call this if the link has broken.
     pub(crate) fn lose_link(&mut self, shared: &mut Shared) {
         let Some(node) = self.drop_link(shared) else { return };
         shared.sockets.report(Event::LinkLost);
         self.begin_search(shared).broken.push(node);
         self.chunk = rule!(ChunkIsSettledBeforeItIsRepeated, self.chunk.take());
-        self.invalidate_cache(shared);
+        shared.sockets.send(self.socket, self.state.invalidate_cache());
         if !self.state.can_move() && self.phase < Phase::Leaving {
             shared.sockets.report(Event::ClientClosed(Reason::CannotMove));
             self.leave(shared);

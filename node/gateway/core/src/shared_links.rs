@@ -33,7 +33,7 @@ const BATCH_BYTES_MAX: usize = 48 << 10;
 const STALLED_TICKS: u64 = 3;
 /// A link is closed after this many ticks without work.
 const IDLE_TICKS: u64 = 20;
-/// After a link has failed, the gateway opens no other for this many ticks.
+/// After a link has failed, the gateway opens no other with its key for this many ticks.
 const PAUSE_TICKS: u64 = 2;
 
 #[derive(Debug, Default)]
@@ -41,7 +41,8 @@ pub(crate) struct SharedLinks {
     links: BTreeMap<Socket, SharedLink>,
     /// The clients that have offered a command, oldest first. A client may have withdrawn its offer since.
     offers: BTreeMap<Key, VecDeque<Socket>>,
-    opens_at_tick: u64,
+    /// The keys whose link has failed, each with the tick at which its pause ends.
+    paused: BTreeMap<Key, u64>,
     memory_bytes: usize,
 }
 
@@ -120,7 +121,12 @@ impl SharedLinks {
 
     fn open(&mut self, key: &Key, shared: &mut Shared) {
         let Shared { nodes, sockets, .. } = shared;
-        if self.links.len() >= SHARED_LINKS_MAX || nodes.current_tick() < self.opens_at_tick {
+        let is_paused = rule!(
+            FailedLinkPausesOnlyItsKey,
+            self.paused.contains_key(key),
+            instead_of = !self.paused.is_empty()
+        );
+        if self.links.len() >= SHARED_LINKS_MAX || is_paused {
             return;
         }
         let Some((_, socket)) = nodes.link(Role::SharedLink, |node| node != key.node, sockets)
@@ -193,6 +199,7 @@ impl SharedLinks {
 
     pub(crate) fn tick(&mut self, clients: &mut Clients, shared: &mut Shared) {
         let tick = shared.nodes.current_tick();
+        self.paused.retain(|_, ends_at_tick| tick < *ends_at_tick);
         let is_over = |socket: Socket, link: &SharedLink| {
             let waits =
                 |client: &Socket| clients.get(*client).is_some_and(|it| it.has_lent_to(socket));
@@ -211,7 +218,8 @@ impl SharedLinks {
 
     /// Call this if a link has broken.
     pub(crate) fn fail(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
-        self.opens_at_tick = shared.nodes.current_tick() + PAUSE_TICKS;
+        let Some(link) = self.links.get(&socket) else { return };
+        self.paused.insert(link.key.clone(), shared.nodes.current_tick() + PAUSE_TICKS);
         self.close(socket, clients, shared);
     }
 

@@ -15,6 +15,7 @@ use crate::requests::command_bytes;
 /// The channel for the invalidations of `CLIENT TRACKING … REDIRECT`. Its messages have no position
 /// in the log, so its subscribers cannot move.
 const INVALIDATIONS: &[u8] = b"__redis__:invalidate";
+const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 /// The memory of a subscription, without its name.
 const NAME_BYTES: usize = 64;
 const DATABASES: i64 = 16;
@@ -70,14 +71,14 @@ impl Effect {
 /// commands to a new link in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Setting {
+    LibraryName,
+    LibraryVersion,
     Login,
     Name,
     Resp3,
     Database,
     NoEvict,
     NoTouch,
-    LibraryName,
-    LibraryVersion,
 }
 
 /// A command that a new link gets again.
@@ -109,6 +110,8 @@ pub(crate) struct State {
     /// can add prefixes.
     tracking: Commands,
     has_redirect: bool,
+    /// Whether the client must empty its cache, and has not been told yet.
+    owes_invalidation: bool,
     /// The `CLIENT CACHING` that applies to the next command.
     caching: Option<Repeated>,
     /// `MULTI` and the commands behind it.
@@ -184,8 +187,19 @@ impl State {
         *self = State { settings, ..State::default() };
     }
 
+    /// A default value is not repeated, because the user may lose the right to its command.
     fn set(&mut self, setting: Setting, command: CommandBuf) {
-        self.settings.insert(setting, command);
+        let value = command.as_command().words().last().unwrap_or_default();
+        let is_default = match setting {
+            Setting::Database => value == b"0",
+            Setting::NoEvict | Setting::NoTouch => value.eq_ignore_ascii_case(b"off"),
+            _ => false,
+        };
+        if rule!(DefaultSettingIsNotRepeated, is_default) {
+            self.settings.remove(&setting);
+        } else {
+            self.settings.insert(setting, command);
+        }
     }
 
     fn update_mode(&mut self) {
@@ -259,6 +273,7 @@ impl State {
             b"tracking" => {
                 self.tracking = Commands::default();
                 self.has_redirect = false;
+                self.owes_invalidation = false;
                 self.caching = None;
             }
             _ => {}
@@ -299,9 +314,26 @@ impl State {
         self.is_watching
     }
 
+    fn is_tracking(&self) -> bool {
+        !self.tracking.list.is_empty()
+    }
+
     /// Whether the client gets invalidations on this connection.
-    pub(crate) fn has_cache(&self) -> bool {
-        !self.tracking.list.is_empty() && self.settings.contains_key(&Setting::Resp3)
+    fn has_cache(&self) -> bool {
+        self.is_tracking() && self.settings.contains_key(&Setting::Resp3)
+    }
+
+    /// Call this if the client may miss invalidations. Returns the bytes to send to the client.
+    pub(crate) fn invalidate_cache(&mut self) -> &'static [u8] {
+        let is_needed =
+            rule!(InvalidationWaitsForResp3, self.is_tracking(), instead_of = self.has_cache());
+        self.owes_invalidation = rule!(MoveInvalidatesCache, is_needed);
+        self.take_invalidation().unwrap_or_default()
+    }
+
+    /// Returns the invalidation of all keys if it is due. A client in RESP2 gets it behind `HELLO 3`.
+    pub(crate) fn take_invalidation(&mut self) -> Option<&'static [u8]> {
+        (self.has_cache() && std::mem::take(&mut self.owes_invalidation)).then_some(INVALIDATE_ALL)
     }
 
     fn is_subscriber(&self) -> bool {
@@ -326,11 +358,24 @@ impl State {
 
     /// Whether the client can move without noticing it, except for a new `CLIENT ID`.
     pub(crate) fn moves_freely(&self) -> bool {
-        self.can_move() && !self.listens() && !self.is_watching && !self.is_in_transaction()
+        // The node tracks reads in RESP2 too, because `HELLO 3` may follow.
+        let has_keys = rule!(TrackerUsesItsOwnLink, self.is_tracking()) || self.is_watching;
+        self.can_move() && !self.listens() && !has_keys && !self.is_in_transaction()
     }
 
     pub(crate) fn login(&self) -> Option<Command<'_>> {
         self.settings.get(&Setting::Login).map(CommandBuf::as_command)
+    }
+
+    /// Returns the first commands for a new link. The login comes last, because `CLIENT SETINFO` needs no
+    /// right before it.
+    pub(crate) fn greeting(&self) -> impl Iterator<Item = Command<'_>> {
+        let order = rule!(
+            LibraryIsNamedBeforeLogin,
+            [Setting::LibraryName, Setting::LibraryVersion, Setting::Login],
+            instead_of = [Setting::Login, Setting::LibraryName, Setting::LibraryVersion]
+        );
+        order.into_iter().filter_map(|it| self.settings.get(&it)).map(CommandBuf::as_command)
     }
 
     /// Returns the commands that a new link gets after the login, each with whether it has failed.

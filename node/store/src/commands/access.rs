@@ -1,8 +1,10 @@
 //! Logins, and what a connection may do without one. `acl.rs` checks the rights of users.
 
 use ring::digest::{SHA256, digest};
+use rules::rule;
 use subtle::ConstantTimeEq;
 
+use super::acl::forbidden_setting;
 use crate::resp::{Command, Reply};
 use crate::spec::{AuthenticatedUser, CommandContext, ConnectionState, ServerView, Spec};
 use crate::state::Users;
@@ -66,7 +68,16 @@ pub(super) fn log_in(
         Err(NO_PASSWORD)
     };
     context.has_failed_login = identity.is_err();
-    context.connection.identity = Some(identity.map_err(Reply::error)?);
+    let identity = identity.map_err(Reply::error)?;
+    let forbidden = forbidden_setting(&context.server.users(), identity.login, context.connection);
+    if let Some(command) = rule!(LoginNeedsRightsToSettings, forbidden) {
+        return Err(Reply::error(format!(
+            "NOPERM User {} has no permissions to run the '{command}' command, which the gateway \
+             must repeat for this connection: log in on a new connection",
+            identity.name
+        )));
+    }
+    context.connection.identity = Some(identity);
     Ok(())
 }
 

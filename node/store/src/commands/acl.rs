@@ -10,8 +10,8 @@ use crate::keyspace::Topic;
 use crate::resp::{Command, CommandBuf, Reply};
 use crate::rights::{ALL_RIGHTS, Rights};
 use crate::spec::{
-    CommandContext, Handler, Spec, SubscriptionChange, TO_ALL_NODES, answer, container, help,
-    shown, wrong_number_of_arguments,
+    CommandContext, ConnectionState, Handler, Spec, SubscriptionChange, TO_ALL_NODES, answer,
+    container, help, shown, wrong_number_of_arguments,
 };
 use crate::state::{LoginId, Outcome, Users, View, error};
 
@@ -126,6 +126,30 @@ pub fn check_rights(
         None => Ok(()),
         Some(denial) => Err(Reply::error(format!("NOPERM {}", denial.text(users.name(login))))),
     }
+}
+
+/// Returns a command that the gateway of this connection repeats after a move, and that `login` may not
+/// run. A node cannot exempt such commands from the rules, because any client can pose as a gateway.
+pub fn forbidden_setting(
+    users: &Users,
+    login: LoginId,
+    connection: &ConnectionState,
+) -> Option<&'static str> {
+    if !connection.is_link {
+        return None;
+    }
+    let is_forbidden = |name: &&str| {
+        let command = CommandBuf::of(name.split('|'));
+        let spec = find(command.as_command()).expect("the table has this command");
+        check_rights(users, login, spec, command.as_command()).is_err()
+    };
+    let settings = [
+        (connection.db != 0, "select"),
+        (connection.no_evict, "client|no-evict"),
+        (connection.no_touch, "client|no-touch"),
+        (connection.tracking.is_some(), "client|tracking"),
+    ];
+    settings.into_iter().filter_map(|(is_set, name)| is_set.then_some(name)).find(is_forbidden)
 }
 
 fn denial_at_node<'a>(

@@ -109,6 +109,13 @@ impl Rig {
         [as_text(std::mem::take(&mut self.received_by_neighbour)), own]
     }
 
+    /// All workers send these commands at the same moment.
+    pub(crate) fn send_as_workers(&mut self, lines: &str) {
+        for worker in Vec::from_iter(self.workers.keys().copied()) {
+            self.send_as(worker, lines);
+        }
+    }
+
     /// Returns the number of commands that were sent on shared links.
     pub(crate) fn shared_count(&self) -> u64 {
         self.gateway.stats().shared_count

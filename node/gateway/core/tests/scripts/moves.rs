@@ -56,7 +56,7 @@ fn new_link_gets_no_touch_and_the_library_from_before_a_reset() {
     }
     stage.break_link();
     stage.send(client, "GET k");
-    stage.expect("link; CLIENT NO-TOUCH ON; CLIENT SETINFO LIB-NAME mine", &[Reply(OK), Reply(OK)]);
+    stage.expect("link; CLIENT SETINFO LIB-NAME mine; CLIENT NO-TOUCH ON", &[Reply(OK), Reply(OK)]);
     stage.expect("GET k", &[]);
 }
 

@@ -158,6 +158,34 @@ fn first_command_of_a_client_uses_its_own_link() {
 }
 
 #[test]
+fn refused_link_pauses_the_sharing_of_its_user_only() {
+    for refusal in [Reply(b"-NOPERM\r\n"), Close] {
+        for (user, ticks, link_count) in [("bob", 0, 1), ("ann", 0, 0), ("ann", 2, 1)] {
+            let mut stage = Stage::sharing();
+            read_in_pair(&mut stage, "ann");
+            let (shared, _) = stage.link();
+            stage.answer(shared, std::slice::from_ref(&refusal));
+            stage.pass(ticks);
+            read_in_pair(&mut stage, user);
+            assert_eq!(stage.gateway.stats().shared_link_count, link_count, "{user} {ticks}");
+        }
+    }
+}
+
+/// Two new clients log in, and then read at the same moment.
+fn read_in_pair(stage: &mut Stage, user: &str) {
+    let clients = [(); 2].map(|()| stage.gateway.accept());
+    for client in clients {
+        stage.send(client, &format!("AUTH {user} secret"));
+        stage.expect(&format!("link; AUTH {user} secret"), &[Reply(OK)]);
+    }
+    for client in clients {
+        stage.send(client, "GET k");
+    }
+    stage.gateway.flush();
+}
+
+#[test]
 fn long_reply_to_a_read_comes_on_the_own_link() {
     let mut crowd = Crowd::new("GET k");
     crowd.send_all("GET k");

@@ -1,0 +1,141 @@
+//! A client of a gateway is the same on each link: its settings, its rights and its address.
+
+use store::UserChange;
+
+use super::moves::rig::{Rig, Way};
+use super::users::{ALL, addition, change, password, with_user};
+
+/// Commands, a field of `CLIENT INFO` after them, and whether a new link needs a right for this.
+const SETTINGS: [(&str, &str, bool); 13] = [
+    ("SELECT 1", " db=1 ", true),
+    ("MULTI; SELECT 1; EXEC", " db=1 ", true),
+    ("SELECT 1; SELECT 0", " db=0 ", false),
+    ("CLIENT NO-EVICT ON", " flags=e ", true),
+    ("CLIENT NO-EVICT ON; CLIENT NO-EVICT OFF", " flags=N ", false),
+    ("CLIENT NO-TOUCH ON", " flags=T ", true),
+    ("CLIENT NO-TOUCH ON; CLIENT NO-TOUCH off", " flags=N ", false),
+    ("CLIENT TRACKING ON", " flags=t ", true),
+    ("CLIENT TRACKING ON; CLIENT TRACKING OFF", " flags=N ", false),
+    ("CLIENT SETNAME me", " name=me ", false),
+    ("CLIENT SETINFO LIB-NAME mine", " lib-name=mine ", false),
+    ("CLIENT SETINFO LIB-VER 7", " lib-ver=7 ", false),
+    ("HELLO 3", " resp=3 ", false),
+];
+const ONLY_INFO: &str = "+client|info";
+
+fn login() -> String {
+    format!("AUTH app {}", password(1))
+}
+
+fn rig_with_user(rules: &str) -> Rig {
+    let mut rig = Rig::new();
+    change(&mut rig.cluster, rig.leader, addition(1, rules));
+    rig
+}
+
+#[track_caller]
+fn assert_shown_before_and_after_a_move(rig: &mut Rig, field: &str) {
+    let before = rig.ask("CLIENT INFO");
+    rig.break_after(Way::ToNode, 0);
+    for info in [before, rig.ask("CLIENT INFO")] {
+        assert!(info.contains(field), "{info:?} lacks {field:?}");
+    }
+}
+
+#[test]
+pub(crate) fn loss_of_a_right_has_the_same_result_with_a_move() {
+    for (commands, field, needs_right) in SETTINGS {
+        let mut rig = rig_with_user(ALL);
+        assert_eq!(rig.ask(&login()), "+OK");
+        rig.ask(commands);
+        change(&mut rig.cluster, rig.leader, UserChange::SetRules(ONLY_INFO.into()));
+        rig.replies();
+        assert_eq!(rig.is_closed, needs_right, "{commands}");
+        if !needs_right {
+            assert_shown_before_and_after_a_move(&mut rig, field);
+        }
+    }
+}
+
+#[test]
+pub(crate) fn login_without_a_right_has_the_same_result_with_a_move() {
+    for (commands, field, needs_right) in SETTINGS {
+        let mut rig = rig_with_user(ONLY_INFO);
+        rig.ask(commands);
+        let reply = rig.ask(&login());
+        assert!(reply.starts_with(if needs_right { "-NOPERM" } else { "+OK" }), "{commands}");
+        assert_shown_before_and_after_a_move(&mut rig, field);
+    }
+}
+
+#[test]
+fn client_keeps_its_database_if_it_loses_only_other_rights() {
+    let mut rig = rig_with_user(ALL);
+    rig.ask(&format!("{}; SELECT 1", login()));
+    change(&mut rig.cluster, rig.leader, UserChange::SetRules(format!("{ONLY_INFO} +select")));
+    assert_shown_before_and_after_a_move(&mut rig, " db=1 ");
+}
+
+#[test]
+fn direct_client_keeps_its_database_without_the_right_to_select() {
+    let (mut cluster, leader, _) = with_user(ALL);
+    let client = cluster.client(leader);
+    cluster.ask(leader, client, &format!("{}; SELECT 1", login()));
+    change(&mut cluster, leader, UserChange::SetRules(ONLY_INFO.into()));
+    assert_eq!(cluster.ask(leader, client, &login()), "+OK");
+    assert!(cluster.ask(leader, client, "CLIENT INFO").contains(" db=1 "));
+}
+
+#[test]
+pub(crate) fn read_before_hello_3_is_tracked_beside_a_neighbour() {
+    for (options, caching) in
+        [("ON", None), ("ON OPTOUT", None), ("ON OPTIN", Some("CLIENT CACHING YES"))]
+    {
+        let mut rig = Rig::new();
+        rig.ask_both("PING", &format!("CLIENT TRACKING {options}"));
+        // The first reads would open a shared link.
+        rig.ask_both("GET nothing", "GET a");
+        if let Some(command) = caching {
+            rig.send(command);
+            rig.step();
+        }
+        rig.ask_both("GET nothing", "GET b");
+        assert!(!rig.ask("HELLO 3").contains("invalidate"), "{options}");
+        rig.tell("INCR b");
+        assert_eq!(rig.replies(), ">2 $invalidate *1 $b", "{options}");
+    }
+}
+
+#[test]
+pub(crate) fn move_before_hello_3_invalidates_all_keys_behind_it() {
+    for (commands, is_invalidated) in [
+        ("HELLO 3", true),
+        ("CLIENT TRACKING OFF; CLIENT TRACKING ON; HELLO 3", false),
+        ("RESET; HELLO 3", false),
+    ] {
+        let mut rig = Rig::new();
+        rig.ask("CLIENT TRACKING ON; GET n");
+        rig.break_after(Way::ToNode, 0);
+        assert_eq!(rig.ask("PING"), "+PONG");
+        assert_eq!(rig.ask(commands).ends_with(">2 $invalidate _"), is_invalidated, "{commands}");
+        assert_eq!(rig.ask("PING"), "+PONG");
+    }
+}
+
+#[test]
+pub(crate) fn failed_shared_link_does_not_pause_other_databases() {
+    let mut rig = Rig::new();
+    rig.add_worker("SELECT 1");
+    rig.add_worker("SELECT 1");
+    rig.ask_both("PING", "PING");
+    // The first reads of each pair only open its shared link.
+    rig.send_as_workers("GET k");
+    rig.replies();
+    rig.break_after(Way::ToNode, 0);
+    rig.send_as_workers("GET k");
+    rig.step();
+    assert_eq!(rig.shared_count(), 2);
+    rig.ask_both("GET k", "GET k");
+    rig.ask_both("GET k", "GET k");
+    assert_eq!(rig.shared_count(), 4);
+}
