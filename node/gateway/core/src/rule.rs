@@ -21,5 +21,9 @@ rules::names! {
     SharedLinkHasModeOfItsClients,
     ClosedSharedLinkIsSettled,
     SettleSkipsRepliesOfOthers,
+    ClientSettlesOnlyItsCommand,
+    HangUpVoidsPostponedChunk,
+    LateInputHidesNoHangUp,
+    PostponedClientIsRead,
     SettledSessionIsNotUsedAgain,
 }
