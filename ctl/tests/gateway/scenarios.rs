@@ -18,7 +18,7 @@ fn client_moves_if_only_its_own_link_loses_all_packets() {
     let ports = [&mut writer, &mut subscriber].map(|client| {
         client.send("CLIENT INFO|PING");
         let info = client.read_through("+PONG");
-        let address = info.split(' ').find(|field| field.starts_with("addr=")).unwrap();
+        let address = info.split(' ').find(|field| field.starts_with("laddr=")).unwrap();
         address.rsplit(':').next().unwrap().to_owned()
     });
     subscriber.call("SUBSCRIBE c", "*3|$9|subscribe|$1|c|:1");

@@ -283,7 +283,10 @@ impl EventLoop {
     }
 
     fn admit(&mut self, stream: Stream) {
-        let socket = self.gateway.accept();
+        let socket = match stream.peer_address() {
+            Some(address) => self.gateway.accept_from(address),
+            None => self.gateway.accept(),
+        };
         let mut connection = Connection::new(stream);
         if self.client_count >= self.client_count_max {
             let _ = connection.write(TOO_MANY_CLIENTS);

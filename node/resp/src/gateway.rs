@@ -7,6 +7,8 @@
 //! If a node cannot serve, it ends its links instead of refusing their commands. It also ends a link that
 //! sends a write outside a [`Chunk`], and executes nothing from this write on.
 
+use std::net::SocketAddr;
+
 use borsh::io::{self, Read, Write};
 use borsh::{BorshDeserialize, BorshSerialize};
 use bytes::{Buf, BufMut};
@@ -100,16 +102,31 @@ pub enum LinkKind {
     /// The gateway is older than release 0.3, and knows no [`Frame::Postponed`].
     #[default]
     Unstated,
-    Own,
+    /// The link of one client, with the address at which the gateway sees it.
+    Own(Option<SocketAddr>),
     /// Each command of a chunk comes from another client.
     Shared,
+}
+
+impl LinkKind {
+    /// Returns the address of the client for an operator. A loopback address names no machine, so it gets
+    /// the host of `link_address`.
+    pub fn program_address(self, link_address: &str) -> Option<String> {
+        let LinkKind::Own(Some(mut address)) = self else { return None };
+        if address.ip().to_canonical().is_loopback()
+            && let Ok(link) = link_address.parse::<SocketAddr>()
+        {
+            address.set_ip(link.ip());
+        }
+        Some(address.to_string())
+    }
 }
 
 impl BorshSerialize for LinkKind {
     fn serialize<W: Write>(&self, out: &mut W) -> io::Result<()> {
         match self {
             LinkKind::Unstated => Ok(()),
-            LinkKind::Own => out.write_all(&[1]),
+            LinkKind::Own(address) => (1_u8, address).serialize(out),
             LinkKind::Shared => out.write_all(&[2]),
         }
     }
@@ -118,7 +135,7 @@ impl BorshSerialize for LinkKind {
 impl BorshDeserialize for LinkKind {
     fn deserialize_reader<R: Read>(input: &mut R) -> io::Result<LinkKind> {
         Ok(match u8::deserialize_reader(input) {
-            Ok(1) => LinkKind::Own,
+            Ok(1) => LinkKind::Own(BorshDeserialize::deserialize_reader(input)?),
             Ok(2) => LinkKind::Shared,
             _ => LinkKind::Unstated,
         })
@@ -429,6 +446,19 @@ mod tests {
             }
             let mut input = &bytes[..];
             assert_eq!((Frame::take(&mut input), input.len()), (Ok(Some(frame)), 0));
+        }
+    }
+
+    #[test]
+    fn program_on_loopback_gets_the_host_of_its_gateway() {
+        for (seen, shown) in [
+            ("127.0.0.1:7", "10.0.0.5:7"),
+            ("[::1]:7", "10.0.0.5:7"),
+            ("[::ffff:127.0.0.1]:7", "10.0.0.5:7"),
+            ("10.0.0.9:7", "10.0.0.9:7"),
+        ] {
+            let address = LinkKind::Own(seen.parse().ok()).program_address("10.0.0.5:4711");
+            assert_eq!(address.as_deref(), Some(shown));
         }
     }
 

@@ -32,7 +32,6 @@ use crate::status::metrics::{Code, Op};
 use store::LoginId;
 use store::activity::CallLog;
 use store::commands::{ConnectionState, Transaction};
-use store::resp::gateway::LinkKind;
 use store::resp::{Command, CommandBuf, Reply, ReplyWriter};
 
 pub use call::{Call, Growth, OwnedCommand, ScriptKey};
@@ -78,7 +77,6 @@ pub struct Client {
     /// The command that waits for a barrier (`data/users.rs`).
     deferred: Option<CommandBuf>,
     chunk: Option<LinkChunk>,
-    pub(super) link_kind: LinkKind,
     /// The only command whose reply the link's current settle asks for.
     pub(super) settled_index: Option<usize>,
     replies: ReplyQueue,

@@ -58,8 +58,7 @@ impl Data {
                 if rule!(LinkNamesItsCluster, cluster_uuid != self.profile.cluster_uuid) {
                     return self.refuse_gateway(id, "this node belongs to another cluster");
                 }
-                client.connection.is_link = true;
-                client.link_kind = kind;
+                client.connection.become_link(kind);
             }
             _ if !client.connection.is_link => self.refuse(id, &Reply::error(INVALID)),
             Request::BreakWatch => self.clients.watch_failed(id),

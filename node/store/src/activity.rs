@@ -14,6 +14,7 @@ pub use call_log::{CallLog, CommandTotals, Databases, Label};
 pub(crate) use slow_log::{SlowEntry, SlowLog};
 
 use self::call_log::{KeptCall, shortened};
+use crate::resp::gateway::SHARED_LINK_NAME;
 
 /// If the lines for monitors take more memory than this, they are dropped.
 const MONITOR_BYTES_MAX: usize = 8 << 20;
@@ -62,6 +63,11 @@ pub enum Caller<'a> {
         address: &'a str,
         name: &'a str,
     },
+    /// One of the clients of a shared link, which all have the same user.
+    SharedLink {
+        address: &'a str,
+        user: &'a str,
+    },
     /// A client of the node with this id. The log does not have its address.
     Node(u32),
 }
@@ -71,6 +77,9 @@ impl Caller<'_> {
     fn address_and_name(self) -> (String, String) {
         match self {
             Caller::Client { address, name } => (address.to_owned(), name.to_owned()),
+            Caller::SharedLink { address, user } => {
+                (address.to_owned(), format!("{SHARED_LINK_NAME}:{user}"))
+            }
             Caller::Node(id) => (format!("n{id}:0"), String::new()),
         }
     }

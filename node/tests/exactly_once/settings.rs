@@ -2,7 +2,7 @@
 
 use store::UserChange;
 
-use super::moves::rig::{Rig, Way};
+use super::moves::rig::{ADDRESS, Rig, Way};
 use super::users::{ALL, addition, change, password, with_user};
 
 /// Commands, a field of `CLIENT INFO` after them, and whether a new link needs a right for this.
@@ -138,4 +138,28 @@ pub(crate) fn failed_shared_link_does_not_pause_other_databases() {
     rig.ask_both("GET k", "GET k");
     rig.ask_both("GET k", "GET k");
     assert_eq!(rig.shared_count(), 4);
+}
+
+#[test]
+fn operator_finds_a_program_by_its_address() {
+    let mut rig = Rig::new();
+    let field = format!(" addr={ADDRESS} ");
+    assert!(rig.tell("CLIENT LIST").contains(&field));
+    // The rig only counts the killed clients.
+    assert_eq!(rig.tell(&format!("CLIENT KILL ADDR {ADDRESS}")), ":1");
+    assert_shown_before_and_after_a_move(&mut rig, &field);
+}
+
+#[test]
+fn slow_log_has_the_address_on_an_own_link_and_the_user_on_a_shared_one() {
+    for command in ["GET k", "INCR k"] {
+        let mut rig = rig_with_user(ALL);
+        rig.ask_both(&login(), &login());
+        assert_eq!(rig.tell("CONFIG SET slowlog-log-slower-than 0"), "+OK");
+        rig.ask(command);
+        assert!(rig.tell("SLOWLOG GET 1").contains(ADDRESS), "{command}");
+        rig.ask_both(command, command);
+        rig.ask_both(command, command);
+        assert!(rig.tell("SLOWLOG GET 1").ends_with("$gateway-shared:app"), "{command}");
+    }
 }

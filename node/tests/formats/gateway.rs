@@ -91,7 +91,8 @@ fn additions_of_release_0_3_keep_their_format() {
     let id = ChunkId { session: SessionId(2), number: 3 };
     for (request, hex) in [
         (link(LinkKind::Unstated), "0101000100000063"),
-        (link(LinkKind::Own), "010100010000006301"),
+        (link(LinkKind::Own(None)), "01010001000000630100"),
+        (link(LinkKind::Own("10.0.0.9:7".parse().ok())), "01010001000000630101000a0000090700"),
         (link(LinkKind::Shared), "010100010000006302"),
         (
             Request::SettleOne { id, index: 4 },

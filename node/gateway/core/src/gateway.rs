@@ -1,5 +1,7 @@
 //! Passes the events of sockets to the clients and the nodes, and keeps the memory within its limit.
 
+use std::net::SocketAddr;
+
 use resp::gateway::{Frame, InvalidFrame};
 
 use crate::client::{Client, Shared};
@@ -109,6 +111,13 @@ impl Gateway {
     pub fn accept(&mut self) -> Socket {
         let socket = self.shared.sockets.add(Role::Client);
         self.clients.add(socket);
+        socket
+    }
+
+    /// Like [`Gateway::accept`], for a client with an address. The nodes show it in `CLIENT LIST`.
+    pub fn accept_from(&mut self, address: SocketAddr) -> Socket {
+        let socket = self.accept();
+        self.shared.sockets.set_address(socket, address);
         socket
     }
 

@@ -267,7 +267,10 @@ impl Nodes {
         let usable = self.by_key.iter().filter(|(key, it)| it.condition.serves() && !avoids(**key));
         let (key, node) = usable.min_by_key(|(key, _)| Some(**key) != self.leader)?;
         let socket = sockets.connect(role, &node.address);
-        let kind = if matches!(role, Role::SharedLink) { LinkKind::Shared } else { LinkKind::Own };
+        let kind = match role {
+            Role::Link { client } => LinkKind::Own(sockets.address(client)),
+            _ => LinkKind::Shared,
+        };
         let request =
             Request::Link { version: VERSION, cluster_uuid: cluster.cluster_uuid.clone(), kind };
         sockets.write(socket, |out| request.put(out));

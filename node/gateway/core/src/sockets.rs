@@ -1,6 +1,7 @@
 //! The connections of a gateway with their unsent bytes, and the work for the caller.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 
 use bytes::{Buf, BytesMut};
 use resp::gateway::{frame_bytes, header, kind};
@@ -73,6 +74,8 @@ impl Buffer {
 #[derive(Debug)]
 struct Connection {
     role: Role,
+    /// The address of a client that uses TCP.
+    address: Option<SocketAddr>,
     unsent: Buffer,
     /// The start of an incomplete request or frame.
     unread: Buffer,
@@ -91,7 +94,8 @@ impl Sockets {
         self.last_number += 1;
         let socket = Socket(self.last_number);
         let (unsent, unread) = Default::default();
-        self.open.insert(socket, Connection { role, unsent, unread, may_read: true });
+        self.open
+            .insert(socket, Connection { role, address: None, unsent, unread, may_read: true });
         socket
     }
 
@@ -109,6 +113,16 @@ impl Sockets {
 
     pub(crate) fn role(&self, socket: Socket) -> Option<Role> {
         self.open.get(&socket).map(|connection| connection.role)
+    }
+
+    pub(crate) fn address(&self, socket: Socket) -> Option<SocketAddr> {
+        self.open.get(&socket)?.address
+    }
+
+    pub(crate) fn set_address(&mut self, socket: Socket, address: SocketAddr) {
+        if let Some(connection) = self.open.get_mut(&socket) {
+            connection.address = Some(address);
+        }
     }
 
     /// Lets `put` add unsent bytes, unless the socket is closed.

@@ -141,7 +141,7 @@ impl ClientTable {
 
     /// Call this when the store has postponed a request. Does nothing if the connection is no link.
     pub(in crate::data) fn report_postponement(&mut self, id: ClientId) {
-        let kind = self.get(id).map(|client| client.link_kind).unwrap_or_default();
+        let kind = self.get(id).map(|client| client.connection.link_kind).unwrap_or_default();
         if rule!(PostponedChunkDropsNeighbours, kind == LinkKind::Shared) {
             self.update(id, Client::drop_further_commands);
         }

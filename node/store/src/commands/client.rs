@@ -161,7 +161,7 @@ fn unblock(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Re
 fn kill(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply> {
     let mut connections = context.server.connections();
     if let [address] = argv[2..] {
-        let found = connections.iter().find(|it| it.address.as_bytes() == address);
+        let found = connections.iter().find(|it| it.shown_address().as_bytes() == address);
         context.killed.push(found.ok_or(Reply::error("ERR No such client"))?.id);
         return Ok(Reply::OK);
     }
@@ -174,8 +174,8 @@ fn kill(context: &mut CommandContext<'_>, argv: &[&[u8]]) -> Result<Reply, Reply
                 let id = id.ok_or(Reply::error("ERR client-id should be greater than 0"))?;
                 connections.retain(|it| it.id == id as u64);
             }
-            (b"addr", _) => connections.retain(|it| it.address.as_bytes() == value),
-            (b"laddr", _) => connections.retain(|it| it.local_address.as_bytes() == value),
+            (b"addr", _) => connections.retain(|it| it.shown_address().as_bytes() == value),
+            (b"laddr", _) => connections.retain(|it| it.shown_local_address().as_bytes() == value),
             (b"type", _) => connections.retain(has_type(value)?),
             (b"user", _) => {
                 if value != b"default" && context.server.users().named(value).is_none() {
@@ -245,7 +245,9 @@ fn line(connection: &ConnectionState, now_ms: u64) -> String {
     let flags: String = flags.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).collect();
     let flags = if flags.is_empty() { "N" } else { &flags };
     let [sub, psub, ssub] = connection.subscription_counts;
-    let ConnectionState { id, address, local_address, name, last_command, .. } = connection;
+    let address = connection.shown_address();
+    let local_address = connection.shown_local_address();
+    let ConnectionState { id, name, last_command, .. } = connection;
     let ConnectionState { protocol, db, watched_count, library_name, library_version, .. } =
         connection;
     format!(

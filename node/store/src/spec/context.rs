@@ -6,6 +6,7 @@ use std::time::Duration;
 use config::Behaviour;
 
 use crate::activity::{Activity, Caller};
+use crate::resp::gateway::LinkKind;
 use crate::resp::{Protocol, Reply};
 use crate::state::{DatabaseStats, EventFlags, LoginId, ScriptCounts, StoreStats, Users};
 
@@ -41,6 +42,9 @@ pub struct ConnectionState {
     pub watched_count: usize,
     /// Whether the client is behind a gateway.
     pub is_link: bool,
+    pub link_kind: LinkKind,
+    /// The address of the client behind a link. Only its gateway vouches for it, so the log uses `address`.
+    pub program_address: Option<String>,
     /// Whether the client waits for a key, as in `BLPOP`.
     pub is_blocked: bool,
     /// The number of subscriptions for each [`Topic`](crate::Topic).
@@ -134,8 +138,29 @@ impl ConnectionState {
         self.is_subscriber() && self.protocol == Protocol::Resp2
     }
 
+    pub fn become_link(&mut self, kind: LinkKind) {
+        self.is_link = true;
+        self.link_kind = kind;
+        self.program_address = kind.program_address(&self.address);
+    }
+
+    /// Returns `addr` of `CLIENT LIST`.
+    pub(crate) fn shown_address(&self) -> &str {
+        self.program_address.as_ref().unwrap_or(&self.address)
+    }
+
+    /// Returns `laddr` of `CLIENT LIST`. For a program behind a gateway, it is the gateway's end of the link.
+    pub(crate) fn shown_local_address(&self) -> &str {
+        if self.program_address.is_some() { &self.address } else { &self.local_address }
+    }
+
     pub fn caller(&self) -> Caller<'_> {
-        Caller::Client { address: &self.address, name: &self.name }
+        match self.link_kind {
+            LinkKind::Shared => {
+                Caller::SharedLink { address: &self.address, user: self.user_name() }
+            }
+            _ => Caller::Client { address: self.shown_address(), name: &self.name },
+        }
     }
 
     /// Call this once for each request. Returns whether the client wants its reply.

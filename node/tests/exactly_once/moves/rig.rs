@@ -11,6 +11,8 @@ use store::resp::{RequestLimits, RequestParser};
 use crate::exactly_once::answering;
 use crate::exactly_once::cluster::{Cluster, as_text, configuration, id_of};
 
+/// The address of the client. Its neighbour has none.
+pub(crate) const ADDRESS: &str = "10.0.0.9:4711";
 const STEPS_MAX: usize = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +83,7 @@ impl Rig {
             received_by_neighbour: Vec::new(),
             workers: BTreeMap::new(),
             has_unread_end: false,
-            client: gateway.accept(),
+            client: gateway.accept_from(ADDRESS.parse().unwrap()),
             neighbour: gateway.accept(),
             gateway,
             wires: BTreeMap::new(),
