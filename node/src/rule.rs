@@ -79,6 +79,7 @@ rules::names! {
     EndedLeaseClosesSubscribers,
     NoMessageAfterEndedLease,
     RemovedLoginIsClosed,
+    ForbiddenSettingClosesLink,
     SnapshotReplacesUsers,
     RefusalWaitsForCurrentUsers,
     LinkNamesItsCluster,

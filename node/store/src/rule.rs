@@ -29,5 +29,6 @@ rules::names! {
     LoginKeepsItsShareOfSessions,
     LoginGetsItsShareOfSessions,
     LimitStopsWholeRequest,
+    LoginNeedsRightsToSettings,
     RightsAreCheckedAtExecution,
 }

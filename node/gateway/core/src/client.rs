@@ -26,7 +26,6 @@ const PAUSE_BYTES: usize = 1 << 20;
 const PLAIN_MAX: usize = 1_024;
 /// Maximum length of a command, until the first node has reported the limit of the cluster.
 const FIRST_COMMAND_BYTES_MAX: u64 = 512 << 20;
-const INVALIDATE_ALL: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
 const NO_SERVICE: &[u8] =
     b"-CLUSTERDOWN The gateway finds no node that can serve, the command was not executed\r\n";
 
@@ -228,8 +227,8 @@ impl Client {
             return;
         };
         let mut link = Link::new(socket, node, &shared.nodes);
-        if let Some(login) = self.state.login() {
-            link.send(login, Awaited::Repeated { has_failed: false }, &mut shared.sockets);
+        for command in self.state.greeting() {
+            link.send(command, Awaited::Repeated { has_failed: false }, &mut shared.sockets);
         }
         self.link = Some(link);
     }
@@ -366,7 +365,7 @@ impl Client {
                 // client must empty its cache when the link has the whole state.
                 let is_last = !matches!(link.awaited.front(), Some(Awaited::Repeated { .. }));
                 if is_last && link.has_state {
-                    self.invalidate_cache(shared);
+                    shared.sockets.send(self.socket, self.state.invalidate_cache());
                 }
             }
             (Some(Awaited::Resume), Frame::End) => {}
@@ -406,6 +405,8 @@ impl Client {
         self.search.end();
         if self.state.note(command, reply) == Effect::Quit {
             self.leave(shared);
+        } else if let Some(invalidation) = self.state.take_invalidation() {
+            shared.sockets.send(self.socket, invalidation);
         }
     }
 
@@ -451,19 +452,13 @@ impl Client {
         self.further_count_max = chunk.next_further_count_max(self.further_count_max);
     }
 
-    fn invalidate_cache(&self, shared: &mut Shared) {
-        if rule!(MoveInvalidatesCache, self.state.has_cache()) {
-            shared.sockets.send(self.socket, INVALIDATE_ALL);
-        }
-    }
-
     /// Call this if the link has broken.
     pub(crate) fn lose_link(&mut self, shared: &mut Shared) {
         let Some(node) = self.drop_link(shared) else { return };
         shared.sockets.report(Event::LinkLost);
         self.search.note_broken_link(node, &shared.nodes);
         self.chunk = rule!(ChunkIsSettledBeforeItIsRepeated, self.chunk.take());
-        self.invalidate_cache(shared);
+        shared.sockets.send(self.socket, self.state.invalidate_cache());
         if !self.state.can_move() && self.phase < Phase::Leaving {
             shared.sockets.report(Event::ClientClosed(Reason::CannotMove));
             self.leave(shared);
