@@ -56,6 +56,15 @@ async def test_bullmq(url, client):
     await queue.close()
 
 
+async def test_bullmq_bulk_is_added_once(host, port):
+    """This connection has the default timeout. After 5 s, the library would send the transaction again."""
+    queue = Queue("jobs", {"connection": {"host": host, "port": port}})
+    count = scaled(25_000)
+    await queue.addBulk([{"name": "job", "data": {"n": n}} for n in range(count)])
+    assert await queue.getWaitingCount() == count
+    await queue.close()
+
+
 async def test_bullmq_delayed_jobs(url):
     queue = Queue("jobs", {"connection": url})
     ids = await add(queue, BACKLOG, delay=3_600_000)
