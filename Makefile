@@ -163,8 +163,9 @@ bench: compile-dev $(NODE) ## compare the speed with Redis, Valkey and etcd, and
 	  $(if $(ROUNDS),--rounds '$(ROUNDS)') $(if $(BASELINE),--baseline '$(BASELINE)') \
 	  $(if $(BASE_PORT),--base-port '$(BASE_PORT)' --dir '.run/bench-$(BASE_PORT)')
 
-greedy: compile-dev ## measure how each kind of greedy client affects a normal client; GATEWAY=1 puts both behind a gateway
+greedy: compile-dev ## measure how each kind of greedy client affects a normal client; GATEWAY=1 puts both behind a gateway, ONLY=limits lets scripts reach each limit, BASELINE=another paxos-node
 	@$(DEV) greedy $(if $(GATEWAY),--gateway) $(if $(DURATION),--duration '$(DURATION)') $(if $(ONLY),--only '$(ONLY)') \
+	  $(if $(BASELINE),--binary '$(BASELINE)' --paxosctl '$(dir $(BASELINE))paxosctl') \
 	  $(if $(BASE_PORT),--base-port '$(BASE_PORT)' --dir '.run/greedy-$(BASE_PORT)')
 
 # The full suite runs the programs that `make compile-dev` has built.

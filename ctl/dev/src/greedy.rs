@@ -1,5 +1,7 @@
+mod limits;
+
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
@@ -12,7 +14,7 @@ use serde_json::{Value, json};
 use ctl::cli::duration;
 use ctl::common::Context;
 use ctl::error::{Error, Kind, Result};
-use ctl::local::{self, LocalCluster, Spec};
+use ctl::local::{self, ChildProcess, LocalCluster, Spec};
 use ctl::local_setup::{self, NodeProgram};
 use ctl::ui::{Cell, Style};
 
@@ -33,6 +35,9 @@ pub struct Args {
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10s")]
     duration: Duration,
     /// Measure only the kinds of greedy clients whose name contains this text.
+    ///
+    /// `limits` prints another table: how long others wait while a script runs into each limit. Further
+    /// words select its lines, as in `limits steps EVAL direct`.
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
     /// Connect all clients through one gateway, and show its peak memory.
@@ -47,6 +52,35 @@ pub struct Args {
     base_port: u16,
     #[command(flatten)]
     program: NodeProgram,
+    /// The program that runs the gateway [default: the paxosctl beside this program].
+    #[arg(long, value_name = "FILE")]
+    paxosctl: Option<PathBuf>,
+}
+
+impl Args {
+    /// Describes a new cluster, and removes the data of the last one.
+    fn prepare_cluster(&self) -> Result<Spec> {
+        let dir = local_setup::folder_of_this_account(&self.dir);
+        let spec =
+            Spec { base_port: self.base_port, ..Spec::new(MEMBERS, &dir, self.program.path()?) };
+        local_setup::prepare(&spec, false)?;
+        Ok(spec)
+    }
+
+    fn gateway_address(&self) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.base_port + 99))
+    }
+
+    fn gateway_http(&self) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.base_port + 98))
+    }
+
+    async fn start_gateway(&self, leader: &str, dir: &Path) -> Result<ChildProcess> {
+        let beside = std::env::current_exe().unwrap_or_default().with_file_name("paxosctl");
+        let paxosctl = self.paxosctl.as_ref().unwrap_or(&beside);
+        let http = Some(self.gateway_http());
+        start_proxy(Layout::Gateway, paxosctl, self.gateway_address(), http, leader, dir).await
+    }
 }
 
 const MEMBERS: u32 = 3;
@@ -68,21 +102,21 @@ struct Outcome {
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let only = &args.only;
+    if let Some(words) = only.strip_prefix("limits") {
+        return limits::run(&args, words, context).await;
+    }
     // A gateway uses the leader.
     let is_chosen = |kind: &Greedy| kind.name.contains(only) && !(args.gateway && kind.at_follower);
     let chosen: Vec<Greedy> = KINDS.into_iter().filter(is_chosen).collect();
     if chosen.is_empty() {
         let names = KINDS.map(|kind| format!("`{}`", kind.name)).join(", ");
         return Err(Error::usage(format!("`--only {only}` matches no kind of greedy clients"))
-            .hint(format!("the kinds are {names}")));
+            .hint(format!("the kinds are {names}; `limits` selects the table of limits")));
     }
     let mut items = Vec::new();
     for greedy in chosen {
         context.ui.step("greedy", greedy.name);
-        let dir = local_setup::folder_of_this_account(&args.dir);
-        let mut spec =
-            Spec { base_port: args.base_port, ..Spec::new(MEMBERS, &dir, args.program.path()?) };
-        local_setup::prepare(&spec, false)?;
+        let mut spec = args.prepare_cluster()?;
         let groups = greedy.node_mib.map(|mib| confine(&spec.dir, &mut spec.binary, MEMBERS, mib));
         if let Some(Err(why)) = &groups {
             context.ui.step("greedy", &format!("skipped: {why}"));
@@ -119,11 +153,8 @@ async fn measure(greedy: Greedy, spec: Spec, args: &Args) -> Result<Outcome> {
     let follower = cluster.node(leader % MEMBERS + 1).listen.client.to_string();
     let mut gateway = None;
     if args.gateway {
-        let paxosctl = std::env::current_exe().unwrap_or_default().with_file_name("paxosctl");
-        let listen = SocketAddr::from(([127, 0, 0, 1], args.base_port + 99));
-        gateway =
-            Some(start_proxy(Layout::Gateway, &paxosctl, listen, &leader_address, &dir).await?);
-        leader_address = listen.to_string();
+        gateway = Some(args.start_gateway(&leader_address, &dir).await?);
+        leader_address = args.gateway_address().to_string();
     }
     let lasts = args.duration;
     let before = rounds(&cluster).await;

@@ -89,7 +89,7 @@ pub const KINDS: [Greedy; 28] = [
     }),
     reading("GET of 1 MB, by 20 clients", 20, || command(&["GET", "long"])),
     reading("endless script, by 4 clients", 4, || command(&["EVAL", "while true do end", "0"])),
-    reading("known script that turns endless, by 4 clients", 4, || {
+    reading("endless script in a pipeline, by 4 clients", 4, || {
         pipeline(2, |n| command(&["EVAL", "while ARGV[1] == '1' do end", "0", &n.to_string()]))
     }),
     reading("10 000 x INFO in a pipeline", 1, || pipeline(10_000, |_| command(&["INFO"]))),

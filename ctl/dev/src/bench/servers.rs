@@ -309,7 +309,7 @@ impl Server {
                 false => std::env::current_exe().map_err(internal("find this program"))?,
             };
             let paxosctl = beside.with_file_name("paxosctl");
-            let proxy = start_proxy(layout, &paxosctl, listen, &addresses[0], dir).await?;
+            let proxy = start_proxy(layout, &paxosctl, listen, None, &addresses[0], dir).await?;
             addresses = vec![listen.to_string()];
             pids.push(proxy.0.id());
             proxies.push(proxy);
@@ -405,6 +405,7 @@ pub(crate) async fn start_proxy(
     layout: Layout,
     paxosctl: &Path,
     listen: SocketAddr,
+    gateway_http: Option<SocketAddr>,
     leader: &str,
     dir: &Path,
 ) -> Result<ChildProcess> {
@@ -413,6 +414,7 @@ pub(crate) async fn start_proxy(
     if layout == Layout::Gateway {
         command = Command::new(paxosctl);
         command.args(["gateway", leader, "--listen", &listen.to_string()]);
+        command.args(gateway_http.map(|address| format!("--http={address}")));
     } else {
         let path = dir.join("haproxy.cfg");
         let text = format!(

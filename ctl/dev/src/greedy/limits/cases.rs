@@ -1,0 +1,190 @@
+//! The lines of the table: which script reaches which limit, and how a client sends it.
+
+use redis_client::{Command, command};
+
+/// A script that ends at a limit, and the cluster that it needs.
+pub struct Excess {
+    name: &'static str,
+    /// The script first runs this many empty loops.
+    loop_count: u64,
+    body: &'static str,
+    /// A part of the error that the script must get.
+    pub refusal: &'static str,
+    pub nodes: Nodes,
+    forms: &'static [Form],
+    ways: &'static [Way],
+    /// The length of the list that another client reads meanwhile.
+    item_count: usize,
+}
+
+#[derive(Clone, Copy)]
+pub enum Nodes {
+    /// Nodes with 2 GiB of memory, and the default limits for this size.
+    Default,
+    /// Nodes with lower limits, which a script reaches within a few seconds.
+    Reduced { store_mib: u64 },
+}
+
+/// The limit for the data on nodes of 2 GiB.
+pub const STORE_MIB: u64 = 912;
+
+const STEPS: Excess = Excess {
+    name: "steps",
+    // About a second. A request that reaches its limit at once delays nobody.
+    loop_count: 150_000_000,
+    body: "while true do end",
+    refusal: "it ran too long",
+    nodes: Nodes::Reduced { store_mib: STORE_MIB },
+    forms: &[Form::Eval, Form::Fcall, Form::EvalRo, Form::Multi],
+    ways: &[Way::Direct, Way::OwnLink, Way::SharedLink],
+    item_count: 1,
+};
+
+/// The key `long` has 1 MB.
+pub const EXCESSES: [Excess; 6] = [
+    STEPS,
+    Excess {
+        name: "working_memory",
+        body: "local t = {} while true do t[#t + 1] = redis.call('GET', 'long') .. #t end",
+        refusal: "too much working memory",
+        nodes: Nodes::Reduced { store_mib: 8 },
+        ..STEPS
+    },
+    Excess {
+        name: "data",
+        body: "for i = 1, 8 do redis.call('SETRANGE', i, 1000000, 'x') end",
+        refusal: "used memory > 'maxmemory'",
+        nodes: Nodes::Reduced { store_mib: 8 },
+        forms: &[Form::Eval, Form::Fcall, Form::Multi],
+        ..STEPS
+    },
+    Excess {
+        name: "reply",
+        body: "local t, long = {}, redis.call('GET', 'long') for i = 1, 70 do t[i] = long end return t",
+        refusal: "its reply would have more than",
+        ..STEPS
+    },
+    Excess {
+        name: "endless RPUSH",
+        loop_count: 0,
+        body: "local job = string.rep('x', 200) while true do redis.call('RPUSH', 'q', job) end",
+        refusal: "too much working memory",
+        nodes: Nodes::Default,
+        forms: &[Form::Eval],
+        ways: &[Way::OwnLink],
+        ..STEPS
+    },
+    Excess {
+        name: "endless beside LRANGE",
+        nodes: Nodes::Default,
+        forms: &[Form::EvalRo],
+        ways: &[Way::OwnLink],
+        item_count: 20_000,
+        ..STEPS
+    },
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Eval,
+    Fcall,
+    EvalRo,
+    Multi,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Way {
+    Direct,
+    OwnLink,
+    SharedLink,
+}
+
+pub struct Case<'a> {
+    pub excess: &'a Excess,
+    form: Form,
+    pub way: Way,
+}
+
+impl Excess {
+    pub fn cases(&self) -> Vec<Case<'_>> {
+        let mut cases = Vec::new();
+        for &form in self.forms {
+            for &way in self.ways {
+                // A gateway sends transactions and `EVAL_RO` only on the client's own link.
+                if way != Way::SharedLink || matches!(form, Form::Eval | Form::Fcall) {
+                    cases.push(Case { excess: self, form, way });
+                }
+            }
+        }
+        cases
+    }
+}
+
+impl Case<'_> {
+    /// The first three columns of the table.
+    pub fn titles(&self) -> [&'static str; 3] {
+        let form = match self.form {
+            Form::Eval => "EVAL",
+            Form::Fcall => "FCALL",
+            Form::EvalRo => "EVAL_RO",
+            Form::Multi => "MULTI",
+        };
+        let way = match self.way {
+            Way::Direct => "direct",
+            Way::OwnLink => "own link",
+            Way::SharedLink => "shared link",
+        };
+        [self.excess.name, form, way]
+    }
+
+    pub fn name(&self) -> String {
+        self.titles().join(" ")
+    }
+
+    /// Whether the name contains each of these words.
+    pub fn matches(&self, words: &str) -> bool {
+        let name = self.name();
+        words.split_whitespace().all(|wanted| name.split(' ').any(|word| word == wanted))
+    }
+
+    /// The script ends at once if it gets no argument.
+    fn script(&self) -> String {
+        let Excess { loop_count, body, .. } = self.excess;
+        let name = self.name();
+        format!("-- {name}\nif #ARGV == 0 then return end for i = 1, {loop_count} do end {body}")
+    }
+
+    /// Returns the commands that prepare the store. The other client has database 1.
+    pub fn preparation(&self) -> Vec<Command> {
+        let library = format!(
+            "#!lua name=greedy\nredis.register_function('greedy', function(KEYS, ARGV) {} end)",
+            self.script()
+        );
+        let mut rpush = command(&[b"RPUSH", b"list"]);
+        for number in 0..self.excess.item_count {
+            rpush.push(format!("{number:036}").into());
+        }
+        vec![
+            command(&[b"FLUSHALL"]),
+            command(&[b"FUNCTION", b"LOAD", b"REPLACE", library.as_bytes()]),
+            command(&[b"SETRANGE", b"long", b"1000000", b"x"]),
+            command(&[b"SELECT", b"1"]),
+            rpush,
+        ]
+    }
+
+    /// Returns the commands that call the script with these arguments.
+    pub fn request(&self, arguments: &[&[u8]]) -> Vec<Command> {
+        let script = self.script();
+        let mut call = match self.form {
+            Form::Eval | Form::Multi => command(&[b"EVAL", script.as_bytes(), b"0"]),
+            Form::EvalRo => command(&[b"EVAL_RO", script.as_bytes(), b"0"]),
+            Form::Fcall => command(&[b"FCALL", b"greedy", b"0"]),
+        };
+        call.extend(command(arguments));
+        match self.form {
+            Form::Multi => vec![command(&[b"MULTI"]), call, command(&[b"EXEC"])],
+            _ => vec![call],
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! The clients of one line of the table: the greedy one, its neighbours on a shared link, and another one.
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use ctl::local;
+use monitoring::metrics::gateway::SHARED_COMMANDS;
+use proof::speed::{Result, succeeded};
+use redis_client::resp::Reply;
+use redis_client::{Client, Command, CommandResult, Connection, Target, command};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::time::sleep;
+
+use super::cases::{Case, Way};
+
+const REPLY_WITHIN: Duration = Duration::from_secs(120);
+/// The other client repeats a command after this time, as redis-py does.
+const LIBRARY_TIMEOUT: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(2);
+/// A gateway updates its metrics within this time.
+const METRICS_DELAY: Duration = Duration::from_millis(300);
+/// The number of short calls before the long one. They let the gateway open a shared link.
+const SHORT_CALLS: usize = 10;
+
+pub struct Servers {
+    pub leader: SocketAddr,
+    pub gateway: SocketAddr,
+    pub gateway_http: SocketAddr,
+    pub gateway_pid: Pid,
+}
+
+#[derive(Default)]
+pub struct Measured {
+    /// The time until the greedy client had its reply.
+    pub request_time: Duration,
+    /// The longest time that a command of any other client took.
+    pub longest_wait: Duration,
+    /// The checks that have failed.
+    pub faults: Vec<String>,
+}
+
+pub async fn measure(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
+    for reply in connect(servers.leader).await?.call_all(&case.preparation()).await? {
+        succeeded(reply)?;
+    }
+    let address = if case.way == Way::Direct { servers.leader } else { servers.gateway };
+    let has_ended = AtomicBool::new(false);
+    let greedy = async {
+        let measured = match case.way {
+            Way::Direct | Way::OwnLink => exceed_alone(case, address).await,
+            Way::SharedLink => exceed_between_neighbours(case, servers).await,
+        };
+        has_ended.store(true, Relaxed);
+        measured
+    };
+    let (greedy, other) = tokio::join!(greedy, read_and_count(address, &has_ended));
+    let mut measured = other?;
+    match greedy {
+        Ok(greedy) => {
+            measured.request_time = greedy.request_time;
+            measured.longest_wait = measured.longest_wait.max(greedy.longest_wait);
+            measured.faults.extend(greedy.faults);
+        }
+        Err(error) => measured.faults.push(error.to_string()),
+    }
+    Ok(measured)
+}
+
+async fn connect(address: SocketAddr) -> Result<Connection> {
+    Ok(Connection::open(&address.to_string(), REPLY_WITHIN).await?)
+}
+
+/// Runs the other client. It has its own database, so it shares no link with the greedy client.
+async fn read_and_count(address: SocketAddr, has_ended: &AtomicBool) -> Result<Measured> {
+    let target = Target { patience: LIBRARY_TIMEOUT, ..Target::open(vec![address.to_string()]) };
+    let mut client = Client::new(target, 0);
+    client.select(1);
+    let mut measured = Measured::default();
+    for count in 1.. {
+        // The last `INCR` follows the greedy request, so it sees a late copy of an earlier one.
+        let is_last = has_ended.load(Relaxed);
+        insist(&mut client, &[b"LRANGE", b"list", b"0", b"-1"], &mut measured).await?;
+        let reply = insist(&mut client, &[b"INCR", b"count"], &mut measured).await?;
+        if is_last {
+            measured.check_count(&reply, count);
+            break;
+        }
+        sleep(PAUSE).await;
+    }
+    Ok(measured)
+}
+
+/// Repeats a command until it gets a reply, and notes the wait.
+async fn insist(client: &mut Client, words: &[&[u8]], measured: &mut Measured) -> Result<Reply> {
+    let began = Instant::now();
+    loop {
+        match client.call(words).await {
+            CommandResult::Done(reply) => {
+                measured.longest_wait = measured.longest_wait.max(began.elapsed());
+                return Ok(reply);
+            }
+            _ if began.elapsed() < REPLY_WITHIN => sleep(PAUSE).await,
+            failure => return Err(format!("the other client is not served: {failure:?}").into()),
+        }
+    }
+}
+
+async fn exceed_alone(case: &Case<'_>, address: SocketAddr) -> Result<Measured> {
+    let mut greedy = connect(address).await?;
+    for reply in greedy.call_all(&case.request(&[])).await? {
+        succeeded(reply)?;
+    }
+    let began = Instant::now();
+    let replies = greedy.call_all(&case.request(&[b"long"])).await?;
+    let mut measured = Measured { request_time: began.elapsed(), ..Measured::default() };
+    measured.check_refusal(replies.last().expect("a request has a command"), case);
+    Ok(measured)
+}
+
+/// Sends the request in one chunk with an `INCR` before it, and one behind it.
+async fn exceed_between_neighbours(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
+    let address = servers.gateway;
+    let mut clients = [connect(address).await?, connect(address).await?, connect(address).await?];
+    for _ in 0..SHORT_CALLS {
+        send_together(&mut clients, case.request(&[]), servers.gateway_pid).await?;
+        for client in &mut clients {
+            succeeded(client.receive().await?)?;
+        }
+    }
+    let shared_before = shared_count(servers).await?;
+    send_together(&mut clients, case.request(&[b"long"]), servers.gateway_pid).await?;
+    let began = Instant::now();
+    let mut measured = Measured::default();
+    let [before, greedy, behind] = &mut clients;
+    for neighbour in [before, behind] {
+        measured.check_count(&neighbour.receive().await?, SHORT_CALLS + 1);
+    }
+    measured.longest_wait = began.elapsed();
+    measured.check_refusal(&greedy.receive().await?, case);
+    measured.request_time = began.elapsed();
+    if shared_count(servers).await? < shared_before + clients.len() {
+        measured.faults.push("the request has not used a shared link".to_owned());
+    }
+    Ok(measured)
+}
+
+/// Pauses the gateway while the clients send, so that it reads their commands in one round.
+async fn send_together(
+    [before, greedy, behind]: &mut [Connection; 3],
+    request: Vec<Command>,
+    gateway: Pid,
+) -> Result<()> {
+    kill_process(gateway, Signal::STOP)?;
+    sleep(PAUSE).await;
+    let send = async {
+        before.send_all(&[command(&[b"INCR", b"before"])]).await?;
+        greedy.send_all(&request).await?;
+        behind.send_all(&[command(&[b"INCR", b"behind"])]).await
+    };
+    let sent = send.await;
+    kill_process(gateway, Signal::CONT)?;
+    Ok(sent?)
+}
+
+async fn shared_count(servers: &Servers) -> Result<usize> {
+    sleep(METRICS_DELAY).await;
+    let count = local::metric(servers.gateway_http, SHARED_COMMANDS.name).await;
+    Ok(count.ok_or("cannot read the metrics of the gateway")? as usize)
+}
+
+impl Measured {
+    fn check_count(&mut self, reply: &Reply, count: usize) {
+        if *reply != Reply::Integer(count as i64) {
+            self.faults.push(format!("INCR number {count} got {reply:?}"));
+        }
+    }
+
+    fn check_refusal(&mut self, reply: &Reply, case: &Case<'_>) {
+        match reply {
+            Reply::Error(text) if text.contains(case.excess.refusal) => {}
+            Reply::Error(text) => self.faults.push(format!("another error: {text}")),
+            _ => self.faults.push("no limit has ended the request".to_owned()),
+        }
+    }
+}
