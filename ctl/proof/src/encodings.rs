@@ -32,6 +32,9 @@ const fn counter(suffix: &'static str, incr: Template, get: Template) -> Encodin
     Encoding { suffix, commands: Commands::Counter { incr, get } }
 }
 
+/// The suffix of a counter whose increment needs so many steps that the nodes postpone it.
+pub const LONG: &str = "@long";
+
 pub const COUNTERS: &[Encoding] = &[
     counter("@hash", &["HINCRBY", "$key", "count", "1"], &["HGET", "$key", "count"]),
     counter("@expiring", &["EVAL", INCR_AMONG_EXPIRING, "1", "$key"], &["HGET", "$key", "count"]),
@@ -48,6 +51,7 @@ pub const COUNTERS: &[Encoding] = &[
     ),
     counter("@geo", &["EVAL", ADD_POSITION, "1", "$key"], &["ZCARD", "$key"]),
     counter("@database", &["EVAL", INCR_IN_9, "1", "$key"], &["EVAL_RO", GET_IN_9, "1", "$key"]),
+    counter(LONG, &["EVAL", INCR_WITH_MANY_STEPS, "1", "$key"], &["GET", "$key"]),
 ];
 
 pub const REGISTERS: &[Encoding] = &[
@@ -86,6 +90,12 @@ const PENDING: &str =
     "return redis.call('EXISTS', KEYS[1]) == 1 and redis.call('XPENDING', KEYS[1], 'g')[1]";
 const INCR_IN_9: &str = "redis.call('SELECT', 9) return redis.call('INCR', KEYS[1])";
 const GET_IN_9: &str = "redis.call('SELECT', 9) return redis.call('GET', KEYS[1])";
+/// Needs 4.7 million steps, but less than a millisecond: `loadstring` pays for each byte, and fails at
+/// the first one. The increment comes first, so a postponement must undo it.
+const INCR_WITH_MANY_STEPS: &str = "local count = redis.call('INCR', KEYS[1])
+    local text = string.rep(string.rep(')', 256), 256)
+    for i = 1, 72 do loadstring(text, '') end
+    return count";
 const REPLACE_FIELD: &str = "if redis.call('HGET', KEYS[1], 'f') ~= ARGV[1] then return end
     return redis.call('HSET', KEYS[1], 'f', ARGV[2])";
 const REPLACE_ENTRY: &str = "local entry = redis.call('XRANGE', KEYS[1], '-', '+')[1]

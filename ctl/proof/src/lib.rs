@@ -21,6 +21,7 @@ pub mod commands;
 pub mod delivery;
 pub mod encodings;
 pub mod history;
+mod impatient;
 pub mod latencies;
 pub mod ledger;
 pub mod load;

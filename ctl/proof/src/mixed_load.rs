@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use crate::commands;
 use crate::encodings::{self, COUNTERS, Encoding, REGISTERS};
 use crate::history::{Action, Answer, History, Operation, Outcome};
+use crate::impatient;
 use crate::routes::{Route, Routes, Trouble};
 use crate::transactions;
 use crate::variety::Variety;
@@ -32,6 +33,8 @@ const LATE_REQUESTS_MAX: usize = 5_000;
 const LATE_FAILURES_MAX: usize = 10;
 /// Our own word for a transaction that was not executed, because its watched key had changed.
 const ABORTED: &str = "ABORTED";
+/// Our own word for a request whose client has closed the connection on purpose.
+const HUNG_UP: &str = "HUNG_UP";
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
@@ -42,6 +45,7 @@ enum Kind {
     Followers,
     /// Counters and registers in all [`encodings`], and the commands of [`Variety`].
     AllTypes,
+    Impatient,
 }
 
 /// For each kind: the number of direct clients, and of clients behind the gateway.
@@ -119,7 +123,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Returns true if a correct command can be refused with this word during a fault. A refused `EXEC`
 /// always gets `EXECABORT`. A wrong command in a transaction gets its own error before that.
 fn is_caused_by_fault(word: &str) -> bool {
-    may_pass(word) || matches!(word, "CLOSED" | "TIMEOUT" | "BROKEN" | "EXECABORT" | ABORTED)
+    may_pass(word)
+        || matches!(word, "CLOSED" | "TIMEOUT" | "BROKEN" | "BUSY" | "EXECABORT" | ABORTED)
 }
 
 /// Returns the value of a counter.
@@ -150,26 +155,38 @@ impl Clients {
             variety: Default::default(),
             encoded: Default::default(),
         });
-        let mut tasks = JoinSet::new();
+        let mut clients = Clients { shared, tasks: JoinSet::new() };
         for (kind, [direct, behind_gateway]) in CLIENTS {
             for route in
                 repeat_n(Route::Direct, direct).chain(repeat_n(Route::Gateway, behind_gateway))
             {
-                let index = tasks.len();
-                let worker = Worker {
-                    index,
-                    route,
-                    client: Client::new(routes.target(route).clone(), index),
-                    rng: SmallRng::seed_from_u64(seed ^ ((index as u64) << 32)),
-                    shared: shared.clone(),
-                    history: Vec::new(),
-                    seen: HashMap::new(),
-                    values: 0,
-                };
-                tasks.spawn_on(worker.run(kind), runtime);
+                clients.add(runtime, kind, route, seed);
             }
         }
-        Clients { shared, tasks }
+        clients
+    }
+
+    /// Adds a client on each route that hangs up during long scripts, and so has unknown outcomes.
+    pub fn with_impatient(mut self, runtime: &Handle, seed: u64) -> Clients {
+        for route in Route::ALL {
+            self.add(runtime, Kind::Impatient, route, seed);
+        }
+        self
+    }
+
+    fn add(&mut self, runtime: &Handle, kind: Kind, route: Route, seed: u64) {
+        let index = self.tasks.len();
+        let worker = Worker {
+            index,
+            route,
+            client: Client::new(self.shared.routes.target(route).clone(), index),
+            rng: SmallRng::seed_from_u64(seed ^ ((index as u64) << 32)),
+            shared: self.shared.clone(),
+            history: Vec::new(),
+            seen: HashMap::new(),
+            values: 0,
+        };
+        self.tasks.spawn_on(worker.run(kind), runtime);
     }
 
     pub fn count(&self) -> usize {
@@ -217,6 +234,7 @@ impl Worker {
                 Kind::Transactions => self.transaction().await,
                 Kind::Followers => self.read_anywhere().await,
                 Kind::Pipelines => self.pipeline().await,
+                Kind::Impatient => self.hang_up().await,
             }
             let pause = Duration::from_millis(self.rng.random_range(0..THINKS_MS));
             tokio::time::sleep(pause).await;
@@ -307,6 +325,17 @@ impl Worker {
     async fn counter(&mut self, key: Bytes) {
         let action = if self.rng.random_bool(0.7) { Action::Incr } else { Action::Get };
         self.one(key, action).await;
+    }
+
+    /// Increments a new counter with two long scripts. The client may hang up during the first one.
+    async fn hang_up(&mut self) {
+        let invoked_ns = self.shared.now_ns();
+        let key = Bytes::from(format!("h:{invoked_ns}:{}{}", self.index, encodings::LONG));
+        let result = impatient::increment(&mut self.client, &key, &mut self.rng).await;
+        let result = result.unwrap_or(CommandResult::Unknown(HUNG_UP));
+        self.record(key.clone(), Action::Incr, invoked_ns, result);
+        self.one(key, Action::Incr).await;
+        tokio::time::sleep(Duration::from_millis(10 * THINKS_MS)).await;
     }
 
     /// Executes a random operation on two keys and a counter, usually as a transaction. Most writes
@@ -425,6 +454,7 @@ impl Worker {
     /// Counts a result for the route of this client.
     fn note(&self, result: &CommandResult, invoked_ns: u64) {
         let (trouble, word) = match result {
+            CommandResult::Unknown(HUNG_UP) => return,
             CommandResult::Unknown(word) => (Trouble::UnknownOutcome, *word),
             CommandResult::Refused(word) if word != ABORTED && is_caused_by_fault(word) => {
                 (Trouble::Error, word.as_str())

@@ -94,7 +94,7 @@ fn history_is_linearizable_under_all_faults() {
     let runtime = fleet.runtime.handle().clone();
     let gateway = behind_gateway::start(&fleet);
     let routes = Routes::new(target.clone(), gateway.target(), Stats::new(0));
-    let clients = Clients::start(&runtime, &routes, seed);
+    let clients = Clients::start(&runtime, &routes, seed).with_impatient(&runtime, seed);
     let actors = Actors::start(&runtime, &routes, seed);
     writes_come(&fleet, &clients, "before the first fault");
 

@@ -295,7 +295,7 @@ impl Clients {
                     return None;
                 }
                 ("MOVED", _) => Rare::Moved,
-                ("CLUSTERDOWN" | "TRYAGAIN", _) => Rare::Overdue,
+                ("CLUSTERDOWN" | "TRYAGAIN" | "BUSY", _) => Rare::Overdue,
                 ("OOM", _) => Rare::FullRefused,
                 ("EXECABORT", What::Exec { .. } | What::Varied { .. }) => Rare::TransactionRefused,
                 (_, What::Varied { request, .. }) => {
@@ -464,6 +464,18 @@ impl Clients {
     /// write doubles the work of the linearizability checker.
     pub(super) fn may_write(&self, key: &Bytes) -> bool {
         self.unknown.get(&object(key)).is_none_or(|unknown| *unknown < UNKNOWN_MAX)
+    }
+
+    /// Whether the client's oldest request is a long script that may get an unknown outcome. Half of
+    /// [`UNKNOWN_MAX`] stays for the faults.
+    pub fn may_leave_long_script(&self, index: usize) -> bool {
+        let Some(Asked { what: What::Recorded(place), .. }) = self.all[index].asked.front() else {
+            return false;
+        };
+        let Operation { key, action, .. } = &self.history[*place];
+        *action == Action::Incr
+            && key.ends_with(encodings::LONG.as_bytes())
+            && self.unknown.get(&object(key)).is_none_or(|unknown| *unknown < UNKNOWN_MAX / 2)
     }
 
     pub fn waits(&self, index: usize) -> bool {

@@ -51,9 +51,11 @@ use std::sync::Mutex;
 use broken::{Broken, SEEDS_MAX};
 use coverage::{LEFT_TO_PROTOCOL, OF_ACTORS, OF_DAMAGE, OF_FENCING, OF_GATEWAYS, Rare};
 use plan::TRAITS;
+use proof::history::Action;
 use rare::Event;
 use seeds::{Less, Simulator, check, describe, shrink};
 use simulation::{Outcome, Run, missing_commands, run};
+use store::{Applying, BRIEF_STEPS, Limit, Limits, STORE_VERSION_NEWEST, Store};
 
 /// The same allocator as in `paxos-node`.
 #[global_allocator]
@@ -112,6 +114,20 @@ fn every_command_has_an_effect() {
         let seed = seeds.next().unwrap_or_else(|| panic!("these had no effect: {missing:?}"));
         missing = &missing & &missing_commands(seed);
     }
+}
+
+/// After a change of the prices, the simulator and the nemesis must still have a postponed script.
+#[test]
+fn long_script_of_the_clients_needs_more_than_brief_steps() {
+    let command = proof::commands::command(&proof::encodings::LONG.into(), &Action::Incr);
+    let words = Vec::from_iter(command.iter().map(|word| &word[..]));
+    // Each byte of a request gives it one more step.
+    let steps_max = (BRIEF_STEPS + 2 * words.concat().len()) as u64;
+    let mut store = Store::new();
+    store.set_version(STORE_VERSION_NEWEST);
+    store.set_limits(Limits { steps_max, ..Limits::default() });
+    let reply = store.apply(Applying { slot: 1, time_ms: 1, seed: 0 }, &words);
+    assert_eq!(reply, store::resp::Reply::error(store.refusal(Limit::Steps)));
 }
 
 /// Returns short runs with blocked clients, subscribers and many snapshots, each with its seed.

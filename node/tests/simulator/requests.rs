@@ -27,7 +27,27 @@ impl Simulation {
             }
             let bytes = self.clients.ask(client, self.time_us, &self.plan, &mut self.chance);
             self.send(client, bytes);
+            self.shorten_patience(client);
         }
+    }
+
+    /// Lets some clients hang up during a long script. Only such a script draws random numbers here.
+    fn shorten_patience(&mut self, client: usize) {
+        let allows_faults = !self.plan.has_single_faults && self.time_us < self.plan.faults_us;
+        if !allows_faults || !self.clients.may_leave_long_script(client) {
+            return;
+        }
+        let Client { server, replies, .. } = self.clients.all[client];
+        let patience_us = match server {
+            _ if self.chance.one_in(4) => {
+                self.chance.between(1, 4 * (self.plan.delay_us.1 + self.plan.sync_us.1))
+            }
+            // A gateway cancels a request only if its client has waited for 100 ms.
+            Server::Gateway(_) => self.chance.between(100 * MS, 150 * MS),
+            Server::Node(_) => return,
+        };
+        self.coverage.count(Rare::ImpatientLongScript);
+        self.after(patience_us, Event::Impatient { client, replies });
     }
 
     pub(super) fn ask_leader(&mut self, key: &Bytes, action: Action) {

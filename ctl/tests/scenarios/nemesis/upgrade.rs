@@ -21,7 +21,7 @@ use ctl::agreement::compare_states;
 use ctl::local;
 use proof::check::{Verdict, linearizable};
 use proof::delivery::Actors;
-use proof::history::History;
+use proof::history::{History, Outcome};
 use proof::mixed_load::{Clients, Shared};
 use proof::routes::{Route, Routes};
 use proof::stats::Stats;
@@ -58,7 +58,8 @@ mod long_runs {
         // `PUBLISH` must count each direct subscriber, which a gateway does not promise during a move.
         let actor_routes = Routes::new(cluster.target(), target(&gateways[1]), clock);
         let seed = std::process::id().into();
-        let clients = Clients::start(cluster.runtime.handle(), &routes, seed);
+        let clients = Clients::start(cluster.runtime.handle(), &routes, seed)
+            .with_impatient(cluster.runtime.handle(), seed);
         let actors = Actors::start(cluster.runtime.handle(), &actor_routes, seed);
 
         let load = Arc::clone(&clients.shared);
@@ -324,7 +325,9 @@ fn target(gateway: &Gateway) -> Target {
 fn keys_unused_since(time_ns: u64, history: &History) -> BTreeSet<Bytes> {
     let (mut early, mut late) = (BTreeSet::new(), BTreeSet::new());
     for operation in &history.operations {
-        let keys = if operation.returned_ns < time_ns { &mut early } else { &mut late };
+        // A write without a reply may be executed at any later time.
+        let has_ended = operation.returned_ns < time_ns && operation.outcome != Outcome::Unknown;
+        let keys = if has_ended { &mut early } else { &mut late };
         keys.extend(operation.steps().into_iter().map(|(key, _)| key.clone()));
     }
     &early - &late

@@ -1,0 +1,25 @@
+//! A client that hangs up while its long script is on the way. The script must count at most once.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rand::Rng;
+use rand::rngs::SmallRng;
+use redis_client::{Client, CommandResult};
+
+use crate::commands;
+use crate::history::Action;
+
+/// Increments a counter. Returns `None` if the client has closed its connection before the reply.
+pub(crate) async fn increment(
+    client: &mut Client,
+    key: &Bytes,
+    rng: &mut SmallRng,
+) -> Option<CommandResult> {
+    // A gateway cancels a request only if its client has waited for 100 ms, as during a fault.
+    let patience_ms = if rng.random_bool(0.5) { rng.random_range(0..5) } else { 150 };
+    let request = [commands::command(key, &Action::Incr)];
+    // The future owns the connection, so the timeout closes it.
+    let call = tokio::time::timeout(Duration::from_millis(patience_ms), client.run(&request));
+    call.await.ok()?.pop()
+}
