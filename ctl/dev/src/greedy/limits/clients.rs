@@ -22,6 +22,7 @@ const PAUSE: Duration = Duration::from_millis(2);
 const METRICS_DELAY: Duration = Duration::from_millis(300);
 /// The number of short calls before the long one. They let the gateway open a shared link.
 const SHORT_CALLS: usize = 10;
+const SHARING_ATTEMPTS: usize = 5;
 
 pub struct Servers {
     pub leader: SocketAddr,
@@ -49,7 +50,7 @@ pub async fn measure(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
     let greedy = async {
         let measured = match case.way {
             Way::Direct | Way::OwnLink => exceed_alone(case, address).await,
-            Way::SharedLink => exceed_between_neighbours(case, servers).await,
+            Way::SharedLink => exceed_on_shared_link(case, servers).await,
         };
         has_ended.store(true, Relaxed);
         measured
@@ -118,10 +119,22 @@ async fn exceed_alone(case: &Case<'_>, address: SocketAddr) -> Result<Measured> 
     Ok(measured)
 }
 
-/// Sends the request in one chunk with an `INCR` before it, and one behind it.
-async fn exceed_between_neighbours(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
+/// A gateway does not always share a link, so this function makes several attempts.
+async fn exceed_on_shared_link(case: &Case<'_>, servers: &Servers) -> Result<Measured> {
+    for _ in 0..SHARING_ATTEMPTS {
+        if let Some(measured) = exceed_between_neighbours(case, servers).await? {
+            return Ok(measured);
+        }
+    }
+    Err("the request has not used a shared link".into())
+}
+
+/// Sends the request with an `INCR` before it, and one behind it. Returns `None` if they have passed all
+/// checks, but have not shared a link.
+async fn exceed_between_neighbours(case: &Case<'_>, servers: &Servers) -> Result<Option<Measured>> {
     let address = servers.gateway;
     let mut clients = [connect(address).await?, connect(address).await?, connect(address).await?];
+    succeeded(clients[0].call(&[b"DEL", b"before", b"behind"]).await?)?;
     for _ in 0..SHORT_CALLS {
         send_together(&mut clients, case.request(&[]), servers.gateway_pid).await?;
         for client in &mut clients {
@@ -139,10 +152,8 @@ async fn exceed_between_neighbours(case: &Case<'_>, servers: &Servers) -> Result
     measured.longest_wait = began.elapsed();
     measured.check_refusal(&greedy.receive().await?, case);
     measured.request_time = began.elapsed();
-    if shared_count(servers).await? < shared_before + clients.len() {
-        measured.faults.push("the request has not used a shared link".to_owned());
-    }
-    Ok(measured)
+    let was_shared = shared_count(servers).await? >= shared_before + clients.len();
+    Ok((was_shared || !measured.faults.is_empty()).then_some(measured))
 }
 
 /// Pauses the gateway while the clients send, so that it reads their commands in one round.
