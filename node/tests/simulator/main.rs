@@ -55,7 +55,7 @@ use proof::history::Action;
 use rare::Event;
 use seeds::{Less, Simulator, check, describe, shrink};
 use simulation::{Outcome, Run, missing_commands, run};
-use store::{Applying, BRIEF_STEPS, Limit, Limits, STORE_VERSION_NEWEST, Store};
+use store::{Applying, Limit, Limits, STORE_VERSION_NEWEST, Store};
 
 /// The same allocator as in `paxos-node`.
 #[global_allocator]
@@ -121,8 +121,8 @@ fn every_command_has_an_effect() {
 fn long_script_of_the_clients_needs_more_than_brief_steps() {
     let command = proof::commands::command(&proof::encodings::LONG.into(), &Action::Incr);
     let words = Vec::from_iter(command.iter().map(|word| &word[..]));
-    // Each byte of a request gives it one more step.
-    let steps_max = (BRIEF_STEPS + 2 * words.concat().len()) as u64;
+    // A little more than `BRIEF_STEPS` of the store, after which a write is postponed.
+    let steps_max = 4_500_000;
     let mut store = Store::new();
     store.set_version(STORE_VERSION_NEWEST);
     store.set_limits(Limits { steps_max, ..Limits::default() });
