@@ -254,6 +254,7 @@ fn files_of_the_data_half_call_each_other_in_one_direction() {
     assert!(found.is_empty(), "files of the data half use each other: {found:#?}");
 
     let parts = [
+        "background",
         "batching",
         "blocking",
         "clients",
@@ -262,7 +263,6 @@ fn files_of_the_data_half_call_each_other_in_one_direction() {
         "monitors",
         "reads",
         "tracking",
-        "trials",
     ];
     for source in select(&node, "crate::data", &parts) {
         forbid(source, "Data");

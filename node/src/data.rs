@@ -15,7 +15,7 @@
 //!   the messages of each log entry (`messages.rs`).
 //! - Clients that cache replies are told when their keys change (`tracking.rs`).
 //! - A gateway's write and the commands behind it are one numbered log command (`chunk_plan.rs`).
-//! - A new script first runs on a copy of the store, because it may be endless (`trials.rs`).
+//! - Long reads, and the dry runs of long writes, use copies of the store (`jobs.rs`).
 //! - Operators change the users through the log (`users.rs`).
 //! - Gateways put their own requests between the commands of their clients (`gateway.rs`).
 //!
@@ -25,6 +25,7 @@
 
 mod admission;
 mod apply;
+mod background;
 mod batching;
 mod blocking;
 mod changes;
@@ -35,6 +36,7 @@ mod dispatch;
 mod gateway;
 mod held_requests;
 mod hold;
+mod jobs;
 mod messages;
 mod monitors;
 mod name_index;
@@ -44,7 +46,6 @@ mod requests;
 mod route;
 mod tracking;
 mod transactions;
-mod trials;
 mod users;
 mod write_logging;
 
@@ -57,19 +58,18 @@ use paxos::{Now, Slot};
 use rand::{SeedableRng, rngs::SmallRng};
 use rules::rule;
 
+use self::background::Background;
 use self::batching::Batches;
 use self::blocking::Blocking;
 use self::clients::{Client, ClientId, Clients, Stage};
-pub use self::confirmed_reads::{LongRead, ServedRead};
 pub use self::gateway::Profile;
 pub use self::hold::Hold;
+pub use self::jobs::{FinishedJob, Job};
 use self::messages::Messages;
 use self::monitors::Monitors;
 use self::reads::{PendingReads, ReadPath};
 use self::reply_cache::ReplyCache;
 use self::tracking::Trackers;
-use self::trials::Trials;
-pub use self::trials::{FinishedTrial, Trial};
 pub use self::users::Deferred;
 use self::write_logging::WriteLogging;
 use crate::exchange::{ConsensusStatus, Event, Lease, Report, ToConsensus, ToData};
@@ -95,8 +95,6 @@ pub struct Effects {
     /// Connections that were refused because this node cannot serve. Close them after their replies: most
     /// libraries look for another node only when their connection ends.
     pub sent_away: BTreeSet<ClientId>,
-    /// Run this read on another thread, then pass the result to [`Data::finish_long_read`].
-    pub long_read: Option<LongRead>,
     /// Whether the store was dropped, so that its memory can go back to the kernel.
     pub has_dropped_store: bool,
     /// Whether the next iteration has work to do already, so that it need not wait for an event.
@@ -139,6 +137,8 @@ pub struct Data {
     pub to_consensus: ToConsensus,
     pub consensus_status: ConsensusStatus,
     pub profile: Profile,
+    /// Set this during [`Data::command`] if further bytes of its client have arrived: the command is not alone.
+    pub has_more_input: bool,
     /// The slot of the last write that has come from a gateway through this node.
     last_link_write_slot: u64,
     first_unapplied: Slot,
@@ -155,7 +155,9 @@ pub struct Data {
     /// See [`Effects::sent_away`].
     sent_away: BTreeSet<ClientId>,
     trackers: Trackers,
-    trials: Trials,
+    background: Background,
+    /// The closed connections for which [`Client::outlives_socket`] was true.
+    lingering: BTreeSet<ClientId>,
     /// The users of the store. They stay while the store is dropped for a snapshot.
     users: Arc<Users>,
     deferred: Vec<Deferred>,
@@ -167,8 +169,8 @@ pub struct Data {
     random: SmallRng,
     /// The store writes each reply here, so that a short one needs no new memory.
     reply: ReplyWriter,
-    /// Like `reply`, for the trial of a read in `admission.rs`. Only its length is used.
-    trial_reply: RefCell<ReplyWriter>,
+    /// Like `reply`, for a read that `admission.rs` tries. Only its length is used.
+    tried_reply: RefCell<ReplyWriter>,
 }
 
 impl Data {
@@ -182,6 +184,7 @@ impl Data {
             to_consensus: ToConsensus::default(),
             consensus_status: ConsensusStatus::default(),
             profile: Profile::default(),
+            has_more_input: false,
             last_link_write_slot: 0,
             first_unapplied: below,
             has_dropped_store: false,
@@ -196,7 +199,8 @@ impl Data {
             messages: Messages::new(memory::ring_bytes_max(&behaviour) as usize),
             sent_away: BTreeSet::new(),
             trackers: Trackers::default(),
-            trials: Trials::default(),
+            background: Background::default(),
+            lingering: BTreeSet::new(),
             users: Arc::default(),
             deferred: Vec::new(),
             served_us: 0,
@@ -204,7 +208,7 @@ impl Data {
             behaviour,
             random: SmallRng::seed_from_u64(seed),
             reply: ReplyWriter::default(),
-            trial_reply: RefCell::default(),
+            tried_reply: RefCell::default(),
         };
         data.install(below, store);
         data
@@ -213,27 +217,22 @@ impl Data {
     /// Removes a connection. Drops its waiting requests too, because the memory limit no longer counts
     /// them. Its requests in batches may still be executed, without a reply.
     pub fn close(&mut self, id: ClientId) {
+        let table = &mut self.clients.table;
+        if rule!(PipelineOutlivesSocket, table.get(id).is_some_and(Client::outlives_socket)) {
+            table.update(id, Client::lose_socket);
+            self.lingering.insert(id);
+            return;
+        }
         let Some(client) = self.clients.table.remove(id) else { return };
         if client.is_reading() {
             self.reads.forget(id);
         }
         self.blocking.forget_waiter(id);
-        self.trials.forget_client(id);
+        self.background.cancel(|ticket| ticket.id.client_id == id);
         self.trackers.update(&mut self.clients.table, id);
         if client.subscribed_bytes > 0 && !self.batches.has_update_of(id) {
             self.messages.unsubscribe_all(&mut self.clients.table, id);
         }
-    }
-
-    /// Call this after each [`Data::turn`]. Run the result on another thread, and then call
-    /// [`Data::finish_trial`].
-    pub fn begin_trial(&mut self) -> Option<Trial> {
-        if self.has_dropped_store { None } else { self.trials.next_round(&self.store) }
-    }
-
-    pub fn finish_trial(&mut self, finished: FinishedTrial) {
-        self.clients.table.renew_deadline(finished.id());
-        self.trials.finish_round(finished);
     }
 
     /// Whether clients wait for the writes of other nodes.
@@ -312,6 +311,7 @@ impl Data {
         for event in news.events.drain(..) {
             self.handle(now, event, effects);
         }
+        self.cancel_needless_scripts();
         self.wake_waiters();
         if self.consensus_status.service.serves() {
             self.messages.log_own_update(&self.clients.table, &mut self.batches);
@@ -328,7 +328,9 @@ impl Data {
             }
             self.retry_held();
         }
-        effects.long_read = effects.long_read.take().or_else(|| self.begin_long_read());
+        for id in std::mem::take(&mut self.lingering) {
+            self.close(id);
+        }
         if self.is_tick_due(now) {
             self.tick(now, news.spare_bytes);
         }

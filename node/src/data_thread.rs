@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 use self::connection_scheduler::ConnectionScheduler;
 use self::connections::Connections;
 use crate::client_tls::ClientTls;
-use crate::data::{Data, Effects, Hold};
+use crate::data::{Data, Effects, FinishedJob, Hold, Job};
 use crate::exchange::ToData;
 use crate::mailboxes::{Mailboxes, Order};
 use crate::os::tick_timer::TickTimer;
@@ -60,6 +60,7 @@ pub struct DataThread {
     behaviour: Behaviour,
     tls: Option<ClientTls>,
     connections: Connections,
+    copy_guard: memory::CopyGuard,
     latest_status: Arc<LatestStatus>,
     /// When the metrics are updated next. `None` if nothing has happened since the last update.
     publish_us: Option<u64>,
@@ -113,6 +114,7 @@ impl Handle {
             behaviour,
             tls,
             connections: Connections::default(),
+            copy_guard: memory::CopyGuard::of_this_process(),
             latest_status,
             publish_us: None,
             stopping_since_us: None,
@@ -128,8 +130,7 @@ pub async fn run(
     mut timer: TickTimer,
 ) {
     let (mailboxes, mut more) = (&handle.mailboxes, false);
-    let (send_served, mut served) = mpsc::unbounded_channel();
-    let (send_tried, mut tried) = mpsc::unbounded_channel();
+    let (send_finished, mut finished) = mpsc::unbounded_channel();
     let watchdog = Watchdog::start("data").expect("the watchdog cannot be started");
     loop {
         watchdog.note_iteration();
@@ -143,8 +144,7 @@ pub async fn run(
                 Order::Sleep(time) => std::thread::sleep(time),
                 Order::End => return,
             },
-            Some(read) = served.recv() => handle.thread.borrow_mut().data.finish_long_read(read),
-            Some(trial) = tried.recv() => handle.thread.borrow_mut().data.finish_trial(trial),
+            Some(job) = finished.recv() => handle.thread.borrow_mut().data.finish_job(job),
             () = mailboxes.wake_data.notified() => {}
             () = handle.scheduler.closed.notified() => {}
             () = timer.expired() => {}
@@ -156,11 +156,8 @@ pub async fn run(
             // Never postpone the timer: that would cost two system calls for each read at a follower.
             timer.set(thread.iterate(mailboxes).min(timer.due_us()));
             more = thread.effects.more;
-            if let Some(read) = thread.effects.long_read.take() {
-                run_apart("long read", move || read.run(), send_served.clone());
-            }
-            while let Some(trial) = thread.data.begin_trial() {
-                run_apart("trial", move || trial.run(), send_tried.clone());
+            while let Some(job) = thread.data.begin_job() {
+                run_apart(job, send_finished.clone());
             }
         }
         // Let the runtime ask the kernel for events, and run the connections. Otherwise a stream of
@@ -170,16 +167,12 @@ pub async fn run(
     }
 }
 
-/// Does the work in a new thread. The memory that it frees is available to other threads only
+/// Runs a job in a new thread. The memory that it frees is available to other threads only
 /// when this thread ends. Starting a thread costs little: 1 % of the time of the shortest long read.
-fn run_apart<T: Send + 'static>(
-    name: &str,
-    work: impl FnOnce() -> T + Send + 'static,
-    results: mpsc::UnboundedSender<T>,
-) {
+fn run_apart(job: Job, results: mpsc::UnboundedSender<FinishedJob>) {
     // Ignore an error: sending fails only if the node is stopping.
-    let started = threads::start_behind(name, move || drop(results.send(work())));
-    started.unwrap_or_else(|error| panic!("the thread for a {name} cannot be started: {error}"));
+    let started = threads::start_behind("job", move || drop(results.send(job.run())));
+    started.unwrap_or_else(|error| panic!("the thread for a job cannot be started: {error}"));
 }
 
 impl DataThread {
@@ -188,6 +181,13 @@ impl DataThread {
         mailboxes.to_data().move_to(&mut self.news);
         let now = clock::now();
         self.keep_within_budget(now);
+        let has_scripts = self.data.has_scripts_on_copies();
+        if self.copy_guard.must_end_scripts(now.mono_us, has_scripts, memory::left_bytes) {
+            tracing::warn!(
+                "little memory is left: refusing the scripts that run on copies of the data"
+            );
+            self.data.refuse_scripts_on_copies();
+        }
         if self.continue_stop(now) {
             mailboxes.has_closed_connections.store(true, Relaxed);
         }

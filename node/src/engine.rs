@@ -61,22 +61,23 @@ impl Engine {
         is_urgent
     }
 
-    /// Runs both halves in turn, until the data half has nothing new for the consensus half. Serves
-    /// a long read and runs the trials at once.
+    /// Like [`Engine::turn_without_jobs`], but also runs one long read or dry run.
     pub fn turn(&mut self, now: Now, effects: &mut Effects) {
+        self.turn_without_jobs(now, effects);
+        if let Some(job) = self.data.begin_job() {
+            self.data.finish_job(job.run());
+            effects.more = true;
+        }
+    }
+
+    /// Runs both halves in turn, until the data half has nothing new for the consensus half.
+    pub fn turn_without_jobs(&mut self, now: Now, effects: &mut Effects) {
         let mut of_data = data::Effects::default();
         self.consensus.turn(now, effects);
         while self.turn_data(now, &mut of_data) {
             self.consensus.turn(now, effects);
         }
-        effects.more |= of_data.more || of_data.long_read.is_some();
-        if let Some(read) = of_data.long_read {
-            self.data.finish_long_read(read.run());
-        }
-        while let Some(trial) = self.data.begin_trial() {
-            self.data.finish_trial(trial.run());
-            effects.more = true;
-        }
+        effects.more |= of_data.more;
     }
 
     /// Returns the state after all chosen slots.

@@ -13,8 +13,8 @@ mod caught;
 use crate::exactly_once::tracking::caches;
 #[cfg(feature = "mutants")]
 use crate::exactly_once::{
-    self, chunks, delivery, forwarding, full, held, links, long_requests, moves, order, pace,
-    resuming, sessions, time, tracking, users, waiting,
+    self, chunks, delivery, dry_runs, forwarding, full, held, links, long_requests, moves, order,
+    pace, resuming, sessions, time, tracking, users, waiting,
 };
 #[cfg(feature = "mutants")]
 use crate::{
@@ -82,12 +82,19 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     CachedRepliesBelongToOneNumber:
         chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
     CachedRepliesUseFreeDataMemory: moves::no_large_job_is_lost_if_workers_pop_a_full_store_at_once,
-    LinkWithoutMemoryIsSettled: chunks::link_without_memory_for_popped_jobs_ends_so_that_they_are_settled,
-    NewScriptIsTried:
-        long_requests::endless_script_of_a_direct_client_stops_the_stores_only_if_known_and_only_once,
+    LinkWithoutMemoryIsSettled:
+        chunks::link_without_memory_for_popped_jobs_ends_so_that_they_are_settled,
+    LoneScriptIsPostponable: dry_runs::each_limit_refuses_a_postponed_write_without_a_log_entry,
+    RequestWaitsBehindPostponable:
+        dry_runs::requests_of_a_direct_client_wait_behind_its_postponed_script,
+    DryRunNeedsVisibleClient:
+        dry_runs::script_of_a_client_that_has_left_never_overwrites_a_newer_write,
+    PipelineOutlivesSocket:
+        dry_runs::script_of_a_client_that_has_left_never_overwrites_a_newer_write,
+    VoidNumberEndsDryRun: dry_runs::dry_run_ends_with_its_link_or_its_number,
+    ScriptsLeaveOneThread: dry_runs::long_read_does_not_wait_for_endless_scripts,
+    SecondPostponementIsRefused: dry_runs::write_that_turns_endless_after_its_dry_run_gets_busy,
     PostponedWriteKeepsItsSeed: long_requests::long_branch_of_a_script_keeps_its_chance,
-    SuspectIsTried:
-        long_requests::endless_script_of_a_direct_client_stops_the_stores_only_if_known_and_only_once,
     LinkWritesOnlyInChunks: chunks::write_outside_a_chunk_ends_the_link_behind_the_earlier_replies,
     ChunkCarriesAnsweredReplies: chunks::transaction_has_all_its_replies_at_every_node,
     ChunkEndsBeforeBlockingCommand:
@@ -137,7 +144,8 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     MarkerFollowsLastDamage: repair::damage_behind_the_last_marker_needs_a_rebuild,
     RepairNeedsChosenSlots: repair::node_that_lost_an_open_vote_needs_a_rebuild,
     LostSlotsAreTrimmed: repair::node_votes_no_more_in_lost_slots_and_fetches_them,
-    RestoredSlotsAreTrimmed: repair::restored_node_that_loses_its_snapshot_does_not_vote_in_its_slots,
+    RestoredSlotsAreTrimmed:
+        repair::restored_node_that_loses_its_snapshot_does_not_vote_in_its_slots,
     FirstMembersMatchJournal: repair::node_with_a_changed_list_of_members_needs_a_rebuild,
     FirstMembersHaveChecksum: owners::no_flipped_bit_changes_the_first_members,
     SkippedRequestsHaveChecksum: owners::no_flipped_bit_changes_the_skipped_requests,
@@ -154,7 +162,6 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     OnlyMembersFence: fencing::removed_member_and_key_of_another_member_fence_nobody,
     OnlyActiveProcessIsRemembered: fencing::right_folder_is_welcome_after_a_copy_that_only_asked,
     LeaderReportsItsVotes: fencing::proposal_reports_the_earlier_votes_of_the_leader,
-    StepsGrowWithEachAttempt: long_requests::write_that_is_long_only_in_the_log_is_executed_in_the_end,
 });
 
 #[cfg(feature = "mutants")]
@@ -180,7 +187,9 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
         long_requests::endless_write_behind_a_gateway_never_gets_all_steps_in_the_log,
     PostponedRequestsShareSteps:
         long_requests::write_behind_a_postponed_one_gets_fewer_steps_in_their_entry,
-    TriedWriteHasLimit: long_requests::write_that_turns_endless_after_its_trial_is_postponed_again,
+    TriedWriteHasLimit: dry_runs::write_that_turns_endless_after_its_dry_run_gets_busy,
+    TransactionGetsStepsAgain: dry_runs::transaction_of_many_short_scripts_needs_no_dry_run,
+    AnyLimitRefusesDryRun: dry_runs::each_limit_refuses_a_postponed_write_without_a_log_entry,
     PostponedChunkKeepsItsNumber: long_requests::postponed_write_is_executed_once_and_in_order,
     LoginKeepsItsShareOfSessions:
         sessions::waiting_worker_keeps_its_session_while_another_user_takes_all,

@@ -5,6 +5,7 @@ mod answering;
 pub(crate) mod chunks;
 pub(crate) mod cluster;
 pub(crate) mod delivery;
+pub(crate) mod dry_runs;
 mod events;
 pub(crate) mod forwarding;
 pub(crate) mod full;
@@ -68,9 +69,6 @@ pub(crate) fn long_write_behind_endless_scripts_is_stopped() {
     let script = "EVAL redis.call('sadd','s',1)redis.call('srandmember','s',ARGV[1]) 0";
     let endless = format!("{script} -1000000000000");
     let long = "EVAL for\ti=1,1e7\tdo\tend\treturn{ok='OK'} 0";
-    // Only a script that has ended once goes into the log without a trial.
-    cluster.ask(leader, client, &format!("{script} 1"));
-    cluster.ask(leader, client, long);
     let pipeline = format!("{endless}; {endless}; {endless}; {long}; INCR n");
     let replies = cluster.ask(leader, client, &pipeline);
     assert_eq!(replies.matches("-BUSY").count(), 3, "{replies}");

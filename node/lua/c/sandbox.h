@@ -10,6 +10,8 @@
 /* `Limits` in ffi.rs has the same layout. */
 struct sandbox_limits {
     int64_t steps_left;
+    /* The script stops below this number. It is 0 until another thread cancels the script. */
+    const int64_t *steps_min;
     /* All memory of Lua comes from this block. */
     char *block;
     /* The tables in the first bytes of the block are the libraries. They are read-only. */
@@ -38,7 +40,8 @@ double sandbox_strtod(const char *text, char **end);
 
 static inline void sandbox_spend(int64_t steps) {
     sandbox.steps_left -= steps;
-    if (sandbox.steps_left < 0) sandbox_stop(SANDBOX_OUT_OF_STEPS);
+    if (sandbox.steps_left < __atomic_load_n(sandbox.steps_min, __ATOMIC_RELAXED))
+        sandbox_stop(SANDBOX_OUT_OF_STEPS);
 }
 
 static inline size_t sandbox_spend_bytes(size_t bytes) {

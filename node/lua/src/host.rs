@@ -1,5 +1,9 @@
 //! What a script needs from the program around it.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
+
 /// The version of RESP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
@@ -12,6 +16,31 @@ pub enum Protocol {
 pub enum Stop {
     OutOfSteps,
     OutOfMemory,
+}
+
+/// A flag by which another thread ends a script, as if it had used up its steps. All clones share the flag.
+#[derive(Clone, Debug, Default)]
+pub struct Cancel {
+    /// The script stops with fewer steps than this. So one comparison checks the budget and the flag.
+    steps_min: Arc<AtomicI64>,
+}
+
+impl Cancel {
+    pub fn set(&self) {
+        self.steps_min.store(i64::MAX, Relaxed);
+    }
+
+    pub fn is_set(&self) -> bool {
+        self.steps_min.load(Relaxed) > 0
+    }
+
+    pub fn is_clone_of(&self, other: &Cancel) -> bool {
+        Arc::ptr_eq(&self.steps_min, &other.steps_min)
+    }
+
+    pub(crate) fn steps_min(&self) -> *const i64 {
+        self.steps_min.as_ptr()
+    }
 }
 
 /// The result of a command that a script has called.
@@ -29,4 +58,9 @@ pub trait Host {
 
     /// Answers `redis.acl_check_cmd`. Returns `None` for an unknown command, and the steps of the check.
     fn allows(&mut self, command: &[&[u8]]) -> Result<(Option<bool>, u64), Stop>;
+
+    /// Must return `None` if all nodes run the script.
+    fn cancel_flag(&self) -> Option<Cancel> {
+        None
+    }
 }

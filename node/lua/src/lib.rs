@@ -35,7 +35,7 @@ mod script;
 mod vm;
 
 pub use flags::Flags;
-pub use host::{Answer, Host, Protocol, Stop};
+pub use host::{Answer, Cancel, Host, Protocol, Stop};
 pub use library::{INVALID_NAME, is_valid_name, sha1_hex};
 pub use script::{CompileError, Function, Input, Kind, LoadError, Outcome, Script};
 pub use vm::{Budget, MEMORY_BYTES};

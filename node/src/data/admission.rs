@@ -41,7 +41,7 @@ impl Data {
     /// Tries a read on the current data. Returns its steps and the length of its reply, unless it is too
     /// long for a batch.
     pub(super) fn try_read(&self, mode: Mode, command: Command<'_>) -> Option<(usize, usize)> {
-        let reply = &mut *self.trial_reply.borrow_mut();
+        let reply = &mut *self.tried_reply.borrow_mut();
         reply.restart(mode.protocol, LONG_REPLY_BYTES);
         let (reading, read) = (Reading { clock_ms: 0, seed: 0 }, (mode.sender(), command));
         let log = &CallLog::default();

@@ -6,15 +6,14 @@ use paxos::{NodeId, Now, Slot};
 use rand::RngCore;
 use rules::rule;
 use store::activity::CallLog;
-use store::apply::{
-    Applied, ChunkKind, EntryFacts, LogCommand, Origin, Output, PREFETCHED, Run, TrialRun,
-};
+use store::apply::{Applied, EntryFacts, LogCommand, Origin, Output, PREFETCHED, Run};
 use store::commands::{Answered, Transaction};
 use store::resp::gateway::{ChunkId, Frame};
 use store::resp::{Command, Reply};
 use store::{Applying, Joined, KeyList, Limit, LoginId, Reading, Settled, TooManySessions};
 
 use super::Data;
+use super::background::JobKind;
 use super::batching::{BatchedRequest, RequestKind};
 use super::clients::{
     Call, Client, ClientId, ClientRequest, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REFUSE,
@@ -159,11 +158,8 @@ impl Data {
 
     fn apply_command(&mut self, current: &mut Current, command: Command<'_>) {
         let command = LogCommand::decode(command);
-        let mut steps = 0;
+        let is_chunk = matches!(command, LogCommand::Chunk(_));
         if let LogCommand::Chunk(chunk) = &command {
-            if let ChunkKind::Tried(trial) = chunk.head.kind {
-                steps = trial.steps;
-            }
             current.chunk = Some(self.reply_cache.begin(chunk.head, &self.clients.table.memory));
         }
         let (id, mut run) = (current.id(), Run::new(current.origin, command));
@@ -181,8 +177,8 @@ impl Data {
             let applied = run.step(&mut self.store, output);
             self.react(current, applied, log);
         }
-        if let Some((command, seed)) = run.postponed() {
-            self.trials.suspect(command, (id != NOBODY).then_some(TrialRun { steps, seed }));
+        if is_chunk && let Some(client) = self.clients.table.get_mut(id.client_id) {
+            client.next_chunk_seed = rule!(PostponedWriteKeepsItsSeed, run.postponed_seed());
         }
     }
 
@@ -194,10 +190,6 @@ impl Data {
                 self.note_write(current, command);
                 if log.flushed().is_some() || self.clients.statistics.activity.is_slow(&log) {
                     self.log_write(current.origin, command, &log);
-                }
-                if log.refusal() == Some(Limit::Steps) {
-                    self.trials.suspect(command, None);
-                    self.trials.forget_known();
                 }
                 // The log does not say whether the command of a direct client may sleep.
                 let sleeps = current.chunk.is_none()
@@ -218,7 +210,7 @@ impl Data {
                 self.choose_recording();
                 self.pass_on_changes(current.client_id());
             }
-            Applied::Postponed(first) => self.send_to_trial(current, first),
+            Applied::Postponed(write, seed) => self.postpone(current, write, seed),
             Applied::ChunkEnded => {
                 let replies = current.chunk.take().expect("only a chunk ends");
                 self.reply_cache.keep(replies, &self.clients.table.memory);
@@ -327,8 +319,8 @@ impl Data {
         }
     }
 
-    /// Lets a postponed request begin again. Only the log still has its commands.
-    fn send_to_trial(&mut self, current: &mut Current, command: Command<'_>) {
+    /// Sends a postponed request to its dry run. Only the log still has its commands.
+    fn postpone(&mut self, current: &mut Current, command: Command<'_>, seed: u64) {
         let Some(BatchedRequest { id, kind }) = current.request.take() else { return };
         let request = match kind {
             RequestKind::Exec(mut exec) => {
@@ -338,8 +330,9 @@ impl Data {
             }
             _ => ClientRequest::Command(Call::of(command).expect("it has run").into_owned()),
         };
-        self.trials.forget_client(id.client_id);
-        self.clients.restart(id, request);
+        if self.clients.postpone(id, request, seed) {
+            self.background.add(id, JobKind::DryRun);
+        }
     }
 
     fn refuse_session(&mut self, current: &Current, error: TooManySessions) {
@@ -365,7 +358,7 @@ impl Data {
     fn read_in_batch(&mut self, applying: Applying, id: RequestId, read: &OwnedCommand) {
         let table = &self.clients.table;
         let Some(client) = table.get(id.client_id) else { return };
-        // An earlier write may have made the replies much longer than they were in the trial.
+        // An earlier write may have made the replies much longer than expected.
         let is_far_above = table.memory.is_far_above();
         if (is_far_above && !table.has_memory_for_short_reply(id.client_id))
             || client.reply_bytes() >= OUT_BYTES_REFUSE

@@ -4,7 +4,7 @@
 //! this command again. So no refusal and no reason to wait needs a second form for chunks.
 
 use rules::rule;
-use store::apply::{ChunkHead, ChunkKind};
+use store::apply::ChunkHead;
 use store::commands::{self, Answered, BlockingCall};
 use store::resp::gateway::{Chunk, FURTHER_COUNT_MAX};
 use store::resp::{Command, CommandBuf};
@@ -12,10 +12,9 @@ use store::resp::{Command, CommandBuf};
 use super::Data;
 use super::batching::{STEPS_MAX, own_steps};
 use super::clients::{Call, Client, Growth, RequestId};
-use super::trials::Verdict;
 use crate::log::batch::Mode;
 
-/// What a chunk adds to its first command. For the write of a direct client, all fields are empty.
+/// What a chunk adds to its first command. For the write of a direct client, `further` is empty.
 #[derive(Default)]
 pub(super) struct ChunkPlan {
     /// The words of the log command before the first command.
@@ -35,7 +34,9 @@ pub(super) struct Load {
 impl Data {
     /// A long write gets the same plan for each of its parts, because it has no further commands.
     pub(super) fn plan_chunk(&self, id: RequestId, client: &Client, first: Call<'_>) -> ChunkPlan {
-        let Some(chunk) = client.chunk_of(id.sequence) else { return ChunkPlan::default() };
+        let Some(chunk) = client.chunk_of(id.sequence) else {
+            return ChunkPlan { head: client.direct_head(id.sequence), ..ChunkPlan::default() };
+        };
         let (mode, may_sleep) = (client.mode(id.sequence), client.awaits_alone(id.sequence));
         let is_alone =
             may_sleep || self.batches.has_begun(id) || client.is_singled_out(id.sequence);
@@ -82,9 +83,6 @@ impl Data {
             let (read_steps, reply_bytes) = self.try_read(mode, command)?;
             return Some(Load { steps: steps.max(read_steps), reply_bytes, may_grow: false });
         }
-        if self.trials.needs_trial(call.script_key(), &[command.encoded()]) {
-            return None;
-        }
         // The admission would run each script on a copy, and delay the other clients.
         if spec.runs_script && self.consensus_status.disks_are_full {
             return None;
@@ -100,7 +98,9 @@ impl Data {
         client: &Client,
         answered: &[Answered],
     ) -> CommandBuf {
-        let Some(chunk) = client.chunk_of(id.sequence) else { return CommandBuf::default() };
+        let Some(chunk) = client.chunk_of(id.sequence) else {
+            return client.direct_head(id.sequence);
+        };
         self.chunk_head(id, client, chunk).command(
             rule!(ChunkCarriesAnsweredReplies, answered),
             client.mode(id.sequence).protocol,
@@ -109,15 +109,7 @@ impl Data {
     }
 
     fn chunk_head(&self, id: RequestId, client: &Client, chunk: &Chunk) -> ChunkHead {
-        let kind = if client.awaits_alone(id.sequence) {
-            ChunkKind::MaySleep
-        } else if let Some(Verdict::Ended(trial)) = self.trials.verdict(id)
-            && self.store.version() >= 2
-        {
-            ChunkKind::Tried(trial)
-        } else {
-            ChunkKind::Untried
-        };
+        let kind = client.chunk_kind(id.sequence);
         ChunkHead { id: chunk.id, kind, is_muted: !client.wants_reply(id.sequence) }
     }
 }

@@ -16,6 +16,7 @@ mod held;
 mod links;
 mod logins;
 mod memory_limit;
+mod postponement;
 mod queue;
 mod relief;
 mod replies;
@@ -34,11 +35,12 @@ use store::activity::CallLog;
 use store::commands::{ConnectionState, Transaction};
 use store::resp::{Command, CommandBuf, Reply, ReplyWriter};
 
-pub use call::{Call, Growth, OwnedCommand, ScriptKey};
+pub use call::{Call, Growth, OwnedCommand};
 use chunks::LinkChunk;
 pub use held::{BorrowedRequest, ClientRequest, HeldRequest};
 use memory_limit::ClientMemory;
 pub use memory_limit::MemoryLimit;
+use postponement::Postponement;
 pub use queue::{Exec, Queue, Watches};
 pub use replies::Stage;
 use replies::{Pending, ReplyQueue};
@@ -77,6 +79,9 @@ pub struct Client {
     /// The command that waits for a barrier (`data/users.rs`).
     deferred: Option<CommandBuf>,
     chunk: Option<LinkChunk>,
+    postponement: Option<(Sequence, Postponement)>,
+    /// The seed of the long write that has ended the last chunk. The next chunk begins with this write.
+    pub(super) next_chunk_seed: Option<u64>,
     replies: ReplyQueue,
     /// The commands that the client has sent since `MULTI`. `None` outside a transaction.
     pub queue: Option<Queue>,
@@ -288,6 +293,7 @@ impl Clients {
     fn finish_uncounted(&mut self, id: RequestId, complete: impl FnOnce(&mut Client)) {
         let was_alone = self.table.add_output(id.client_id, |client| {
             client.forget_chunk(id.sequence);
+            client.postponement.take_if(|(of, _)| *of == id.sequence);
             complete(client);
             client.alone.take_if(|alone| *alone == id.sequence).is_some()
         });

@@ -10,13 +10,13 @@ use paxos::Slot;
 use rand::RngCore;
 
 use super::Data;
+use super::background::JobKind;
 use super::clients::{ClientId, ClientRequest, OwnedCommand, REQUEST_BYTES};
 use super::reads::{Wait, WaitingRead};
 use crate::log::batch::Mode;
 use store::activity::CallLog;
-use store::commands::reply_is_too_long;
 use store::resp::{Args, Reply, ReplyWriter, longer_than};
-use store::{Limit, PastDeadline, Reading, Store, Unfinished};
+use store::{Limit, PastDeadline, Reading, Unfinished};
 
 /// One iteration makes about this many bytes of replies to reads. The rest waits for the next
 /// iteration, so that new requests of other clients are not delayed.
@@ -29,41 +29,10 @@ const STEP_REPLY_BYTES: usize = 128;
 const SHORT_STEPS_MAX: usize = 4 * 1024;
 const SHORT_BYTES_MAX: usize = 2 << 20;
 
-/// A read that would delay other clients, with a copy of the store.
-pub struct LongRead {
-    store: Store,
-    /// The copy has the slots below this one.
-    below: Slot,
-    command: OwnedCommand,
-    reading: Reading,
-    mode: Mode,
-    /// The limit for the reply. It is never more than the memory for all clients.
-    bytes_max: usize,
-    log: CallLog,
-}
-
-pub struct ServedRead {
-    below: Slot,
-    outcome: Result<(ReplyWriter, CallLog), Unfinished>,
-}
-
-impl LongRead {
-    pub fn run(self) -> ServedRead {
-        let mut reply = ReplyWriter::new(self.mode.protocol, self.bytes_max);
-        let read = (self.mode.sender(), self.command.call().command);
-        let steps = self.store.read_command(self.reading, read, usize::MAX, &self.log, &mut reply);
-        if !reply.is_complete() {
-            self.log.note_refusal(Limit::Reply);
-            reply.truncate(0);
-            reply_is_too_long(self.bytes_max).write(&mut reply);
-        }
-        ServedRead { below: self.below, outcome: steps.map(|_| (reply, self.log)) }
-    }
-}
-
 impl Data {
     /// Turns all reads into held requests again, which are routed again or refused.
     pub(super) fn restart_reads(&mut self) {
+        self.background.cancel(|ticket| ticket.kind != JobKind::DryRun);
         let reads = self.reads.take_all();
         self.hold_reads(reads);
     }
@@ -113,7 +82,10 @@ impl Data {
             } else if read.is_long
                 || (has_value && !self.clients.table.has_memory_for_short_reply(id))
             {
-                // At the memory limit, `begin_long_read` decides which read gets memory first.
+                // At the memory limit, the queue of jobs decides which read gets memory first.
+                let runs_script = read.command.as_ref().is_some_and(|it| it.spec.runs_script);
+                let kind = if runs_script { JobKind::ReadingScript } else { JobKind::Read };
+                self.background.add(read.id, kind);
                 Some(Wait::OtherThread)
             } else {
                 None
@@ -146,7 +118,7 @@ impl Data {
     }
 
     /// Returns the time and the random seed for a read. The time decides which keys have expired.
-    fn reading(&mut self, clock_ms: u64) -> Reading {
+    pub(super) fn reading(&mut self, clock_ms: u64) -> Reading {
         Reading { clock_ms: clock_ms.max(self.store.time_ms()), seed: self.random.next_u64() }
     }
 
@@ -202,7 +174,7 @@ impl Data {
     }
 
     /// The read has seen the slots below `below`.
-    fn answer_read(
+    pub(super) fn answer_read(
         &mut self,
         read: &WaitingRead,
         below: Slot,
@@ -218,43 +190,6 @@ impl Data {
                 let old = (below < self.first_unapplied).then_some((&self.store, below));
                 self.trackers.track(&mut self.clients.table, read.id.client_id, &keys, old);
             }
-        }
-    }
-
-    /// Returns the next long read, if the other thread is free and there is memory for the reply.
-    pub(super) fn begin_long_read(&mut self) -> Option<LongRead> {
-        let read = self.reads.confirmed.begin_long(|id| self.clients.table.admit_long_reply(id))?;
-        let (id, clock_ms) = (read.id, read.clock_ms);
-        let command = read.command.clone().expect("a barrier is never long");
-        let mode = self.clients.table.get(id.client_id)?.mode(id.sequence);
-        let (store, reading) = (self.store.clone(), self.reading(clock_ms));
-        let log = self.call_log_for(id);
-        let bytes_max = match self.behaviour.clients_bytes_max as usize {
-            0 => store.reply_bytes_max(),
-            clients_bytes_max => store.reply_bytes_max().min(clients_bytes_max),
-        };
-        Some(LongRead {
-            store,
-            below: self.first_unapplied,
-            command,
-            reading,
-            mode,
-            bytes_max,
-            log,
-        })
-    }
-
-    /// Answers the read that [`Effects::long_read`](super::Effects::long_read) has returned.
-    pub fn finish_long_read(&mut self, served: ServedRead) {
-        let mut reads = self.reads.confirmed.end_long();
-        let read = reads.pop_front().expect("a long read stays first in its connection");
-        match served.outcome {
-            Ok((mut reply, log)) => self.answer_read(&read, served.below, log, &mut reply),
-            Err(_) => reads.push_front(WaitingRead { retry_after: Some(served.below), ..read }),
-        }
-        self.reads.confirmed.put_back(reads, Wait::Turn);
-        if self.has_dropped_store {
-            self.restart_reads();
         }
     }
 

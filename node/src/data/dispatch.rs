@@ -3,7 +3,6 @@
 use rules::rule;
 use store::apply::SessionAction;
 use store::resp::Reply;
-use store::resp::gateway::SHARED_LINK_NAME;
 
 use super::Data;
 use super::batching::{BatchedRequest, RequestKind, own_steps};
@@ -13,7 +12,6 @@ use super::clients::{
 };
 use super::hold::Hold;
 use super::route::Route;
-use super::trials::Verdict;
 use crate::status::metrics::Op;
 
 impl Data {
@@ -21,6 +19,9 @@ impl Data {
     pub(super) fn submit_command(&mut self, client_id: ClientId, call: Call<'_>) {
         let op = if call.spec.is_write() { Op::Write } else { Op::Read };
         if let Some(id) = self.clients.add_request(client_id, op, request_bytes(call.command)) {
+            if call.spec.runs_script && call.spec.is_write() {
+                self.allow_postponement(id);
+            }
             self.begin_command(id, call);
         }
     }
@@ -35,7 +36,16 @@ impl Data {
         if matches!(&request, ClientRequest::Exec(exec) if exec.queue.selected_db.is_some()) {
             rule!(RequestWaitsForQueuedSelect, client.pause_behind(id.sequence));
         }
+        if matches!(request, ClientRequest::Exec(_)) {
+            self.allow_postponement(id);
+        }
         self.begin(id, request);
+    }
+
+    fn allow_postponement(&mut self, id: RequestId) {
+        if self.store.version() >= 3 && !self.has_more_input {
+            self.clients.allow_postponement(id);
+        }
     }
 
     pub(super) fn submit_session_action(&mut self, client_id: ClientId, action: SessionAction) {
@@ -83,13 +93,13 @@ impl Data {
         });
     }
 
-    fn dispatch(&mut self, id: RequestId, mut request: BorrowedRequest<'_>) -> Result<(), Hold> {
+    fn dispatch(&mut self, id: RequestId, request: BorrowedRequest<'_>) -> Result<(), Hold> {
         // Drop the request if the node has given up an earlier one, because it must not overtake it.
         let Some(client) = self.clients.table.get(id.client_id).filter(|it| !it.is_closing())
         else {
             return Ok(());
         };
-        let route = self.route(id, client, request.reborrow())?;
+        let route = self.route(id, client, request)?;
         let bytes_max = self.command_bytes_max();
         let Data { clients, batches, random, .. } = self;
         match route {
@@ -144,15 +154,6 @@ impl Data {
                 self.messages.request(clients, batches, id, call, change, bytes_max);
             }
             Route::Resume(resume) => self.messages.request_resume(clients, batches, id, resume),
-            Route::Try(candidate) => {
-                let is_long = self.trials.begin(&self.store, id, candidate) == Verdict::InTrial;
-                let name =
-                    clients.table.get(id.client_id).map(|client| &client.connection.name[..]);
-                if is_long && name == Some(SHARED_LINK_NAME) {
-                    clients.table.end_link(id.client_id);
-                }
-                return self.dispatch(id, request);
-            }
             Route::Sleep => self.blocking.sleep(clients, &self.store, id),
             Route::LocalExec(exec) => {
                 let reply = match exec.has_failed_watch() {

@@ -25,8 +25,8 @@ pub enum Hold {
     ClientMemory,
     /// Blocked clients must first get their elements. In Redis, a push and these pops are one step.
     OlderPops,
-    /// The request runs on a copy of the store (`trials.rs`).
-    Trial,
+    /// The request runs on a copy of the store (`clients/postponement.rs`).
+    DryRun,
 }
 
 impl Hold {
@@ -41,7 +41,7 @@ impl Hold {
         Hold::UnreadReplies,
         Hold::ClientMemory,
         Hold::OlderPops,
-        Hold::Trial,
+        Hold::DryRun,
     ];
 
     pub fn label(self) -> &'static str {
@@ -56,7 +56,7 @@ impl Hold {
             Hold::UnreadReplies => "unread_replies",
             Hold::ClientMemory => "client_memory",
             Hold::OlderPops => "older_pops",
-            Hold::Trial => "trial",
+            Hold::DryRun => "dry_run",
         }
     }
 
@@ -73,7 +73,7 @@ impl Hold {
             | Hold::LargeWrites
             | Hold::UnreadReplies
             | Hold::OlderPops
-            | Hold::Trial => None,
+            | Hold::DryRun => None,
         }
     }
 

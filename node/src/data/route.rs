@@ -7,16 +7,15 @@ use rules::rule;
 use store::Limit;
 use store::apply::SessionAction;
 use store::commands::{self, SubscriptionChange, Transaction};
-use store::resp::{Command, CommandBuf, Reply, longer_than, whole_bytes_max};
+use store::resp::{CommandBuf, Reply, longer_than, whole_bytes_max};
 
 use super::Data;
 use super::batching::LARGE_BYTES;
 use super::blocking::Attempt;
 use super::chunk_plan::ChunkPlan;
-use super::clients::{BorrowedRequest, Call, Client, Exec, Growth, RequestId, Resume, ScriptKey};
+use super::clients::{BorrowedRequest, Call, Client, Exec, Growth, RequestId, Resume};
 use super::hold::Hold;
 use super::messages::change_of;
-use super::trials::{Candidate, Verdict};
 use crate::log::batch::Mode;
 
 pub(super) enum Route<'a> {
@@ -47,8 +46,6 @@ pub(super) enum Route<'a> {
     /// The action joins the open batch, even if memory or disks are full.
     Session(SessionAction, Mode),
     Resume(&'a Resume),
-    /// The request runs on a copy of the store. Then it is routed again.
-    Try(Candidate),
     /// The blocking command waits for its keys.
     Sleep,
     /// The transaction needs no log entry.
@@ -78,6 +75,7 @@ impl Data {
         request: BorrowedRequest<'a>,
     ) -> Routed<'a> {
         hold_if(client.has_held(), Hold::EarlierRequest)?;
+        client.check_postponement(id.sequence)?;
         match request {
             BorrowedRequest::Command(call) => match change_of(call.spec) {
                 Some(change) => {
@@ -90,11 +88,7 @@ impl Data {
                 None if client.awaits_alone(id.sequence) => self.route_blocking(id, client, call),
                 None if call.spec.is_write() => {
                     self.check_write(id, client, call.len_bytes())?;
-                    let parts = [call.command.encoded()];
-                    let refusal = |text: &str| Reply::error(text.to_owned());
-                    let detour =
-                        self.route_to_trial(id, client, call.script_key(), &parts, refusal)?;
-                    Ok(detour.unwrap_or_else(|| self.route_write(id, client, call)))
+                    Ok(self.route_write(id, client, call))
                 }
                 None => self.route_read(id, client, call),
             },
@@ -153,31 +147,6 @@ impl Data {
         hold_if(!self.clients.table.has_memory_for_value(id.client_id), Hold::ClientMemory)
     }
 
-    /// Returns `None` if a write may go into the log, because it needs no trial or has passed it.
-    fn route_to_trial<'a>(
-        &self,
-        id: RequestId,
-        client: &Client,
-        key: Option<ScriptKey>,
-        parts: &[&[u8]],
-        refusal: fn(&str) -> Reply,
-    ) -> Result<Option<Route<'a>>, Hold> {
-        match self.trials.verdict(id) {
-            Some(Verdict::Ended(_)) => Ok(None),
-            Some(Verdict::InTrial) => Err(Hold::Trial),
-            Some(Verdict::Endless) => {
-                Ok(Some(Route::Refuse(Limit::Steps, refusal(&self.store.refusal(Limit::Steps)))))
-            }
-            None if self.batches.has_begun(id) || !self.trials.needs_trial(key, parts) => Ok(None),
-            None => {
-                hold_if(client.count_in_batches() > 0, Hold::EarlierWrite)?;
-                let command = Command::decode(&parts.concat()).to_buf();
-                let sender = client.mode(id.sequence).sender();
-                Ok(Some(Route::Try(Candidate { key, sender, command })))
-            }
-        }
-    }
-
     fn route_write<'a>(&self, id: RequestId, client: &Client, call: Call<'a>) -> Route<'a> {
         let mode = client.mode(id.sequence);
         match self.admit(Growth::of(call.spec), mode.sender(), &[call.command.encoded()]) {
@@ -210,8 +179,8 @@ impl Data {
         hold_if(call.is_watch() || call.len_bytes() > LARGE_BYTES, Hold::EarlierWrite)?;
         self.check_write(id, client, 0)?;
         self.check_value(id, client)?;
-        let trial = self.try_read(client.mode(id.sequence), call.command);
-        let (steps, reply_bytes) = trial.ok_or(Hold::EarlierWrite)?;
+        let tried = self.try_read(client.mode(id.sequence), call.command);
+        let (steps, reply_bytes) = tried.ok_or(Hold::EarlierWrite)?;
         Ok(Route::ReadInBatch { call, steps, reply_bytes })
     }
 
@@ -251,12 +220,6 @@ impl Data {
             let longer = longer_than(bytes_max);
             let because = format!("the transaction, together with its watched keys, is {longer}");
             return Ok(Route::Refuse(Limit::Size, Transaction::discarded(&because)));
-        }
-        let key = exec.queue.script_key;
-        if let Some(detour) =
-            self.route_to_trial(id, client, key, &parts, Transaction::discarded)?
-        {
-            return Ok(detour);
         }
         Ok(match self.admit(exec.queue.growth, mode.sender(), &parts) {
             Ok(may_grow) => {

@@ -381,7 +381,9 @@ pub(super) fn parse_requests(
             Ok(Some(request)) => {
                 consumed += request.consumed;
                 if !request.command.is_empty() {
+                    thread.data.has_more_input = consumed < buffer.len();
                     thread.command(now, id, request.command);
+                    thread.data.has_more_input = false;
                 }
                 stops = handle.scheduler.is_over() || !thread.data.clients.table.has_room(id);
                 // Requests after a `QUIT` are not executed.

@@ -26,6 +26,7 @@ impl DataThread {
                     written_bytes = count;
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
+                Err(_) if client.outlives_socket() => return connection.ends_now.notify_one(),
                 Err(_) => client.close_now(),
             }
         }

@@ -11,7 +11,6 @@ mod holding;
 mod long_requests;
 mod memory;
 mod threads;
-mod trials;
 
 use paxos::{
     Ballot, BatchId, Configuration, Envelope, Member, Message, NodeId, Now, OnDisk, Output,
@@ -239,7 +238,7 @@ fn heavy_read_with_a_short_reply_is_long() {
     node.ask(client, &[b"LCS", b"a", b"b", b"LEN"]);
     let read = node.long_read();
     assert_eq!(node.read(client), b"");
-    node.engine.data.finish_long_read(read.run());
+    node.engine.data.finish_job(read.run());
     assert_eq!(node.read(client), b":0\r\n");
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use config::Behaviour;
 use mimalloc as _;
 
-pub use self::guard::MemoryGuard;
+pub use self::guard::{CopyGuard, MemoryGuard};
 
 /// Maximum number of bytes for all clients, unless the settings contain another limit.
 const CLIENTS_BYTES_MAX: u64 = 1 << 30;

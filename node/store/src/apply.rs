@@ -8,7 +8,7 @@
 
 mod log_command;
 
-pub use log_command::{ChunkHead, ChunkKind, LogCommand, LoggedChunk, SessionAction, TrialRun};
+pub use log_command::{ChunkHead, ChunkKind, DryRun, LogCommand, LoggedChunk, SessionAction};
 
 use rules::rule;
 
@@ -66,9 +66,9 @@ pub enum Applied<'a> {
     Read,
     /// The blocking command of a chunk has found nothing. Let it sleep. Its number is still free.
     EmptyAttempt(Command<'a>),
-    /// The first command of a chunk needs many steps, and was undone. Try it on a copy of the store, and log
-    /// it again if it ends. Its number is still free.
-    Postponed(Command<'a>),
+    /// The write needs many steps, and was undone. Give it a dry run with this seed, and log it again if it
+    /// passes. The number of its chunk is still free.
+    Postponed(Command<'a>, u64),
     /// The chunk has ended. Keep its replies, because its gateway may ask for them.
     ChunkEnded,
     /// The chunk with this first command was not executed, because its number is used or void.
@@ -92,7 +92,7 @@ pub enum Applied<'a> {
 pub struct Run<'a> {
     origin: Origin,
     next: Next<'a>,
-    postponed: Option<(Command<'a>, u64)>,
+    postponed_seed: Option<u64>,
 }
 
 enum Next<'a> {
@@ -142,12 +142,12 @@ impl Store {
 impl<'a> Run<'a> {
     #[inline]
     pub fn new(origin: Origin, command: LogCommand<'a>) -> Run<'a> {
-        Run { origin, next: Next::Begin(command), postponed: None }
+        Run { origin, next: Next::Begin(command), postponed_seed: None }
     }
 
-    /// Returns the write that has ended a chunk because it needs many steps, and the seed of its random numbers.
-    pub fn postponed(&self) -> Option<(Command<'a>, u64)> {
-        self.postponed
+    /// Returns the seed of the further command that has ended a chunk because it needs many steps.
+    pub fn postponed_seed(&self) -> Option<u64> {
+        self.postponed_seed
     }
 
     /// Returns the name of the command for the next step, or `None` if the run has ended.
@@ -156,6 +156,7 @@ impl<'a> Run<'a> {
         Some(match &self.next {
             Next::Begin(
                 LogCommand::Write(command)
+                | LogCommand::Postponable(command, _)
                 | LogCommand::Part(command)
                 | LogCommand::Users(command)
                 | LogCommand::Subscribers(command)
@@ -199,6 +200,12 @@ impl<'a> Run<'a> {
             LogCommand::Write(write) => {
                 Applied::Write(write, self.write(store, write, &mut output))
             }
+            LogCommand::Postponable(write, dry_run) => {
+                match self.write_or_postpone(store, write, dry_run, &mut output) {
+                    Some(cost) => Applied::Write(write, cost),
+                    None => self.postponed(write),
+                }
+            }
             LogCommand::Refused => Applied::Refused,
             LogCommand::Part(part) => Applied::Part(store.add_part(node, part)),
             LogCommand::Users(request) => {
@@ -227,14 +234,13 @@ impl<'a> Run<'a> {
         store.apply_command(applying, (sender, command), output.answered, output.log, output.reply)
     }
 
-    /// Returns `None` if the write is postponed. Only a chunk allows this, because no later write of its
-    /// client is in the log.
+    /// Returns `None` if the write is postponed. No later write of its client may be in the log.
     #[inline]
     fn write_or_postpone(
         &mut self,
         store: &mut Store,
         command: Command<'a>,
-        trial: Option<TrialRun>,
+        dry_run: Option<DryRun>,
         output: &mut Output<'_>,
     ) -> Option<Cost> {
         if !rule!(UntriedWriteIsPostponed, store.version() >= 2) {
@@ -243,21 +249,25 @@ impl<'a> Run<'a> {
         let Origin { applying, sender, protocol, .. } = self.origin;
         let Output { reply, reply_bytes_max, answered, log } = output;
         reply.restart(protocol, *reply_bytes_max);
-        let earned = |trial: TrialRun| {
+        let earned = |dry_run: DryRun| {
             rule!(
                 TriedWriteHasLimit,
-                (trial.steps as usize).saturating_mul(2),
+                (dry_run.steps as usize).saturating_mul(2),
                 instead_of = usize::MAX
             )
         };
         let steps = store
             .steps_for_untried_write(command.encoded().len())
-            .saturating_add(trial.map_or(0, earned));
+            .saturating_add(dry_run.map_or(0, earned));
         let drawn = store.begin_command(applying);
-        let seed = trial.map_or(drawn, |trial| trial.seed);
+        let seed = dry_run.map_or(drawn, |dry_run| dry_run.seed);
         let cost = store.apply_or_postpone(seed, (sender, command), steps, answered, log, reply);
-        self.postponed = cost.is_none().then_some((command, seed));
+        self.postponed_seed = cost.is_none().then_some(seed);
         cost
+    }
+
+    fn postponed(&mut self, write: Command<'a>) -> Applied<'a> {
+        Applied::Postponed(write, self.postponed_seed.take().expect("the write was postponed"))
     }
 
     /// Executes the first command of a chunk, if its number is new.
@@ -275,15 +285,15 @@ impl<'a> Run<'a> {
         let mut output = Output { reply_bytes_max, answered: &answered, ..output };
         let cost = match head.kind {
             ChunkKind::Untried => self.write_or_postpone(store, first, None, &mut output),
-            ChunkKind::Tried(trial) => {
-                self.write_or_postpone(store, first, Some(trial), &mut output)
+            ChunkKind::Tried(dry_run) => {
+                self.write_or_postpone(store, first, Some(dry_run), &mut output)
             }
             ChunkKind::MaySleep => Some(self.write(store, first, &mut output)),
         };
         let mut use_number = || store.note_executed_chunk(head.id, self.origin.sender.login);
         let Some(cost) = cost else {
             rule!(PostponedChunkKeepsItsNumber, (), instead_of = use_number());
-            return Applied::Postponed(first);
+            return self.postponed(first);
         };
         let reply_bytes = output.reply.len_bytes();
         if head.kind == ChunkKind::MaySleep
@@ -329,7 +339,7 @@ impl<'a> Run<'a> {
             rest.write_steps += cost.steps;
             Applied::Write(command, cost)
         } else if spec.is_read() {
-            // An earlier write may have made the read longer than it was in its trial.
+            // An earlier write may have made the read longer than its node has expected.
             let steps_max = CHUNK_LIMITS.read_steps_max - rest.read_steps;
             rest.read_steps += store.read_in_log(self.origin, command, steps_max, output)?;
             Applied::Read

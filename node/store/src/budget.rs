@@ -7,6 +7,8 @@
 
 use std::cell::Cell;
 
+use lua::Cancel;
+
 /// A *step* is about the work to visit one element, or to read this many bytes.
 pub const STEP_BYTES: usize = 256;
 /// One step pays for this many bytes of new data, which are allocated, copied and hashed.
@@ -78,6 +80,9 @@ impl<A: Counted, B: Counted> Counted for (A, B) {
 
 pub(crate) struct Budget {
     steps_left: Cell<usize>,
+    /// The part of the limit that the request gets only by [`Budget::refill`].
+    withheld_steps: Cell<usize>,
+    cancel: Option<Cancel>,
     bytes_max: usize,
     /// The memory of the new data, and of the old values for an undo. It counts until the request
     /// ends.
@@ -91,6 +96,8 @@ impl Budget {
     pub(crate) fn new(steps_max: usize, bytes_max: usize) -> Budget {
         Budget {
             steps_left: steps_max.into(),
+            withheld_steps: 0.into(),
+            cancel: None,
             bytes_max,
             changed_bytes: 0.into(),
             held_bytes: 0.into(),
@@ -102,6 +109,32 @@ impl Budget {
     /// controls.
     pub(crate) fn unlimited() -> Budget {
         Budget::new(usize::MAX, usize::MAX)
+    }
+
+    pub(crate) fn cancelled_by(self, cancel: Option<Cancel>) -> Budget {
+        Budget { cancel, ..self }
+    }
+
+    pub(crate) fn cancel_flag(&self) -> Option<Cancel> {
+        self.cancel.clone()
+    }
+
+    /// Leaves at most `steps`, and withholds the others.
+    pub(crate) fn withhold_above(&self, steps: usize) {
+        let withheld = self.steps_left().saturating_sub(steps);
+        self.steps_left.update(|left| left - withheld);
+        self.withheld_steps.set(withheld);
+    }
+
+    /// Releases withheld steps until `steps` are left.
+    pub(crate) fn refill(&self, steps: usize) {
+        let released = steps.saturating_sub(self.steps_left()).min(self.withheld_steps());
+        self.steps_left.update(|left| left + released);
+        self.withheld_steps.update(|withheld| withheld - released);
+    }
+
+    pub(crate) fn withheld_steps(&self) -> usize {
+        self.withheld_steps.get()
     }
 
     pub(crate) fn steps_left(&self) -> usize {
@@ -117,6 +150,9 @@ impl Budget {
     }
 
     pub(crate) fn spend(&self, steps: usize) -> Result<(), Limit> {
+        if self.cancel.as_ref().is_some_and(Cancel::is_set) {
+            return Err(Limit::Steps);
+        }
         let left = self.steps_left.get().checked_sub(steps);
         self.steps_left.set(left.unwrap_or(0));
         left.map(drop).ok_or(Limit::Steps)

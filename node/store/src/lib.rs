@@ -31,14 +31,15 @@ pub use commands::check_rules;
 pub use keyspace::{
     DATABASES, HASH_SLOTS, KeyId, KeyList, Publication, Recording, Topic, hash_slot,
 };
+pub use lua::Cancel;
 pub use resp;
 pub use rights::Categories;
 #[cfg(feature = "mutants")]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::subscribers::match_channel;
 pub use state::{
-    Applying, BRIEF_STEPS, CHUNK_LIMITS, ChunkLimits, DatabaseStats, Digest, EventFlags, Joined,
-    Limits, LoadError, Loader, LoginId, Part, PastDeadline, Reading, STORE_VERSION_NEWEST,
+    Applying, CHUNK_LIMITS, ChunkLimits, DatabaseStats, Digest, EventFlags, Joined, Limits,
+    LoadError, Loader, LoginId, Part, PastDeadline, Reading, STORE_VERSION_NEWEST,
     STORE_VERSION_OLDEST, ScriptCounts, Sender, Settled, SnapshotHead, Store, StoreStats,
     TooManySessions, Unfinished, User, UserChange, Users, UsersRefusal, UsersRequest,
 };

@@ -21,6 +21,8 @@ rules::names! {
     PostponedRequestsShareSteps,
     PostponedChunkKeepsItsNumber,
     TriedWriteHasLimit,
+    TransactionGetsStepsAgain,
+    AnyLimitRefusesDryRun,
     LoginKeepsItsShareOfSessions,
     LoginGetsItsShareOfSessions,
     LimitStopsWholeRequest,

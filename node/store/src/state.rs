@@ -33,7 +33,8 @@ mod write;
 pub(crate) use events::Class;
 pub use events::EventFlags;
 pub(crate) use execution::{Consumption, Execution, Outcome, Request, Stop, error};
-pub use limits::{BRIEF_STEPS, Limits};
+pub use limits::Limits;
+pub(crate) use limits::{BRIEF_STEPS, ORDINARY_STEPS};
 pub use long_writes::{Joined, Part};
 pub(crate) use read::View;
 pub use sessions::{CHUNK_LIMITS, ChunkLimits, Settled, TooManySessions};
@@ -170,6 +171,8 @@ pub struct Store {
     pub(crate) exhausted_count: u32,
     /// The number of requests of this entry that were postponed.
     pub(crate) postponed_count: u32,
+    /// `None` except in a [`Store::cancellable_copy`].
+    cancel: Option<lua::Cancel>,
     /// See [`Store::take_expired_count`]. It is not a part of the state.
     expired_count: u64,
     /// The same for fields of hashes.

@@ -46,6 +46,8 @@ pub(crate) struct Cluster {
     cut_off: BTreeSet<usize>,
     /// The nodes whose data half does not run.
     pub(crate) held: BTreeSet<usize>,
+    /// Whether long reads and dry runs wait, so that the test can run them.
+    pub(crate) holds_jobs: bool,
     /// Decides which messages between connected nodes are lost.
     is_lost: Box<dyn Fn(&Envelope) -> bool>,
     /// The messages that `is_lost` has taken. A test can deliver them later.
@@ -133,6 +135,7 @@ impl Cluster {
             full_at_bytes: vec![0; wall_off_ms.len()],
             cut_off: BTreeSet::new(),
             held: BTreeSet::new(),
+            holds_jobs: false,
             is_lost: Box::new(|_| false),
             lost: Vec::new(),
             is_busy: false,
@@ -351,8 +354,10 @@ impl Cluster {
     fn turn(&mut self, place: usize) -> Vec<Envelope> {
         let (now, mut effects) = (self.now(place), Effects::default());
         let is_held = self.held.contains(&place);
+        let holds_jobs = self.holds_jobs;
         let turn = |node: &mut Engine, effects: &mut Effects| match is_held {
             true => node.consensus.turn(now, effects),
+            false if holds_jobs => node.turn_without_jobs(now, effects),
             false => node.turn(now, effects),
         };
         turn(&mut self.nodes[place], &mut effects);
@@ -450,7 +455,9 @@ impl Cluster {
     /// Sends commands as one pipeline. A semicolon and a space separate them.
     pub(crate) fn send(&mut self, place: usize, client: ClientId, lines: &str) {
         let now = self.now(place);
-        for line in lines.split("; ") {
+        let mut lines = lines.split("; ").peekable();
+        while let Some(line) = lines.next() {
+            self.nodes[place].data.has_more_input = lines.peek().is_some();
             let command = CommandBuf::of(line.split(' '));
             answering::send(&mut self.nodes[place].data, now, client, command.as_command());
         }

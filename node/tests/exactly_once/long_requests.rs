@@ -1,7 +1,6 @@
 //! A request that turns long or endless does not stop the stores, and is executed at most once.
 
 use config::Behaviour;
-use paxos::Message;
 
 use super::cluster::Cluster;
 use super::moves::rig::{Rig, Way};
@@ -16,7 +15,7 @@ fn behaviour() -> Behaviour {
     Behaviour { steps_max: 1_000_000, ..Behaviour::default() }
 }
 
-/// Returns a rig whose leader knows the script.
+/// Returns a rig whose stores have the script.
 fn rig() -> Rig {
     let mut rig = Rig::with(behaviour());
     assert_eq!(rig.ask(&format!("{SCRIPT} 1; DEL n")), ":1 :1");
@@ -50,13 +49,13 @@ pub(crate) fn endless_write_behind_a_gateway_never_gets_all_steps_in_the_log() {
 }
 
 #[test]
-pub(crate) fn endless_script_of_a_direct_client_stops_the_stores_only_if_known_and_only_once() {
-    let (mut cluster, leader) = Cluster::with_behaviour(behaviour());
-    for expected in [0, 1, 1] {
-        assert!(tell(&mut cluster, leader, &format!("{SCRIPT} 1e18")).contains("it ran too long"));
-        assert_eq!(stop_count(&mut cluster, leader), expected);
-        tell(&mut cluster, leader, &format!("{SCRIPT} 1"));
-    }
+fn pipeline_of_different_scripts_needs_few_entries() {
+    let mut rig = Rig::new();
+    let slot = rig.cluster.nodes[rig.leader].first_unapplied();
+    let scripts = Vec::from_iter((0..200).map(|number| format!("EVAL return({number}) 0")));
+    assert!(rig.ask(&scripts.join("; ")).ends_with(":198 :199"));
+    let count = rig.cluster.nodes[rig.leader].first_unapplied().0 - slot.0;
+    assert!(count <= 10, "{count} entries");
 }
 
 #[test]
@@ -105,17 +104,6 @@ pub(crate) fn write_behind_a_postponed_one_gets_fewer_steps_in_their_entry() {
     assert!(is_postponed("1", LONG) && is_postponed("1e18", longest), "{longest} loops");
 }
 
-/// Both trials find the element, but only one of the two calls in the log does.
-#[test]
-pub(crate) fn write_that_turns_endless_after_its_trial_is_postponed_again() {
-    let mut rig = rig();
-    rig.ask_both("DEL k; DEL k", "DEL k; RPUSH q j");
-    let line = "EVAL if\tnot\tredis.call('LPOP','q')then\twhile\t1\tdo\tend\tend 0";
-    let replies = rig.ask_both(line, &line.replace("\t1", "\t2"));
-    assert!(replies.concat().contains("it ran too long"), "{replies:?}");
-    assert_eq!(stop_count(&mut rig.cluster, rig.leader), 0);
-}
-
 #[test]
 pub(crate) fn long_branch_of_a_script_keeps_its_chance() {
     let mut rig = rig();
@@ -126,28 +114,4 @@ pub(crate) fn long_branch_of_a_script_keeps_its_chance() {
         let count = (0..100).filter(is_long).count();
         assert!((38..=62).contains(&count), "{count} of 100 calls were long");
     }
-}
-
-/// Another client sets a key directly behind each attempt. So each trial finds the key, but it has expired
-/// at the next attempt.
-#[test]
-pub(crate) fn write_that_is_long_only_in_the_log_is_executed_in_the_end() {
-    let mut rig = Rig::with(behaviour());
-    let script = "EVAL if\tredis.call('EXISTS','k')==0\tthen\tfor\ti=1,ARGV[1]+0\tdo\tend\tend\t\
-                  return\tredis.call('INCR','n') 0";
-    assert_eq!(rig.ask(&format!("{script} 1")), ":1");
-    let other = rig.cluster.client(rig.leader);
-    rig.cluster.lose(|envelope| matches!(envelope.message, Message::Accept { .. }));
-    rig.send(&format!("{script} {LONG}"));
-    let is_executed = (0..10).any(|_| {
-        rig.step();
-        rig.cluster.send(rig.leader, other, "SET k v PX 1");
-        rig.step();
-        for envelope in std::mem::take(&mut rig.cluster.lost) {
-            rig.cluster.deliver(envelope);
-        }
-        rig.step();
-        rig.received == b":2\r\n"
-    });
-    assert!(is_executed, "the write is still postponed");
 }

@@ -310,15 +310,6 @@ pub(crate) fn read_of_a_client_with_a_cache_is_tracked_beside_a_neighbour() {
 }
 
 #[test]
-fn trial_of_a_long_script_sends_its_neighbours_to_their_own_links() {
-    let mut rig = sharing();
-    let script = "EVAL for\ti=1,1e6\tdo\tend\treturn(redis.call('INCR','n')) 0";
-    let count = rig.settled_count;
-    assert_eq!(rig.ask_both(script, "INCR m"), [":1", ":1"]);
-    assert_eq!(rig.settled_count, count + 2);
-}
-
-#[test]
 pub(crate) fn transaction_is_executed_although_its_session_was_removed() {
     let mut rig = Rig::new();
     for node in &mut rig.cluster.nodes {

@@ -4,7 +4,7 @@ pub(crate) mod caches;
 
 use config::Behaviour;
 use node::data::clients::ClientId;
-use node::data::{Effects, LongRead};
+use node::data::{Effects, Job};
 use store::LoginId;
 use store::commands::AuthenticatedUser;
 
@@ -35,13 +35,13 @@ fn tracker(cluster: &mut Cluster, place: usize, commands: &str) -> ClientId {
 }
 
 /// Runs the data half of a node. Unlike [`Cluster::step`], it leaves a long read to the caller.
-fn begin_long_read(cluster: &mut Cluster, place: usize) -> Option<LongRead> {
+fn begin_long_read(cluster: &mut Cluster, place: usize) -> Option<Job> {
     let (now, mut effects) = (cluster.now(place), Effects::default());
     // The first iteration only finds out that the read is long.
     for _ in 0..2 {
         cluster.nodes[place].turn_data(now, &mut effects);
     }
-    effects.long_read
+    cluster.nodes[place].data.begin_job()
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn old_value_of_a_long_read_is_invalidated_behind_its_reply() {
         let read = begin_long_read(&mut cluster, leader).expect("the lease confirms the read");
         tell(&mut cluster, follower, "SET k new");
         assert_eq!(cluster.replies(leader, client), early);
-        cluster.nodes[leader].data.finish_long_read(read.run());
+        cluster.nodes[leader].data.finish_job(read.run());
         assert_eq!(cluster.replies(leader, client), "$old >2 $invalidate *1 $k");
     }
 }

@@ -14,7 +14,7 @@ use faulty_disk::{FaultyDisk, Kept, Unsynced};
 use journal::{Disk, Journal, Options, Owner};
 use node::consensus::{self, Effects};
 use node::consensus_thread::shutdown::NodeShutdown;
-use node::data::{self, ServedRead, clients::ClientId};
+use node::data::{self, FinishedJob, clients::ClientId};
 use node::disk::identity;
 use node::disk::log_reader::{LogReader, ReadJobs};
 use node::disk::log_writer::DiskFullPolicy;
@@ -130,7 +130,7 @@ pub struct Process {
     data_is_woken: bool,
     pub data_is_scheduled: bool,
     /// The result of a long read, which the data thread gets in its next iteration.
-    served: Option<ServedRead>,
+    served: Option<FinishedJob>,
     /// Whether appending and syncing is under way.
     pub writing: bool,
     /// Whether a job on a snapshot file is under way.

@@ -17,7 +17,7 @@ fn monitor_at_a_follower_shows_all_writes_and_its_own_reads_but_no_password() {
     assert!(read_line(&mut monitor).starts_with("-ERR a monitor cannot run 'get'"));
 
     text(cluster.leader_address(), "GET elsewhere\r\nSET k 1");
-    // The second read runs twice: as a trial, and in the batch of the write.
+    // The second read runs twice: to measure it, and in the batch of the write.
     for requests in ["GET k", "INCR k\r\nGET k", "AUTH app secret", "MULTI\r\nDISCARD"] {
         text(follower, requests);
     }

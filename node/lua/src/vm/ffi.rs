@@ -68,6 +68,7 @@ pub(super) struct Scratch {
 #[repr(C)]
 pub(super) struct Limits {
     pub(super) steps_left: i64,
+    pub(super) steps_min: *const i64,
     pub(super) block: *mut u8,
     pub(super) sealed_bytes: usize,
     /// The `Heap`.

@@ -11,7 +11,7 @@ use std::{fmt, mem, ptr, slice};
 use super::buffer::Buffer;
 use super::ffi::{self, State};
 use super::value::{Table, Text, Value};
-use crate::host::{Host, Protocol, Stop};
+use crate::host::{Cancel, Host, Protocol, Stop};
 
 /// A Rust function that scripts can call. It returns the number of results that it has given.
 pub(crate) type Native = for<'a> fn(Lua<'a>) -> usize;
@@ -19,6 +19,7 @@ pub(crate) type Native = for<'a> fn(Lua<'a>) -> usize;
 /// The state of the libraries during one script.
 pub(crate) struct Session<'h> {
     host: Cell<Option<&'h mut dyn Host>>,
+    pub(super) cancel: Option<Cancel>,
     /// The protocol of the replies to `redis.call`.
     pub(crate) protocol: Cell<Protocol>,
     /// The state of `math.random`.
@@ -53,6 +54,7 @@ impl<'h> Session<'h> {
             marks_decoded_arrays: false,
         };
         Session {
+            cancel: host.as_ref().and_then(|host| host.cancel_flag()),
             host: Cell::new(host),
             protocol: Cell::new(Protocol::Resp2),
             random: Cell::new(seed),

@@ -6,7 +6,7 @@ use std::{io, ptr, slice};
 use super::ffi::{self, Limits, State};
 use super::handle::{Lua, SESSION, Session};
 use super::heap::Heap;
-use crate::host::Stop;
+use crate::host::{Cancel, Stop};
 
 /// The size of the block. A higher [`Budget::memory_bytes`] has no effect.
 // It must not be larger, because Lua keeps some lengths in an `int`.
@@ -29,6 +29,9 @@ const ALLOCATION_STEPS: usize = 6;
 const MOVED_BYTES_PER_STEP: usize = 64;
 /// The price of pages that the kernel must provide, and take back after the script.
 const FRESH_BYTES_PER_STEP: usize = 8;
+
+/// `Limits::steps_min` of a script that nobody can cancel.
+static NO_STEPS: i64 = 0;
 
 /// An interpreter. A thread can have only one running at a time.
 pub(crate) struct Machine {
@@ -107,6 +110,7 @@ impl Machine {
         session.steps_max.set(steps);
         let limits = Limits {
             steps_left: steps,
+            steps_min: session.cancel.as_ref().map_or(&raw const NO_STEPS, Cancel::steps_min),
             block: self.block,
             sealed_bytes,
             heap: (&raw mut heap).cast(),

@@ -2,22 +2,6 @@
 
 use store::commands::{self, Handler, Spec, TransactionStep};
 use store::resp::{Command, CommandBuf, Reply};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-/// A hash that stands for a script, or for the scripts of a transaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct ScriptKey(u64);
-
-impl ScriptKey {
-    /// Returns the key of a transaction that has one more script.
-    pub fn and(self, other: ScriptKey) -> ScriptKey {
-        if self == other {
-            self
-        } else {
-            ScriptKey(xxh3_64_with_seed(&other.0.to_le_bytes(), self.0))
-        }
-    }
-}
 
 /// A known command with its arguments.
 #[derive(Clone, Copy)]
@@ -41,17 +25,6 @@ impl<'a> Call<'a> {
     /// follower would watch from an old slot, and `EXEC` would abort without need.
     pub fn is_watch(self) -> bool {
         matches!(self.spec.handler, Handler::Transaction(TransactionStep::Watch))
-    }
-
-    /// Returns `None` unless the command runs or loads a script.
-    pub fn script_key(self) -> Option<ScriptKey> {
-        if !self.spec.runs_script {
-            return None;
-        }
-        // The first argument of `EVAL` or `FCALL` is the script. `FUNCTION LOAD` has it later.
-        let word_count = if self.spec.name.contains('|') { self.command.len() } else { 2 };
-        let words = self.command.words().take(word_count);
-        Some(ScriptKey(words.fold(0, |seed, word| xxh3_64_with_seed(word, seed))))
     }
 
     pub fn len_bytes(self) -> usize {

@@ -44,19 +44,6 @@ pub enum BorrowedRequest<'a> {
     Session(SessionAction),
 }
 
-impl BorrowedRequest<'_> {
-    pub fn reborrow(&mut self) -> BorrowedRequest<'_> {
-        match self {
-            BorrowedRequest::Command(call) => BorrowedRequest::Command(*call),
-            BorrowedRequest::Unwatch(reply) => BorrowedRequest::Unwatch(reply),
-            BorrowedRequest::Exec(exec) => BorrowedRequest::Exec(exec),
-            BorrowedRequest::Resume(resume) => BorrowedRequest::Resume(resume),
-            BorrowedRequest::Barrier => BorrowedRequest::Barrier,
-            BorrowedRequest::Session(action) => BorrowedRequest::Session(*action),
-        }
-    }
-}
-
 impl ClientRequest {
     pub fn as_request(&mut self) -> BorrowedRequest<'_> {
         match self {
@@ -117,6 +104,10 @@ impl Clients {
             .unwrap_or_default()
     }
 
+    pub(super) fn remove_first_held(&mut self, id: ClientId) -> Option<ClientRequest> {
+        Some(self.table.get_mut(id)?.held.pop_front()?.request)
+    }
+
     /// Removes and returns the waiting requests of the next connection, to retry them.
     pub fn remove_next_held(&mut self) -> Option<(ClientId, VecDeque<HeldRequest>)> {
         let id = self.holding.pop_front()?;
@@ -133,14 +124,6 @@ impl Clients {
 }
 
 impl ClientTable {
-    /// Lets the time limit of a held request begin again, because it has waited for no fault of the cluster.
-    pub(in crate::data) fn renew_deadline(&mut self, id: RequestId) {
-        let now_us = self.now_us;
-        if self.holds_first(id) {
-            self.update(id.client_id, |client| client.restart_request(id.sequence, now_us));
-        }
-    }
-
     /// Whether this is the first waiting request of its connection.
     pub(in crate::data) fn holds_first(&self, id: RequestId) -> bool {
         self.get(id.client_id)

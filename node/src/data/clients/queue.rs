@@ -6,7 +6,7 @@ use store::commands::{Answered, Transaction, Watch};
 use store::resp::number::parse_u64;
 use store::resp::{Command, CommandBuf, Protocol, Reply, put_word};
 
-use super::{Call, Growth, REQUEST_BYTES, ScriptKey};
+use super::{Call, Growth, REQUEST_BYTES};
 
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
@@ -22,8 +22,6 @@ pub struct Queue {
     pub selected_db: Option<u8>,
     pub bytes: usize,
     pub growth: Growth,
-    /// `None` if no command runs a script.
-    pub script_key: Option<ScriptKey>,
     pub refused: bool,
 }
 
@@ -39,9 +37,6 @@ impl Queue {
         put_word(&mut self.data, count.as_bytes());
         self.data.extend_from_slice(call.command.encoded());
         self.growth = self.growth.and(call.spec);
-        if let Some(key) = call.script_key() {
-            self.script_key = Some(self.script_key.map_or(key, |earlier| earlier.and(key)));
-        }
         true
     }
 

@@ -311,6 +311,10 @@ impl Client {
         !self.replies.pending.is_empty()
     }
 
+    pub(super) fn has_pipeline(&self) -> bool {
+        self.replies.pending.len() > 1
+    }
+
     /// Whether this connection is below its own limits, so that the node may read from it.
     pub fn has_room(&self) -> bool {
         self.replies.pending.len() < PENDING_MAX
@@ -382,6 +386,13 @@ impl Client {
     pub fn close_now(&mut self) {
         self.replies.ready = ReplyBuffer::default();
         self.close_behind(b"");
+    }
+
+    /// Like [`Client::close_now`], but the requests that have arrived are still executed.
+    pub(in crate::data) fn lose_socket(&mut self) {
+        self.replies.ready = ReplyBuffer::default();
+        self.closes_when_idle = true;
+        self.drops_replies = true;
     }
 
     /// Like [`Client::close_now`], but first sends the bytes that are ready, and then `last`.

@@ -55,11 +55,8 @@ pub(in crate::data) struct ConfirmedReads {
     /// Connections whose next read needs a newer time stamp in the log: see
     /// [`WaitingRead::retry_after`].
     past_deadline: VecDeque<ClientId>,
-    /// Connections whose next read is long.
+    /// Connections whose next read is a job (`background.rs`).
     long: VecDeque<ClientId>,
-    /// The connection whose next read is being served by the other thread. There is at most one,
-    /// because each copy of the store keeps replaced values in memory.
-    serving: Option<ClientId>,
 }
 
 impl ConfirmedReads {
@@ -88,36 +85,18 @@ impl ConfirmedReads {
         }
     }
 
-    /// Returns the next long read for which `admit` returns true, if the other thread is free.
-    pub(in crate::data) fn begin_long(
-        &mut self,
-        mut admit: impl FnMut(RequestId) -> bool,
-    ) -> Option<&WaitingRead> {
-        while self.serving.is_none() {
-            let id = self.long.pop_front()?;
-            let read = self.reads[&id].front().expect("a listed connection has a read");
-            if admit(read.id) {
-                self.serving = Some(id);
-                return Some(read);
-            }
-            self.set_aside.push_back(id);
-        }
-        None
+    pub(in crate::data) fn first_of(&self, id: ClientId) -> &WaitingRead {
+        &self.reads[&id][0]
     }
 
-    /// Removes the reads of the connection that the other thread has served. The long read is the first.
-    pub(in crate::data) fn end_long(&mut self) -> VecDeque<WaitingRead> {
-        let id = self.serving.take().expect("a long read has begun");
+    /// Removes the reads of a connection whose job has ended. The long read is the first.
+    pub(in crate::data) fn end_long(&mut self, id: ClientId) -> VecDeque<WaitingRead> {
+        self.long.retain(|other| *other != id);
         self.reads.remove(&id).unwrap_or_default()
     }
 
-    /// Removes the reads of a closed connection. A long read that has begun stays, because
-    /// [`ConfirmedReads::end_long`] needs it.
+    /// Removes the reads of a closed connection.
     pub(in crate::data) fn forget(&mut self, id: ClientId) {
-        if self.serving == Some(id) {
-            self.reads.entry(id).and_modify(|reads| reads.truncate(1));
-            return;
-        }
         self.reads.remove(&id);
         for ids in [&mut self.ready, &mut self.set_aside, &mut self.past_deadline, &mut self.long] {
             ids.retain(|other| *other != id);
@@ -147,15 +126,8 @@ impl ConfirmedReads {
         self.reads.is_empty()
     }
 
-    /// Removes all reads, except the one that the other thread is serving. Its connection still
-    /// waits for it.
     pub(in crate::data) fn take_all(&mut self) -> impl Iterator<Item = WaitingRead> + use<> {
-        let ConfirmedReads { mut reads, serving, .. } = std::mem::take(self);
-        if let Some(read) = serving.and_then(|id| reads.get_mut(&id)?.pop_front()) {
-            self.serving = serving;
-            self.reads.insert(read.id.client_id, VecDeque::from([read]));
-        }
-        reads.into_values().flatten()
+        std::mem::take(self).reads.into_values().flatten()
     }
 
     pub(in crate::data) fn iter(&self) -> impl Iterator<Item = &WaitingRead> {
@@ -164,7 +136,7 @@ impl ConfirmedReads {
 
     pub(in crate::data) fn check_invariants(&self) {
         let queues = [&self.ready, &self.set_aside, &self.past_deadline, &self.long];
-        let mut queued = Vec::from_iter(queues.into_iter().flatten().chain(&self.serving));
+        let mut queued = Vec::from_iter(queues.into_iter().flatten());
         let mut reading = Vec::from_iter(self.reads.keys());
         queued.sort_unstable();
         reading.sort_unstable();

@@ -5,7 +5,7 @@ use paxos::Slot;
 
 use super::TestNode;
 use crate::data::clients::{ClientId, Stage};
-use crate::data::{self, LongRead};
+use crate::data::{self, Job};
 use store::resp::Protocol;
 
 const PAIRS: usize = 50_000;
@@ -36,14 +36,14 @@ impl TestNode {
     }
 
     /// Runs both halves until the data half leaves a read to another thread.
-    pub(super) fn long_read(&mut self) -> LongRead {
+    pub(super) fn long_read(&mut self) -> Job {
         let mut effects = data::Effects::default();
         for _ in 0..6 {
             self.engine.consensus.turn(self.now, &mut self.effects);
             self.engine.synced(self.now, self.effects.position);
             self.engine.turn_data(self.now, &mut effects);
         }
-        effects.long_read.expect("a read is left to another thread")
+        self.engine.data.begin_job().expect("a read is left to another thread")
     }
 }
 
@@ -69,11 +69,38 @@ fn long_read_delays_only_its_own_connection() {
         node.turn();
         assert_eq!(node.read_text(other), "+OK\r\n+OK\r\n:0\r\n");
         assert_eq!(node.read(client), b"");
-        node.engine.data.finish_long_read(read.run());
+        node.engine.data.finish_job(read.run());
         node.turn();
         let said = node.read_text(client);
         assert!(said.starts_with(reply) && said.ends_with("\r\n:1\r\n"), "{said:.40}");
     }
+}
+
+#[test]
+fn script_that_its_own_pipeline_makes_endless_does_not_run_in_a_batch() {
+    let (mut node, client) = TestNode::single_with_steps(5_000_000);
+    node.ask(client, &[b"SET", b"loops", b"1"]);
+    node.turn();
+    node.ask(client, &[b"SET", b"loops", b"1e18"]);
+    node.ask(client, &[b"EVAL_RO", b"for i = 1, redis.call('GET', 'loops') + 0 do end", b"0"]);
+    assert_eq!(node.engine.data.clients.holding_count(), 1);
+    node.turn();
+    assert!(node.read_text(client).contains("it ran too long"));
+}
+
+/// Without the flag, this script would run for hours.
+#[test]
+fn loop_in_lua_ends_when_its_job_is_cancelled() {
+    let (mut node, client) = TestNode::single_with_steps(1 << 42);
+    node.ask(client, &[b"SET", b"k", b"v"]);
+    node.turn();
+    node.ask(client, &[b"EVAL_RO", b"while true do end", b"0"]);
+    let job = node.long_read();
+    let thread = std::thread::spawn(move || job.run());
+    // An earlier cancellation would end the job before its loop.
+    std::thread::sleep(std::time::Duration::from_millis(100));
+    node.engine.data.close(client);
+    node.engine.data.finish_job(thread.join().unwrap());
 }
 
 /// A closed connection does not count for the memory limit. So its reads must not wait behind a long one.
@@ -92,7 +119,7 @@ fn reads_of_a_closed_connection_are_dropped() {
     node.ask(unconfirmed, &[b"KEYS", b"*"]);
     [first, waiting, unconfirmed].into_iter().for_each(|client| node.engine.data.close(client));
     node.turn();
-    node.engine.data.finish_long_read(read.run());
+    node.engine.data.finish_job(read.run());
     assert_eq!(node.engine.data.pending_count(), 0);
 }
 

@@ -25,11 +25,16 @@ const RELAXED_LOOK_EVERY_US: u64 = 500_000;
 /// Interval between two checks while more than 6 GiB is free. A check reads about ten files.
 const RARE_LOOK_EVERY_US: u64 = 2_000_000;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
+/// Interval between two checks while scripts run on copies of the store.
+const COPY_LOOK_EVERY_US: u64 = 10_000;
+
+fn reserve_bytes() -> u64 {
+    RESERVE_BYTES_MAX.min(super::available_bytes().unwrap_or(0) / 12)
+}
 
 impl MemoryGuard {
     pub fn of_this_process() -> MemoryGuard {
-        let reserve_bytes = RESERVE_BYTES_MAX.min(super::available_bytes().unwrap_or(0) / 12);
-        MemoryGuard { reserve_bytes, ..MemoryGuard::default() }
+        MemoryGuard { reserve_bytes: reserve_bytes(), ..MemoryGuard::default() }
     }
 
     /// Whether little memory is left. The node then throttles writers earlier during a snapshot.
@@ -98,6 +103,42 @@ impl MemoryGuard {
     }
 }
 
+/// Ends the scripts on copies of the store, if possible before [`MemoryGuard`] refuses the writes of others.
+#[derive(Debug, Default)]
+pub struct CopyGuard {
+    reserve_bytes: u64,
+    /// The scripts end below this much free memory. It is set at the first check after they have begun.
+    left_bytes_min: Option<u64>,
+    next_look_us: u64,
+}
+
+impl CopyGuard {
+    pub fn of_this_process() -> CopyGuard {
+        CopyGuard { reserve_bytes: reserve_bytes(), ..CopyGuard::default() }
+    }
+
+    /// Call this in each iteration of the data thread. `measure` returns the free memory.
+    pub fn must_end_scripts(
+        &mut self,
+        now_us: u64,
+        has_scripts: bool,
+        measure: impl FnOnce() -> Option<u64>,
+    ) -> bool {
+        if !has_scripts {
+            self.left_bytes_min = None;
+            self.next_look_us = now_us + COPY_LOOK_EVERY_US;
+        }
+        if now_us < self.next_look_us {
+            return false;
+        }
+        self.next_look_us = now_us + COPY_LOOK_EVERY_US;
+        let Some(left_bytes) = measure() else { return false };
+        // If memory was short before, a script may still take half of the rest, because it may drain a queue.
+        let half_bytes = (left_bytes / 2).clamp(self.reserve_bytes / 4, 2 * self.reserve_bytes);
+        left_bytes < *self.left_bytes_min.get_or_insert(half_bytes)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -111,6 +152,20 @@ mod tests {
             guard.stopped.map(|stopped| stopped.data_bytes_max)
         });
         looks.collect()
+    }
+
+    #[test]
+    fn scripts_on_copies_end_before_the_memory_does() {
+        let mut guard = CopyGuard { reserve_bytes: 1_000, ..CopyGuard::default() };
+        for (first_bytes, last_bytes) in [(9_000, 1_900), (3_000, 1_400), (800, 300), (200, 200)] {
+            assert!(!guard.must_end_scripts(0, false, || panic!("no script runs")));
+            let (mut now_us, mut left_bytes) = (10_000, first_bytes);
+            while !guard.must_end_scripts(now_us, true, || Some(left_bytes)) {
+                now_us += 10_000;
+                left_bytes -= 100;
+            }
+            assert_eq!(left_bytes, last_bytes);
+        }
     }
 
     #[test]

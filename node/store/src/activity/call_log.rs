@@ -126,12 +126,6 @@ impl CallLog {
         self.refusal.set(Some(limit));
     }
 
-    /// Whether a command has returned an error, or was refused before it began.
-    pub(crate) fn has_failed_call(&self) -> bool {
-        let calls = self.calls.borrow();
-        calls.totals.is_empty() || calls.totals.iter().any(|(_, totals)| totals.failed_calls > 0)
-    }
-
     /// The limit that has stopped the request.
     pub fn refusal(&self) -> Option<Limit> {
         self.refusal.get()

@@ -17,6 +17,8 @@ pub(super) const SESSION: &[u8] = b"SESSION";
 pub enum LogCommand<'a> {
     /// A write or a transaction of a client without a gateway.
     Write(Command<'a>),
+    /// See [`SessionAction::Postponable`].
+    Postponable(Command<'a>, Option<DryRun>),
     /// The leader has removed the words of this command, because disks are full.
     Refused,
     /// A [`Part::command`].
@@ -49,6 +51,9 @@ pub enum SessionAction {
     Settle(ChunkId),
     /// Removes all sessions. It stands in place of a request that an operator has skipped.
     Clear,
+    /// The write of a direct client follows, and no later write of this client is in the log. So the store
+    /// may postpone it. Nodes write this since store version 3.
+    Postponable(Option<DryRun>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -67,12 +72,12 @@ pub enum ChunkKind {
     /// An attempt of a blocking command. After a null reply, the next attempt has the same number.
     MaySleep,
     /// The command has ended on a copy of the store, so it gets more steps. It needs store version 2.
-    Tried(TrialRun),
+    Tried(DryRun),
 }
 
 /// How a write has run on a copy of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct TrialRun {
+pub struct DryRun {
     /// Other writes may have made it endless since then. So it is postponed again after twice these steps.
     pub steps: u64,
     /// With new random numbers for each attempt, the short branches of a script would win too often.
@@ -94,6 +99,9 @@ impl<'a> LogCommand<'a> {
                     .map_or(LogCommand::BrokenChunk, LogCommand::Chunk),
                 Some(SessionAction::Settle(chunk)) => LogCommand::Settle(chunk),
                 Some(SessionAction::Clear) => LogCommand::ClearSessions,
+                Some(SessionAction::Postponable(dry_run)) => {
+                    LogCommand::Postponable(LogCommand::peek(command), dry_run)
+                }
                 None => LogCommand::Write(command),
             },
             _ => LogCommand::Write(command),
@@ -123,7 +131,11 @@ impl<'a> LoggedChunk<'a> {
 
 impl SessionAction {
     pub fn command(self) -> CommandBuf {
-        self.command_with(&[])
+        match self {
+            // The write begins at the same word as in a chunk.
+            SessionAction::Postponable(_) => self.command_with(&[b"", b""]),
+            _ => self.command_with(&[]),
+        }
     }
 
     fn command_with(self, words: &[&[u8]]) -> CommandBuf {
@@ -141,7 +153,7 @@ impl SessionAction {
 
 impl ChunkHead {
     /// The most bytes that a chunk adds to its commands and replies.
-    pub const OVERHEAD_BYTES: usize = 64;
+    pub const OVERHEAD_BYTES: usize = 66;
 
     /// Returns the words before the first command. Each word of `further` is an encoded command.
     pub fn command(self, answered: &[Answered], protocol: Protocol, further: &[u8]) -> CommandBuf {

@@ -1,5 +1,7 @@
 //! How the node executes commands on its store: writes from the log, and reads.
 
+use rules::rule;
+
 use super::execute::{self, check_reply, write_error};
 use super::transaction::{self, Answered, Transaction};
 use crate::activity::CallLog;
@@ -15,18 +17,6 @@ use crate::state::{
 pub struct Cost {
     pub steps: usize,
     pub peak_bytes: usize,
-}
-
-/// The result of [`Store::try_write`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tried {
-    Succeeded,
-    /// A command has failed, perhaps before its script began, or a transaction was aborted.
-    Failed,
-    /// The request needs more steps than it was given.
-    Unfinished,
-    /// The request needs more steps than the settings allow.
-    Endless,
 }
 
 impl Store {
@@ -57,8 +47,9 @@ impl Store {
         reply: &mut ReplyWriter,
     ) -> Option<Cost> {
         let stats = self.stats_if_expired();
-        let steps_max = self.steps_for_write().min(postponed_at_steps);
+        let steps_max = self.steps_for_write();
         let request = Request::new(self.budget_for_write(steps_max), login, log);
+        request.budget.withhold_above(postponed_at_steps);
         let execution = Execution::new(db, self.time_ms(), seed, &request);
         let bytes_before = self.bytes_without_scripts();
         let start = reply.len_bytes();
@@ -68,7 +59,7 @@ impl Store {
         });
         match outcome {
             Ok(()) => {}
-            Err(Stop::Limit(Limit::Steps)) if steps_max < self.steps_for_write() => {
+            Err(Stop::Limit(Limit::Steps)) if request.budget.withheld_steps() > 0 => {
                 self.postponed_count += 1;
                 reply.truncate(start);
                 return None;
@@ -82,7 +73,7 @@ impl Store {
             Err(stop) => unreachable!("a write has ended with {stop:?}"),
         }
         self.replace_expired(stats);
-        let steps = steps_max - request.budget.steps_left();
+        let steps = steps_max - request.budget.steps_left() - request.budget.withheld_steps();
         Some(Cost { steps, peak_bytes: request.budget.peak_bytes() })
     }
 
@@ -107,18 +98,6 @@ impl Store {
         check_reply(self, reply.len_bytes() - start)
     }
 
-    fn execute_on_copy(
-        &self,
-        request: &Request<'_>,
-        db: u8,
-        seed: u64,
-        command: Command<'_>,
-        reply: &mut ReplyWriter,
-    ) -> Outcome {
-        let execution = Execution::new(db, self.time_ms(), seed, request);
-        self.clone().atomically(|copy| copy.execute(&execution, command, &[], reply))
-    }
-
     fn refuse(&self, command: Command<'_>, limit: Limit, log: &CallLog, reply: &mut ReplyWriter) {
         log.note_refusal(limit);
         // Libraries recognise `BUSY` by the first word.
@@ -135,32 +114,43 @@ impl Store {
     pub fn is_producer(&self, (Sender { login, db }, command): (Sender, Command<'_>)) -> bool {
         let log = CallLog::default();
         let request = Request::new(self.budget_for_read(BRIEF_STEPS), login, &log);
-        let outcome = self.execute_on_copy(&request, db, 0, command, &mut ReplyWriter::default());
+        let execution = Execution::new(db, self.time_ms(), 0, &request);
+        let reply = &mut ReplyWriter::default();
+        let outcome = self.clone().atomically(|copy| copy.execute(&execution, command, &[], reply));
         request.consumption.get() == Consumption::None
             && (request.has_added.get() || outcome.is_err())
     }
 
-    /// Runs a write or a transaction on a copy of the store, with at most `steps_max` steps. Also returns
-    /// the steps that it has used.
-    pub fn try_write(
+    /// Applies a request to this copy of the store, as the first one of the next entry. Returns the steps that
+    /// it has needed, or the limit that has stopped it.
+    pub fn dry_run(mut self, request: (Sender, Command<'_>), seed: u64) -> Result<u64, Limit> {
+        let slot = self.keyspace.key_versions.slot + 1;
+        self.begin_command(Applying { slot, time_ms: self.time_ms(), seed });
+        let (log, mut reply) = (CallLog::default(), ReplyWriter::new(Protocol::Resp2, 0));
+        let cost = self.apply_or_postpone(seed, request, usize::MAX, &[], &log, &mut reply);
+        match log.refusal() {
+            Some(limit) if rule!(AnyLimitRefusesDryRun, true) => Err(limit),
+            _ => Ok(cost.expect("a request with all steps is not postponed").steps as u64),
+        }
+    }
+
+    /// Executes a read with all steps. Returns an error as its reply if that is longer than `bytes_max`.
+    pub fn long_read(
         &self,
-        (Sender { login, db }, command): (Sender, Command<'_>),
-        steps_max: usize,
-        seed: u64,
-    ) -> (Tried, usize) {
-        let (log, steps_max) = (CallLog::default(), steps_max.min(self.steps_max()));
-        let request = Request::new(self.budget_for_write(steps_max), login, &log);
-        let is_transaction = command.name() == Transaction::NAME;
-        // The writer keeps only enough for the reply to an aborted transaction.
-        let reply = &mut ReplyWriter::new(Protocol::Resp2, b"*-1\r\n".len());
-        let tried = match self.execute_on_copy(&request, db, seed, command, reply) {
-            Ok(()) if log.has_failed_call() || (is_transaction && reply.is_null()) => Tried::Failed,
-            Ok(()) => Tried::Succeeded,
-            Err(Stop::Limit(Limit::Steps)) if steps_max < self.steps_max() => Tried::Unfinished,
-            Err(Stop::Limit(Limit::Steps)) => Tried::Endless,
-            Err(_) => Tried::Failed,
-        };
-        (tried, steps_max - request.budget.steps_left())
+        reading: Reading,
+        read: (Sender, Command<'_>),
+        protocol: Protocol,
+        bytes_max: usize,
+        log: &CallLog,
+    ) -> Result<ReplyWriter, PastDeadline> {
+        let mut reply = ReplyWriter::new(protocol, bytes_max);
+        self.read_command(reading, read, usize::MAX, log, &mut reply).map_err(|_| PastDeadline)?;
+        if !reply.is_complete() {
+            log.note_refusal(Limit::Reply);
+            reply.truncate(0);
+            execute::reply_is_too_long(bytes_max).write(&mut reply);
+        }
+        Ok(reply)
     }
 
     /// Executes a read with at most `steps_max` steps, and returns how many it has needed. With

@@ -17,7 +17,7 @@ use crate::activity::CallLog;
 use crate::resp::number::parse_u64;
 use crate::resp::{Command, CommandBuf, Reply, ReplyWriter};
 use crate::spec::{database, keys};
-use crate::state::{Execution, Outcome, Stop, Store, View};
+use crate::state::{Execution, ORDINARY_STEPS, Outcome, Stop, Store, View};
 
 const FLAGS: &str = "noscript loading stale fast allow_busy @transaction";
 const EXEC_FLAGS: &str = "noscript loading stale skip_slowlog @transaction";
@@ -141,6 +141,10 @@ pub(super) fn execute(
     for (position, command) in commands.iter().enumerate() {
         while let Some(earlier) = answered.next_if(|it| it.position <= position) {
             earlier.reply.write(reply);
+        }
+        // Many short commands certainly end, so they need no dry run.
+        if rule!(TransactionGetsStepsAgain, store.version() >= 3) {
+            execution.budget().refill(ORDINARY_STEPS);
         }
         let start = reply.len_bytes();
         let room_bytes = store.reply_bytes_max() - reply_bytes;

@@ -19,9 +19,9 @@ const STRING_BYTES_MAX: usize = 512 << 20;
 /// of a transaction count together: a short transaction can read a long value many times.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 /// Each write gets at least this many steps, whatever the earlier requests of its entry have done.
-const ORDINARY_STEPS: usize = 1 << 16;
+pub(crate) const ORDINARY_STEPS: usize = 1 << 16;
 /// A request with this many steps delays the other clients by about a tenth of a second.
-pub const BRIEF_STEPS: usize = 1 << 22;
+pub(crate) const BRIEF_STEPS: usize = 1 << 22;
 
 /// The limits for the requests of one entry. For `data_bytes_max` and `value_bytes_max`, 0 means no
 /// limit. For the other fields, 0 means the default.
@@ -99,14 +99,21 @@ impl Store {
         self.limits.data_bytes_max
     }
 
+    /// Returns a copy for another thread. Its requests run out of steps as soon as `cancel` is set.
+    pub fn cancellable_copy(&self, cancel: &lua::Cancel) -> Store {
+        Store { cancel: Some(cancel.clone()), ..self.clone() }
+    }
+
     /// Returns the budget for a read. It has only the working memory, because writes may fill the
     /// free memory while a long read runs.
     pub(crate) fn budget_for_read(&self, steps_max: usize) -> Budget {
         Budget::new(steps_max.min(self.steps_max()), self.working_bytes())
+            .cancelled_by(self.cancel.clone())
     }
 
     pub(crate) fn budget_for_write(&self, steps_max: usize) -> Budget {
         Budget::new(steps_max, self.free_bytes().saturating_add(self.working_bytes()))
+            .cancelled_by(self.cancel.clone())
     }
 
     /// Returns the steps for a write. Each request that runs out of steps cuts the steps for the

@@ -6,8 +6,8 @@ use std::fmt::Write;
 
 use store::activity::CallLog;
 use store::apply::{
-    Applied, ChunkHead, ChunkKind, EntryFacts, LogCommand, Origin, Output, Run, SessionAction,
-    TrialRun,
+    Applied, ChunkHead, ChunkKind, DryRun, EntryFacts, LogCommand, Origin, Output, Run,
+    SessionAction,
 };
 use store::commands::{self, Cost, SubscriberUpdate, SubscriptionChange};
 use store::resp::gateway::{ChunkId, SessionId};
@@ -223,11 +223,27 @@ impl Node {
                 let id = ChunkId { session: SessionId(number(id)), number: number(at) };
                 let kind = match &kind[..] {
                     b"attempt" => ChunkKind::MaySleep,
-                    b"tried" => ChunkKind::Tried(TrialRun { steps: 1 << 24, seed: 1 }),
+                    b"tried" => ChunkKind::Tried(DryRun { steps: 1 << 24, seed: 1 }),
                     _ => ChunkKind::Untried,
                 };
                 let head = ChunkHead { id, kind, is_muted: false };
                 results.replies.push(self.apply_chunk(head, commands));
+            }
+            (b"@alone", [kind, write @ ..]) => {
+                let dry_run = (kind == b"tried").then_some(DryRun { steps: 1 << 18, seed: 1 });
+                let mut command = SessionAction::Postponable(dry_run).command();
+                for word in write {
+                    command.push(word);
+                }
+                let origin = self.origin(1);
+                match steps(&mut self.store, origin, command.as_command()).remove(0) {
+                    (Applied::Write(_, cost), reply) => {
+                        results.replies.push(shown(&reply));
+                        results.costs.push(cost);
+                    }
+                    (Applied::Postponed(..), _) => results.replies.push("postponed".to_owned()),
+                    (other, _) => panic!("a write has ended with {other:?}"),
+                }
             }
             (b"@read", [steps_max, read @ ..]) => {
                 self.read_in_chunk(number(steps_max), CommandBuf::of(read).as_command(), results);
@@ -290,7 +306,7 @@ impl Node {
         let origin = self.origin(1);
         match &steps(&mut self.store, origin, chunk.as_command())[..] {
             [(Applied::VoidChunk(_), _)] => "void".to_owned(),
-            [(Applied::Postponed(_), _)] => "postponed".to_owned(),
+            [(Applied::Postponed(..), _)] => "postponed".to_owned(),
             [(Applied::EmptyAttempt(_), _)] => "sleeps".to_owned(),
             [earlier @ .., (_, reply), (Applied::ChunkEnded, _)] => {
                 format!("{} executed, the last {}", earlier.len() + 1, shown(reply))

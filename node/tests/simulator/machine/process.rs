@@ -172,17 +172,13 @@ impl Process {
         let (mut turned, mut effects) = (DataTurned::default(), data::Effects::default());
         let (data, news) = (&mut self.node.data, &mut self.node.consensus.to_data);
         if let Some(served) = self.served.take() {
-            data.finish_long_read(served);
+            data.finish_job(served);
         }
         turned.has_installed =
             news.events.iter().any(|event| matches!(event, Event::Install { .. }));
         data.turn(now, news, &mut effects);
         effects.more |= answering::resume_deferred(data, now);
-        self.served = effects.long_read.map(data::LongRead::run);
-        if let Some(trial) = data.begin_trial() {
-            data.finish_trial(trial.run());
-            effects.more = true;
-        }
+        self.served = data.begin_job().map(data::Job::run);
         self.data_is_woken = effects.more || self.served.is_some();
         turned.is_urgent = data.to_consensus.is_urgent();
         turned.counts = std::mem::take(&mut data.counts);

@@ -221,6 +221,10 @@ impl lua::Host for Calls<'_> {
         Ok(lua::Answer { reply: self.reply.in_one_piece(), steps })
     }
 
+    fn cancel_flag(&self) -> Option<lua::Cancel> {
+        self.outer.budget().cancel_flag()
+    }
+
     fn allows(&mut self, words: &[&[u8]]) -> Result<(Option<bool>, u64), lua::Stop> {
         self.priced(|calls| calls.check_and_pay(words))
     }

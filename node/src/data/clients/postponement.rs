@@ -1,0 +1,160 @@
+//! The write of a connection that the store may postpone, or has postponed (`design/long-requests.md`).
+//! During its dry run, it is the first held request of its connection.
+
+use rules::{required, rule};
+use store::Store;
+use store::apply::{ChunkKind, DryRun, SessionAction};
+use store::commands::Transaction;
+use store::resp::{CommandBuf, Reply};
+
+use super::{Client, ClientRequest, Clients, RequestId, Sequence};
+use crate::data::hold::Hold;
+
+const HAS_GROWN: &str = "BUSY the request was not executed, because its work has grown since its dry run: send it again";
+const IS_CLOSING: &str = "ERR the long request was not executed, because its connection is closing";
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Postponement {
+    /// The write of a direct client goes into the log with few steps.
+    Possible,
+    InDryRun {
+        seed: u64,
+    },
+    Passed(DryRun),
+    /// The write of a direct client goes into the log with all steps, without the end of its dry run.
+    Waived,
+}
+
+impl Client {
+    fn postponement_of(&self, sequence: Sequence) -> Option<Postponement> {
+        self.postponement.filter(|(of, _)| *of == sequence).map(|(_, state)| state)
+    }
+
+    pub(in crate::data) fn dry_run_seed(&self, sequence: Sequence) -> Option<u64> {
+        let Postponement::InDryRun { seed } = self.postponement_of(sequence)? else { return None };
+        Some(seed)
+    }
+
+    pub(in crate::data) fn check_postponement(&self, sequence: Sequence) -> Result<(), Hold> {
+        match self.postponement {
+            Some((_, Postponement::InDryRun { .. })) => Err(Hold::DryRun),
+            Some((of, Postponement::Possible | Postponement::Passed(_))) if of != sequence => {
+                rule!(RequestWaitsBehindPostponable, Err(Hold::EarlierRequest), instead_of = Ok(()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the words of the log command before the write of a direct client.
+    pub(in crate::data) fn direct_head(&self, sequence: Sequence) -> CommandBuf {
+        match self.postponement_of(sequence) {
+            Some(Postponement::Possible) => SessionAction::Postponable(None).command(),
+            Some(Postponement::Passed(run)) => SessionAction::Postponable(Some(run)).command(),
+            _ => CommandBuf::default(),
+        }
+    }
+
+    pub(in crate::data) fn chunk_kind(&self, sequence: Sequence) -> ChunkKind {
+        match (self.postponement_of(sequence), self.next_chunk_seed) {
+            _ if self.awaits_alone(sequence) => ChunkKind::MaySleep,
+            (Some(Postponement::Passed(run)), _) => ChunkKind::Tried(run),
+            (_, Some(seed)) => ChunkKind::Tried(DryRun { steps: 0, seed }),
+            (_, None) => ChunkKind::Untried,
+        }
+    }
+
+    /// Returns the first held request as a command of the log.
+    pub(in crate::data) fn first_held_write(&self) -> Option<Vec<u8>> {
+        match &self.held.front()?.request {
+            ClientRequest::Command(write) => Some(write.call().command.encoded().to_vec()),
+            ClientRequest::Exec(exec) => {
+                Some([exec.log_command_head().as_command().encoded(), &exec.queue.data].concat())
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether requests must go on without the socket, because a postponable write has kept them out of the log.
+    pub fn outlives_socket(&self) -> bool {
+        let is_delayed = self.postponement.is_some() && self.has_pipeline();
+        // Only such a client drops its replies without closing.
+        let has_rest = self.drops_replies && self.has_held();
+        !self.closing && !self.connection.is_link && (is_delayed || has_rest)
+    }
+}
+
+impl Clients {
+    /// Call this for a new script or transaction. It becomes postponable if its direct client awaits no other reply.
+    pub(in crate::data) fn allow_postponement(&mut self, id: RequestId) {
+        let Some(client) = self.table.get(id.client_id) else { return };
+        if !client.connection.is_link && !client.has_pipeline() {
+            rule!(LoneScriptIsPostponable, self.set_postponement(id, Postponement::Possible));
+        }
+    }
+
+    /// The time limit for a held request begins again, because the cluster is not to blame for a dry run.
+    fn set_postponement(&mut self, id: RequestId, state: Postponement) {
+        let now_us = self.table.now_us;
+        let Some(client) = self.table.get_mut(id.client_id) else { return };
+        client.postponement = Some((id.sequence, state));
+        client.restart_request(id.sequence, now_us);
+    }
+
+    /// Holds a request for its dry run. Refuses it and returns false if it has had one.
+    pub(in crate::data) fn postpone(
+        &mut self,
+        id: RequestId,
+        write: ClientRequest,
+        seed: u64,
+    ) -> bool {
+        let state = self.table.get(id.client_id).and_then(|it| it.postponement_of(id.sequence));
+        if rule!(SecondPostponementIsRefused, matches!(state, Some(Postponement::Passed(_)))) {
+            self.complete(id, &Reply::error(HAS_GROWN));
+            return false;
+        }
+        self.set_postponement(id, Postponement::InDryRun { seed });
+        self.restart(id, write);
+        true
+    }
+
+    pub(in crate::data) fn pass_dry_run(&mut self, id: RequestId, steps: u64) {
+        if let Some(seed) = self.table.get(id.client_id).and_then(|it| it.dry_run_seed(id.sequence))
+        {
+            self.set_postponement(id, Postponement::Passed(DryRun { steps, seed }));
+        }
+    }
+
+    pub(in crate::data) fn refuse_postponed(&mut self, id: RequestId, text: &str) {
+        match self.remove_first_held(id.client_id) {
+            Some(ClientRequest::Exec(_)) => self.complete(id, &Transaction::discarded(text)),
+            _ => self.complete(id, &Reply::error(text.to_owned())),
+        }
+    }
+
+    /// A dry run goes on only while this node would see its client leave. Otherwise the write could follow newer
+    /// writes of that client. If this function returns false, the request is answered, or goes into the log now.
+    pub(in crate::data) fn continue_dry_run(
+        &mut self,
+        id: RequestId,
+        store: Option<&Store>,
+    ) -> bool {
+        let client = self.table.get(id.client_id);
+        let Some(client) = client.filter(|it| it.dry_run_seed(id.sequence).is_some()) else {
+            return false;
+        };
+        if let Some(chunk) = client.chunk_of(id.sequence) {
+            if required!(VoidNumberEndsDryRun, store.is_none_or(|it| it.accepts_chunk(chunk.id))) {
+                return true;
+            }
+            self.remove_first_held(id.client_id);
+            self.complete_with_end(id);
+        } else if required!(DryRunNeedsVisibleClient, self.table.has_room(id.client_id)) {
+            return true;
+        } else if client.is_ending() && !client.has_pipeline() {
+            self.refuse_postponed(id, IS_CLOSING);
+        } else {
+            self.set_postponement(id, Postponement::Waived);
+        }
+        false
+    }
+}

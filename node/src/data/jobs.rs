@@ -1,0 +1,147 @@
+//! Begins, cancels and finishes the jobs of `background.rs`.
+
+use paxos::Slot;
+use store::activity::CallLog;
+use store::resp::{Command, Reply, ReplyWriter};
+use store::{Limit, PastDeadline};
+
+use super::Data;
+use super::background::{JobKind, Ticket};
+use super::reads::{Wait, WaitingRead};
+
+type Work = Box<dyn FnOnce() -> Outcome + Send>;
+
+pub struct Job(Ticket, Work);
+
+pub struct FinishedJob(Ticket, Outcome);
+
+enum Outcome {
+    /// The read has seen the slots below this one.
+    Read(Slot, Result<ReplyWriter, PastDeadline>, Box<CallLog>),
+    DryRun(Result<u64, Limit>),
+}
+
+impl Job {
+    pub fn run(self) -> FinishedJob {
+        let Job(ticket, work) = self;
+        FinishedJob(ticket, work())
+    }
+}
+
+impl Data {
+    /// Call this directly after [`Data::turn`]. Run the job on another thread, then call [`Data::finish_job`].
+    pub fn begin_job(&mut self) -> Option<Job> {
+        // The memory limit counts a reply only when it is finished.
+        let memory = &self.clients.table.memory;
+        let free_bytes = memory.bytes_max().saturating_sub(memory.bytes());
+        let reads_max = (free_bytes / self.store.reply_bytes_max()).max(1);
+        while !self.has_dropped_store
+            && let Some(ticket) = self.background.begin(reads_max)
+        {
+            let work = match ticket.kind {
+                JobKind::DryRun => self.prepare_dry_run(&ticket),
+                JobKind::Read | JobKind::ReadingScript => self.prepare_read(&ticket),
+            };
+            match work {
+                Some(work) => return Some(Job(ticket, work)),
+                None => self.background.end(&ticket),
+            }
+        }
+        None
+    }
+
+    fn prepare_dry_run(&self, Ticket { id, cancel, .. }: &Ticket) -> Option<Work> {
+        let client = self.clients.table.get(id.client_id)?;
+        let (seed, write) = (client.dry_run_seed(id.sequence)?, client.first_held_write()?);
+        let sender = client.mode(id.sequence).sender();
+        let store = self.store.cancellable_copy(cancel);
+        Some(Box::new(move || {
+            Outcome::DryRun(store.dry_run((sender, Command::decode(&write)), seed))
+        }))
+    }
+
+    /// Returns `None` if there is no memory for the reply. The read then waits for the next tick.
+    fn prepare_read(&mut self, Ticket { id, cancel, .. }: &Ticket) -> Option<Work> {
+        if !self.clients.table.admit_long_reply(*id) {
+            let reads = self.reads.confirmed.end_long(id.client_id);
+            self.reads.confirmed.put_back(reads, Wait::Client);
+            return None;
+        }
+        let read = self.reads.confirmed.first_of(id.client_id);
+        let command = read.command.clone().expect("a barrier is never long");
+        let clock_ms = read.clock_ms;
+        let (reading, log) = (self.reading(clock_ms), Box::new(self.call_log_for(*id)));
+        let mode = self.clients.table.get(id.client_id)?.mode(id.sequence);
+        let (store, below) = (self.store.cancellable_copy(cancel), self.first_unapplied);
+        let bytes_max = match self.behaviour.clients_bytes_max as usize {
+            0 => store.reply_bytes_max(),
+            clients_bytes_max => store.reply_bytes_max().min(clients_bytes_max),
+        };
+        Some(Box::new(move || {
+            let read = (mode.sender(), command.call().command);
+            Outcome::Read(
+                below,
+                store.long_read(reading, read, mode.protocol, bytes_max, &log),
+                log,
+            )
+        }))
+    }
+
+    pub fn finish_job(&mut self, FinishedJob(ticket, outcome): FinishedJob) {
+        self.cancel_needless_scripts();
+        self.background.end(&ticket);
+        match outcome {
+            _ if ticket.cancel.is_set() => {}
+            Outcome::DryRun(Ok(steps)) => self.clients.pass_dry_run(ticket.id, steps),
+            Outcome::DryRun(Err(limit)) => self.refuse_job(&ticket, limit),
+            Outcome::Read(below, reply, log) => {
+                let mut reads = self.reads.confirmed.end_long(ticket.id.client_id);
+                let read = reads.pop_front().expect("a long read stays first in its connection");
+                match reply {
+                    Ok(mut reply) => self.answer_read(&read, below, *log, &mut reply),
+                    Err(_) => reads.push_front(WaitingRead { retry_after: Some(below), ..read }),
+                }
+                self.reads.confirmed.put_back(reads, Wait::Turn);
+            }
+        }
+    }
+
+    fn refuse_job(&mut self, ticket: &Ticket, limit: Limit) {
+        self.clients.statistics.count_refusal(limit);
+        if ticket.kind == JobKind::DryRun {
+            return self.clients.refuse_postponed(ticket.id, &self.store.refusal(limit));
+        }
+        let mut reads = self.reads.confirmed.end_long(ticket.id.client_id);
+        reads.pop_front();
+        self.reads.confirmed.put_back(reads, Wait::Turn);
+        self.clients.complete(ticket.id, &Reply::error(self.store.refusal(limit)));
+    }
+
+    pub fn has_scripts_on_copies(&self) -> bool {
+        self.background.running_scripts().next().is_some()
+    }
+
+    /// Call this if memory is short. A copy keeps all values that other clients replace.
+    pub fn refuse_scripts_on_copies(&mut self) {
+        self.cancel_needless_scripts();
+        for ticket in Vec::from_iter(self.background.running_scripts().cloned()) {
+            ticket.cancel.set();
+            self.refuse_job(&ticket, Limit::Memory);
+        }
+    }
+
+    pub(super) fn cancel_needless_scripts(&mut self) {
+        let store = (!self.has_dropped_store).then_some(&self.store);
+        for Ticket { id, kind, .. } in Vec::from_iter(self.background.scripts().cloned()) {
+            // A direct client that has closed its sending side may still read. A gateway does not.
+            if self.clients.table.get(id.client_id).is_some_and(|client| client.is_ending()) {
+                self.clients.table.end_link(id.client_id);
+            }
+            if self.clients.table.get(id.client_id).is_none_or(|client| client.is_closing())
+                || (kind == JobKind::DryRun && !self.clients.continue_dry_run(id, store))
+            {
+                self.background.cancel(|ticket| ticket.id == id);
+            }
+        }
+    }
+}
