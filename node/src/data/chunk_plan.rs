@@ -4,7 +4,7 @@
 //! this command again. So no refusal and no reason to wait needs a second form for chunks.
 
 use rules::rule;
-use store::apply::{ChunkHead, ChunkKind};
+use store::apply::ChunkHead;
 use store::commands::{Block, BlockReader, BlockingCall};
 use store::resp::gateway::Chunk;
 use store::resp::{CommandBuf, put_word};
@@ -12,10 +12,9 @@ use store::resp::{CommandBuf, put_word};
 use super::Data;
 use super::batching::{STEPS_MAX, own_steps};
 use super::clients::{Call, Client, Growth, Queue, RequestId};
-use super::trials::Verdict;
 use crate::log::batch::Mode;
 
-/// What a chunk adds to its first command. For the write of a direct client, all fields are empty.
+/// What a chunk adds to its first command. For the write of a direct client, `further` is empty.
 #[derive(Default)]
 pub(super) struct ChunkPlan {
     /// The words of the log command before the first command.
@@ -43,7 +42,9 @@ pub(super) struct First<'a> {
 impl Data {
     /// A long write gets the same plan for each of its parts, because it has no further commands.
     pub(super) fn plan_chunk(&self, id: RequestId, client: &Client, first: First<'_>) -> ChunkPlan {
-        let Some(chunk) = client.chunk_of(id.sequence) else { return ChunkPlan::default() };
+        let Some(chunk) = client.chunk_of(id.sequence) else {
+            return ChunkPlan { head: client.direct_head(id.sequence), ..ChunkPlan::default() };
+        };
         let (mut mode, may_sleep) = (client.mode(id.sequence), client.awaits_alone(id.sequence));
         // The database behind such a transaction depends on whether it is executed.
         let selects = first.transaction.is_some_and(|queue| queue.selected_db.is_some());
@@ -82,7 +83,8 @@ impl Data {
             further.may_grow |= load.may_grow;
             put_word(&mut logged, block.logged().encoded());
         }
-        let head = self.chunk_head(id, client, chunk);
+        let kind = client.chunk_kind(id.sequence);
+        let head = ChunkHead { id: chunk.id, kind, is_muted: !client.wants_reply(id.sequence) };
         let answered = first.transaction.map_or(&[][..], |queue| &queue.answered[..]);
         let answered = rule!(ChunkCarriesAnsweredReplies, answered);
         ChunkPlan { head: head.command(answered, mode.protocol, &logged), further }
@@ -119,27 +121,11 @@ impl Data {
             let (read_steps, reply_bytes) = self.try_read(mode, command)?;
             return Some(Load { steps: steps.max(read_steps), reply_bytes, may_grow: false });
         }
-        if self.trials.needs_trial(call.script_key(), &[command.encoded()]) {
-            return None;
-        }
         // The admission would run each script on a copy, and delay the other clients.
         if spec.runs_script && self.consensus_status.disks_are_full {
             return None;
         }
         let may_grow = self.admit(Growth::of(spec), mode.sender(), &[command.encoded()]).ok()?;
         Some(Load { steps, reply_bytes: 0, may_grow })
-    }
-
-    fn chunk_head(&self, id: RequestId, client: &Client, chunk: &Chunk) -> ChunkHead {
-        let kind = if client.awaits_alone(id.sequence) {
-            ChunkKind::MaySleep
-        } else if let Some(Verdict::Ended(trial)) = self.trials.verdict(id)
-            && self.store.version() >= 2
-        {
-            ChunkKind::Tried(trial)
-        } else {
-            ChunkKind::Untried
-        };
-        ChunkHead { id: chunk.id, kind, is_muted: !client.wants_reply(id.sequence) }
     }
 }

@@ -19,6 +19,9 @@ impl Data {
     pub(super) fn submit_command(&mut self, client_id: ClientId, call: Call<'_>) {
         let op = if call.spec.is_write() { Op::Write } else { Op::Read };
         if let Some(id) = self.clients.add_request(client_id, op, request_bytes(call.command)) {
+            if call.spec.runs_script && call.spec.is_write() {
+                self.allow_postponement(id);
+            }
             self.begin_command(id, call);
         }
     }
@@ -33,7 +36,16 @@ impl Data {
         if matches!(&request, ClientRequest::Exec(exec) if exec.queue.selected_db.is_some()) {
             rule!(RequestWaitsForQueuedSelect, client.pause_behind(id.sequence));
         }
+        if matches!(request, ClientRequest::Exec(_)) {
+            self.allow_postponement(id);
+        }
         self.begin(id, request);
+    }
+
+    fn allow_postponement(&mut self, id: RequestId) {
+        if self.store.version() >= 3 && !self.has_more_input {
+            self.clients.allow_postponement(id);
+        }
     }
 
     pub(super) fn submit_session_action(&mut self, client_id: ClientId, action: SessionAction) {
@@ -81,13 +93,13 @@ impl Data {
         });
     }
 
-    fn dispatch(&mut self, id: RequestId, mut request: BorrowedRequest<'_>) -> Result<(), Hold> {
+    fn dispatch(&mut self, id: RequestId, request: BorrowedRequest<'_>) -> Result<(), Hold> {
         // Drop the request if the node has given up an earlier one, because it must not overtake it.
         let Some(client) = self.clients.table.get(id.client_id).filter(|it| !it.is_closing())
         else {
             return Ok(());
         };
-        let route = self.route(id, client, request.reborrow())?;
+        let route = self.route(id, client, request)?;
         let bytes_max = self.command_bytes_max();
         let Data { clients, batches, random, .. } = self;
         match route {
@@ -143,10 +155,6 @@ impl Data {
                 self.messages.request(clients, batches, id, call, change, bytes_max);
             }
             Route::Resume(resume) => self.messages.request_resume(clients, batches, id, resume),
-            Route::Try(candidate) => {
-                self.trials.begin(&self.store, id, candidate);
-                return self.dispatch(id, request);
-            }
             Route::Sleep => self.blocking.sleep(clients, &self.store, id),
             Route::LocalExec(exec) => {
                 let reply = match exec.has_failed_watch() {

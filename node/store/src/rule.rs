@@ -26,6 +26,8 @@ rules::names! {
     PostponedRequestsShareSteps,
     PostponedChunkKeepsItsNumber,
     TriedWriteHasLimit,
+    TransactionGetsStepsAgain,
+    AnyLimitRefusesDryRun,
     LoginKeepsItsShareOfSessions,
     LoginGetsItsShareOfSessions,
     LimitStopsWholeRequest,
