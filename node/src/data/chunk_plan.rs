@@ -6,7 +6,6 @@
 use rules::rule;
 use store::apply::ChunkHead;
 use store::commands::{Block, BlockReader, BlockingCall};
-use store::resp::gateway::Chunk;
 use store::resp::{CommandBuf, put_word};
 
 use super::Data;

@@ -12,12 +12,6 @@ fn few_steps() -> Behaviour {
     Behaviour { steps_max: 1_000_000, ..Behaviour::default() }
 }
 
-fn hold_dry_runs(rig: &mut Rig, holds: bool) {
-    for node in &mut rig.cluster.nodes {
-        node.holds_dry_runs = holds;
-    }
-}
-
 /// Returns a rig whose two clients have a shared link for writes.
 fn sharing(behaviour: Behaviour) -> Rig {
     let mut rig = Rig::with(behaviour);
@@ -78,7 +72,7 @@ pub(crate) fn postponed_write_is_void_if_its_client_has_given_up() {
     for behind in ["", "QUIT", &pipeline] {
         for is_shared in [false, true] {
             let mut rig = sharing(few_steps());
-            hold_dry_runs(&mut rig, true);
+            rig.cluster.holds_jobs = true;
             rig.send(LONG);
             if is_shared {
                 rig.send_as_neighbour("INCR m");
@@ -92,7 +86,7 @@ pub(crate) fn postponed_write_is_void_if_its_client_has_given_up() {
             rig.step();
             rig.add_worker("SET n 100");
             rig.replies();
-            hold_dry_runs(&mut rig, false);
+            rig.cluster.holds_jobs = false;
             rig.replies();
             assert!(rig.tell("GET n") == "$100", "{behind:.9}, is_shared: {is_shared}");
             assert!(rig.is_closed);
