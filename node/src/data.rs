@@ -65,9 +65,10 @@ use self::clients::{Client, ClientId, Clients, Stage};
 pub use self::gateway::Profile;
 pub use self::hold::Hold;
 pub use self::jobs::{FinishedJob, Job};
+pub use self::messages::MessageCounts;
 use self::messages::Messages;
 use self::monitors::Monitors;
-use self::reads::{PendingReads, ReadPath};
+use self::reads::{PendingReads, ReadPath, Wait};
 use self::reply_cache::ReplyCache;
 use self::tracking::Trackers;
 pub use self::users::Deferred;
@@ -115,9 +116,6 @@ pub struct Counts {
     pub failed_logins: u64,
     /// Unlike `rejected_connections` of `INFO`, this number is never reset.
     pub clients_rejected: u64,
-    pub messages_delivered: u64,
-    /// Subscribers that were closed because they could miss messages.
-    pub subscribers_closed: u64,
 }
 
 impl Counts {
@@ -247,7 +245,7 @@ impl Data {
     /// Returns a slot that is not before the last write of this client. The client of a gateway may have sent
     /// it on a shared link.
     pub fn last_write_slot(&self, client: &Client) -> u64 {
-        if client.connection.is_link { self.last_link_write_slot } else { client.last_write_slot }
+        if client.connection.is_link() { self.last_link_write_slot } else { client.last_write_slot }
     }
 
     pub fn is_blocked(&self, id: ClientId) -> bool {
@@ -270,6 +268,10 @@ impl Data {
     /// Returns the number of subscribers, and the number of their names for each topic.
     pub fn subscriber_counts(&self) -> (usize, [usize; 3]) {
         self.messages.subscriber_counts()
+    }
+
+    pub fn message_counts(&self) -> MessageCounts {
+        self.messages.counts()
     }
 
     /// Sends the message `+switch-master` to the Sentinel clients.
@@ -338,9 +340,6 @@ impl Data {
         self.blocking.forget_answered_waiters(&mut self.clients);
         let may_wake = self.blocking.has_touched_keys() && !self.has_dropped_store;
         effects.more = self.reads.confirmed.has_ready() || may_wake;
-        let messages = self.messages.take_counts();
-        self.counts.messages_delivered += messages.delivered;
-        self.counts.subscribers_closed += messages.subscribers_closed;
         self.monitors.send_lines(&mut self.clients.table, &mut self.clients.statistics.activity);
         self.clients.table.take_dirty(&mut effects.dirty);
         effects.sent_away = std::mem::take(&mut self.sent_away);
@@ -387,7 +386,7 @@ impl Data {
         self.batches.check_invariants(self.behaviour.window_batches);
         self.reads.check_invariants();
         self.blocking.check_invariants(&self.clients.table);
-        self.messages.check_invariants(self.batches.update_count());
+        self.messages.check_invariants();
         self.trackers.check_invariants(&self.clients.table);
 
         // Each unanswered request is in exactly one place, which its stage names.
@@ -458,7 +457,7 @@ impl Data {
     fn tick(&mut self, now: Now, spare_bytes: Option<u64>) {
         self.last_tick_us = now.mono_us;
         self.write_logging.tick(now.mono_us);
-        self.reads.confirmed.retry_set_aside();
+        self.reads.confirmed.retry(Wait::Client);
         if !self.consensus_status.service.leads()
             && self.reads.has_overdue(&self.clients.table, &self.behaviour, now)
         {

@@ -255,11 +255,11 @@ impl DataThread {
                 counts.held[reason as usize],
             );
         }
-        raise(&e.counter(&table::MESSAGES_DELIVERED), counts.messages_delivered);
+        raise(&e.counter(&table::MESSAGES_DELIVERED), self.data.message_counts().delivered);
         raise(&e.counter(&table::FAILED_LOGINS), counts.failed_logins);
         raise(&e.counter(&table::CLIENT_REJECTIONS), counts.clients_rejected);
         let closed = |reason| e.counter_with(&table::SUBSCRIBERS_CLOSED, &[reason]);
-        raise(&closed("gap"), counts.subscribers_closed);
+        raise(&closed("gap"), self.data.message_counts().subscribers_closed);
         raise(&closed("memory"), memory.subscriber_evictions());
     }
 }

@@ -10,7 +10,7 @@ use store::apply::{Applied, EntryFacts, LogCommand, Origin, Output, PREFETCHED, 
 use store::commands::{Answered, Transaction};
 use store::resp::gateway::{ChunkId, Frame};
 use store::resp::{Command, Reply, ReplyWriter};
-use store::{Applying, Joined, KeyList, Limit, LoginId, Reading, Settled, TooManySessions};
+use store::{Applying, Joined, Limit, LoginId, Reading, Settled, TooManySessions};
 
 use super::Data;
 use super::background::JobKind;
@@ -19,6 +19,7 @@ use super::clients::{
     Call, Client, ClientId, ClientRequest, LONG_REPLY_BYTES, NOBODY, OUT_BYTES_REFUSE,
     OwnedCommand, RequestId,
 };
+use super::reads::Wait;
 use super::reply_cache::ChunkReplies;
 use super::write_logging::WriteKind;
 use crate::exchange::ValidEntry;
@@ -102,7 +103,7 @@ impl Data {
         self.messages.end_slot(&mut self.clients.table, &mut self.store, slot);
         crash::note_applied(slot.0);
         self.first_unapplied = slot.next();
-        self.reads.confirmed.retry_past_deadline();
+        self.reads.confirmed.retry(Wait::TimeMark);
         self.to_consensus.states.push((slot, self.store.state_hash()));
     }
 
@@ -266,7 +267,7 @@ impl Data {
         self.note_turn(current, command, self.reply.len_bytes());
         let Some(client) = self.clients.table.get_mut(current.id().client_id) else { return };
         client.last_write_slot = current.origin.applying.slot;
-        if client.connection.is_link {
+        if client.connection.is_link() {
             self.last_link_write_slot = client.last_write_slot;
         }
         if let Some(RequestKind::Exec(exec)) = current.kind()
@@ -303,7 +304,7 @@ impl Data {
 
     /// Counts a command of the log, and sends the current reply if its client is here.
     fn answer_from_log(&mut self, current: &mut Current, op: Op, mut log: CallLog) {
-        let (id, read_keys) = (current.id(), log.take_read_keys());
+        let (id, read_keys) = (current.id(), rule!(ReadInWriteIsTracked, log.take_read_keys()));
         // Only its own node counts a read or a `SELECT`, as for a direct client.
         if current.request.is_some() || matches!(op, Op::Write) {
             self.count_execution(NodeId(current.origin.node), id, log);
@@ -315,7 +316,7 @@ impl Data {
             }
             None => self.clients.complete_or_close(id, &mut self.reply),
         }
-        self.track(id, rule!(ReadInWriteIsTracked, read_keys));
+        self.trackers.track(&mut self.clients.table, id.client_id, read_keys, None);
     }
 
     fn refuse_for_full_disks(&mut self, current: &mut Current) {
@@ -394,17 +395,10 @@ impl Data {
         if !self.reply.is_complete() {
             return self.clients.complete(id, &Reply::error(TOO_LONG));
         }
-        let read_keys = log.take_read_keys();
+        let read_keys = rule!(ReadInBatchIsTracked, log.take_read_keys());
         self.clients.executed(id.client_id, log);
         self.counts.reads_served += 1;
         self.clients.complete_written(id, &mut self.reply);
-        self.track(id, rule!(ReadInBatchIsTracked, read_keys));
-    }
-
-    /// Call this directly after a reply, with the keys that its client may cache.
-    fn track(&mut self, id: RequestId, read_keys: Option<KeyList>) {
-        if let Some(keys) = read_keys {
-            self.trackers.track(&mut self.clients.table, id.client_id, &keys, None);
-        }
+        self.trackers.track(&mut self.clients.table, id.client_id, read_keys, None);
     }
 }

@@ -111,9 +111,9 @@ impl Batches {
     }
 
     /// Adds a request to the open batch. For a write or a transaction, add its command first.
-    pub(super) fn add_request(&mut self, request: BatchedRequest, steps: usize) {
+    pub(super) fn add_request(&mut self, id: RequestId, kind: RequestKind, steps: usize) {
         self.open.steps += 1 + steps;
-        self.open.requests.push(request);
+        self.open.requests.push(BatchedRequest { id, kind });
     }
 
     /// Counts more work for the last request.
@@ -129,8 +129,8 @@ impl Batches {
         self.updates().any(|update| update.id.client_id == id)
     }
 
-    pub(super) fn update_count(&self) -> usize {
-        self.updates().count()
+    pub(super) fn has_updates(&self) -> bool {
+        self.updates().next().is_some()
     }
 
     fn updates(&self) -> impl Iterator<Item = &BatchedRequest> {

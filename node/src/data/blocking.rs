@@ -23,6 +23,7 @@ use paxos::NodeId;
 use rules::rule;
 use store::apply::NULL_BYTES_MAX;
 use store::commands::{BlockingCall, Spec};
+use store::resp::gateway::Frame;
 use store::resp::{Command, Reply, ReplyWriter};
 use store::{KeyId, KeyList, Store};
 
@@ -244,7 +245,10 @@ impl Blocking {
             KeysAreCheckedAtSleep,
             self.touched_keys.extend(waiter.keys().map(|key| (key, None)))
         );
-        clients.table.report_sleep(id, waiter.call().command);
+        let chunk = clients.table.get(id.client_id).and_then(|it| it.chunk_of(id.sequence));
+        if chunk.is_some() && !waiter.has_slept {
+            clients.table.send_frame(id.client_id, &Frame::Blocked(waiter.call().command));
+        }
         self.waiters.put_to_sleep(id.client_id);
         clients.set_stage(id, Stage::Waiting, 0);
         clients.set_blocked(id, true);

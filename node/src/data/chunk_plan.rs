@@ -11,7 +11,7 @@ use store::resp::{CommandBuf, put_word};
 
 use super::Data;
 use super::batching::{STEPS_MAX, own_steps};
-use super::clients::{Call, Client, Growth, Queue, RequestId};
+use super::clients::{Client, Growth, Queue, RequestId};
 use crate::log::batch::Mode;
 
 /// What a chunk adds to its first command. For the write of a direct client, `further` is empty.
@@ -93,39 +93,29 @@ impl Data {
     /// Returns `None` if the chunk must end before this block.
     fn load_of(&self, mode: Mode, block: &Block<'_>) -> Option<Load> {
         let command = block.logged();
-        let specs = match block {
-            Block::Data(spec, _) => return self.load_of_call(mode, Call { spec, command }),
-            Block::Select(..) => return Some(Load::default()),
-            Block::Transaction(specs, _) => specs,
-        };
-        if self.clients.table.memory.is_reached() || self.consensus_status.disks_are_full {
-            return None;
-        }
-        let growth = specs.iter().copied().fold(Growth::default(), Growth::and);
-        let may_grow = self.admit(growth, mode.sender(), &[command.encoded()]).ok()?;
         let steps = own_steps(command.len(), command.encoded().len());
-        Some(Load { steps, reply_bytes: 0, may_grow })
-    }
-
-    fn load_of_call(&self, mode: Mode, call: Call<'_>) -> Option<Load> {
-        let Call { spec, command } = call;
-        if rule!(ChunkEndsBeforeBlockingCommand, BlockingCall::timeout_ms(spec, command).is_some())
-        {
-            return None;
-        }
-        let steps = own_steps(command.len(), call.len_bytes());
-        if spec.is_read() {
-            if self.clients.table.memory.is_reached() {
+        let lacks_memory = self.clients.table.memory.is_reached();
+        let disks_are_full = self.consensus_status.disks_are_full;
+        let may_sleep = |spec| BlockingCall::timeout_ms(spec, command).is_some();
+        let growth = match *block {
+            Block::Select(..) => return Some(Load::default()),
+            Block::Data(spec, _) if rule!(ChunkEndsBeforeBlockingCommand, may_sleep(spec)) => {
                 return None;
             }
-            let (read_steps, reply_bytes) = self.try_read(mode, command)?;
-            return Some(Load { steps: steps.max(read_steps), reply_bytes, may_grow: false });
-        }
-        // The admission would run each script on a copy, and delay the other clients.
-        if spec.runs_script && self.consensus_status.disks_are_full {
-            return None;
-        }
-        let may_grow = self.admit(Growth::of(spec), mode.sender(), &[command.encoded()]).ok()?;
+            Block::Data(spec, _) if spec.is_read() && lacks_memory => return None,
+            Block::Data(spec, _) if spec.is_read() => {
+                let (read_steps, reply_bytes) = self.try_read(mode, command)?;
+                return Some(Load { steps: steps.max(read_steps), reply_bytes, may_grow: false });
+            }
+            // The admission would run each script on a copy, and delay the other clients.
+            Block::Data(spec, _) if spec.runs_script && disks_are_full => return None,
+            Block::Data(spec, _) => Growth::of(spec),
+            Block::Transaction(..) if lacks_memory || disks_are_full => return None,
+            Block::Transaction(ref specs, _) => {
+                specs.iter().copied().fold(Growth::default(), Growth::and)
+            }
+        };
+        let may_grow = self.admit(growth, mode.sender(), &[command.encoded()]).ok()?;
         Some(Load { steps, reply_bytes: 0, may_grow })
     }
 }

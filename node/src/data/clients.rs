@@ -37,7 +37,7 @@ use store::resp::{Command, CommandBuf, Reply, ReplyWriter};
 
 pub use call::{Call, Growth, OwnedCommand};
 use chunks::LinkChunk;
-pub use held::{BorrowedRequest, ClientRequest, HeldRequest};
+pub use held::{ClientRequest, HeldRequest};
 use memory_limit::ClientMemory;
 pub use memory_limit::MemoryLimit;
 use postponement::Postponement;
@@ -115,7 +115,7 @@ pub(super) const REQUEST_BYTES: usize = 96;
 /// reads and transactions are limited.
 const VALUES_MAX: u32 = 256;
 /// A read with a longer reply joins no batch, because all replies to a batch are made at the same time.
-pub const LONG_REPLY_BYTES: usize = 64 << 10;
+pub const LONG_REPLY_BYTES: usize = store::CHUNK_LIMITS.read_bytes_max;
 /// With this many unread bytes, a client gets no more replies until it reads.
 pub const OUT_BYTES_PAUSE: usize = 8 << 20;
 /// Like `OUT_BYTES_PAUSE`, for a client that has not logged in. All its replies are short.

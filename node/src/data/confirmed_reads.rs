@@ -26,7 +26,7 @@ const TURN_BYTES: usize = 64 << 10;
 /// Each step of a read counts like this many bytes of its reply.
 const STEP_REPLY_BYTES: usize = 128;
 /// A read is long if it needs more steps than this, or if its reply has more than `SHORT_BYTES_MAX`.
-const SHORT_STEPS_MAX: usize = 4 * 1024;
+const SHORT_STEPS_MAX: usize = store::CHUNK_LIMITS.read_steps_max;
 const SHORT_BYTES_MAX: usize = 2 << 20;
 
 impl Data {
@@ -186,10 +186,8 @@ impl Data {
             self.counts.add_read(read.path);
             self.clients.executed(read.id.client_id, log);
             self.clients.complete_written(read.id, reply);
-            if let Some(keys) = read_keys {
-                let old = (below < self.first_unapplied).then_some((&self.store, below));
-                self.trackers.track(&mut self.clients.table, read.id.client_id, &keys, old);
-            }
+            let old = (below < self.first_unapplied).then_some((&self.store, below));
+            self.trackers.track(&mut self.clients.table, read.id.client_id, read_keys, old);
         }
     }
 
@@ -201,8 +199,13 @@ impl Data {
         keys: Args<'_>,
         reading: Reading,
     ) -> Result<Reply, PastDeadline> {
-        if let Some(refusal) = self.refuse_watch(id, keys.clone()) {
-            return Ok(refusal);
+        let bytes_max = self.command_bytes_max();
+        let added_bytes: usize = keys.clone().map(|key| key.len() + REQUEST_BYTES).sum();
+        if self.clients.table.get(id).is_some_and(|it| it.watches.bytes + added_bytes > bytes_max) {
+            self.clients.statistics.count_refusal(Limit::Size);
+            self.clients.watch_failed(id);
+            let refusal = format!("ERR the watched keys are {}", longer_than(bytes_max));
+            return Ok(Reply::error(refusal));
         }
         // A watched key may have expired by the clock, but not by the time stamps in the log. Its
         // later deletion would abort the transaction. So the `WATCH` waits for a new time stamp.
@@ -212,18 +215,5 @@ impl Data {
             .table
             .update(id, |client| keys.for_each(|key| client.watches.add(db, key, slot)));
         Ok(Reply::OK)
-    }
-
-    /// Returns an error if the client would watch too many or too long keys.
-    fn refuse_watch(&mut self, id: ClientId, keys: Args<'_>) -> Option<Reply> {
-        let bytes_max = self.command_bytes_max();
-        let watches = &self.clients.table.get(id)?.watches;
-        if watches.bytes + keys.map(|key| key.len() + REQUEST_BYTES).sum::<usize>() <= bytes_max {
-            return None;
-        }
-        self.clients.statistics.count_refusal(Limit::Size);
-        let refusal = format!("ERR the watched keys are {}", longer_than(bytes_max));
-        self.clients.watch_failed(id);
-        Some(Reply::error(refusal))
     }
 }

@@ -5,13 +5,14 @@ use store::apply::SessionAction;
 use store::resp::Reply;
 
 use super::Data;
-use super::batching::{BatchedRequest, RequestKind, own_steps};
+use super::batching::{RequestKind, own_steps};
 use super::chunk_plan::ChunkPlan;
 use super::clients::{
-    BorrowedRequest, Call, ClientId, ClientRequest, HeldRequest, RequestId, Stage, request_bytes,
+    Call, Client, ClientId, ClientRequest, Exec, HeldRequest, REQUEST_BYTES, RequestId, Stage,
+    request_bytes,
 };
 use super::hold::Hold;
-use super::route::Route;
+use super::route::{Route, Routed};
 use crate::status::metrics::Op;
 
 impl Data {
@@ -26,20 +27,16 @@ impl Data {
         }
     }
 
-    /// Adds a request that ends a transaction, or the watching of keys.
-    pub(super) fn submit(&mut self, client_id: ClientId, request: ClientRequest) {
-        let op = if matches!(request, ClientRequest::Exec(_)) { Op::Write } else { Op::Local };
-        let bytes = request.len_bytes();
-        let Some(id) = self.clients.add_request(client_id, op, bytes) else { return };
+    pub(super) fn submit_exec(&mut self, client_id: ClientId, exec: Exec) {
+        let bytes = exec.len_bytes() + REQUEST_BYTES;
+        let Some(id) = self.clients.add_request(client_id, Op::Write, bytes) else { return };
         let Some(client) = self.clients.table.get_mut(client_id) else { return };
         // The database of the next request depends on whether this transaction is executed.
-        if matches!(&request, ClientRequest::Exec(exec) if exec.queue.selected_db.is_some()) {
+        if exec.queue.selected_db.is_some() {
             rule!(RequestWaitsForQueuedSelect, client.pause_behind(id.sequence));
         }
-        if matches!(request, ClientRequest::Exec(_)) {
-            self.allow_postponement(id);
-        }
-        self.begin(id, request);
+        self.allow_postponement(id);
+        self.begin(id, ClientRequest::Exec(Box::new(exec)));
     }
 
     fn allow_postponement(&mut self, id: RequestId) {
@@ -49,15 +46,18 @@ impl Data {
     }
 
     pub(super) fn submit_session_action(&mut self, client_id: ClientId, action: SessionAction) {
-        let request = ClientRequest::Session(action);
-        if let Some(id) = self.clients.add_own_request(client_id, Op::Local, request.len_bytes()) {
-            self.begin(id, request);
+        if let Some(id) = self.clients.add_own_request(client_id, Op::Local, REQUEST_BYTES) {
+            self.begin(id, ClientRequest::Session(action));
         }
     }
 
     /// Like [`Data::begin`], but copies the command only if it is held.
     pub(super) fn begin_command(&mut self, id: RequestId, call: Call<'_>) {
-        if let Err(reason) = self.dispatch(id, BorrowedRequest::Command(call)) {
+        let dispatched = self.dispatch(id, |data, client| {
+            client.check_order(id.sequence)?;
+            data.route_command(id, client, call)
+        });
+        if let Err(reason) = dispatched {
             self.counts.held[reason as usize] += 1;
             let request = ClientRequest::Command(call.into_owned());
             self.clients.hold(HeldRequest { id, request, counted: Some(reason) });
@@ -75,11 +75,14 @@ impl Data {
     /// Dispatches a request that is in no queue. After an error, the caller must hold it.
     pub(super) fn attempt(&mut self, held: &mut HeldRequest) -> Result<(), Hold> {
         self.collect_watches(held);
-        self.dispatch(held.id, held.request.as_request()).inspect_err(|&reason| {
-            if held.counted.replace(reason) != Some(reason) {
-                self.counts.held[reason as usize] += 1;
-            }
-        })
+        let (id, request) = (held.id, &mut held.request);
+        self.dispatch(id, move |data, client| data.route(id, client, request)).inspect_err(
+            |&reason| {
+                if held.counted.replace(reason) != Some(reason) {
+                    self.counts.held[reason as usize] += 1;
+                }
+            },
+        )
     }
 
     /// Moves the watched keys of a connection into its `EXEC`, as soon as no earlier `WATCH` can add more.
@@ -93,40 +96,39 @@ impl Data {
         });
     }
 
-    fn dispatch(&mut self, id: RequestId, request: BorrowedRequest<'_>) -> Result<(), Hold> {
+    fn dispatch<'a>(
+        &mut self,
+        id: RequestId,
+        find_route: impl FnOnce(&Data, &Client) -> Routed<'a>,
+    ) -> Result<(), Hold> {
         // Drop the request if the node has given up an earlier one, because it must not overtake it.
         let Some(client) = self.clients.table.get(id.client_id).filter(|it| !it.is_closing())
         else {
             return Ok(());
         };
-        let route = self.route(id, client, request)?;
+        let route = find_route(self, client)?;
+        let mode = client.mode(id.sequence);
         let bytes_max = self.command_bytes_max();
         let Data { clients, batches, random, .. } = self;
         match route {
-            Route::Write { call, chunk: ChunkPlan { head, further }, mode, may_grow } => {
+            Route::Write { call, chunk: ChunkPlan { head, further }, may_grow } => {
                 let parts = [head.as_command().encoded(), call.command.encoded()];
-                batches.add_write(
-                    &clients.table,
-                    random,
-                    id,
-                    mode,
-                    &parts,
-                    may_grow || further.may_grow,
-                )?;
+                let any_may_grow = may_grow || further.may_grow;
+                batches.add_write(&clients.table, random, id, mode, &parts, any_may_grow)?;
                 clients.set_stage(id, Stage::InBatch, further.reply_bytes);
                 let kind = match further.may_grow && !may_grow {
                     true => RequestKind::MixedChunk(call.into_owned()),
                     false => RequestKind::Write,
                 };
                 let steps = own_steps(call.command.len(), call.len_bytes()) + further.steps;
-                batches.add_request(BatchedRequest { id, kind }, steps);
+                batches.add_request(id, kind, steps);
             }
-            Route::Session(action, mode) => {
+            Route::Session(action) => {
                 batches.add_command(mode, &[action.command().as_command().encoded()], false);
                 clients.set_stage(id, Stage::InBatch, 0);
-                batches.add_request(BatchedRequest { id, kind: RequestKind::Write }, 1);
+                batches.add_request(id, RequestKind::Write, 1);
             }
-            Route::Exec { exec, chunk, head, mode, may_grow } => {
+            Route::Exec { exec, chunk, head, may_grow } => {
                 let parts = [
                     chunk.head.as_command().encoded(),
                     head.as_command().encoded(),
@@ -139,13 +141,12 @@ impl Data {
                 let steps = own_steps(exec.queue.word_count, exec.queue.bytes);
                 exec.queue.data = Vec::new();
                 let kind = RequestKind::Exec(std::mem::take(exec));
-                batches.add_request(BatchedRequest { id, kind }, steps + chunk.further.steps);
+                batches.add_request(id, kind, steps + chunk.further.steps);
             }
             Route::ReadInBatch { call, steps, reply_bytes } => {
                 clients.expect_value(id, reply_bytes);
                 let steps = steps.max(own_steps(call.command.len(), call.len_bytes()));
-                let kind = RequestKind::Read(call.into_owned());
-                batches.add_request(BatchedRequest { id, kind }, steps);
+                batches.add_request(id, RequestKind::Read(call.into_owned()), steps);
             }
             Route::Read(call) => {
                 clients.set_stage(id, Stage::Read, 0);

@@ -60,7 +60,7 @@ impl Data {
                 }
                 client.connection.become_link(kind);
             }
-            _ if !client.connection.is_link => self.refuse(id, &Reply::error(INVALID)),
+            _ if !client.connection.is_link() => self.refuse(id, &Reply::error(INVALID)),
             Request::BreakWatch => self.clients.watch_failed(id),
             Request::Open(_)
             | Request::Settle(_)

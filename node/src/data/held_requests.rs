@@ -48,7 +48,7 @@ impl Data {
         if now.mono_us < arrived_us + hold_us {
             return None;
         }
-        let reason = match self.route(held.id, client, held.request.as_request()) {
+        let reason = match self.route(held.id, client, &mut held.request) {
             Err(reason) => reason,
             // The leader has not confirmed this read in time, or a full batch has stopped the retries.
             Ok(Route::Read(_)) => match hold_of_unconfirmed(held.id, client) {

@@ -63,7 +63,7 @@ impl Data {
     /// Returns `None` if there is no memory for the reply. The read then waits for the next tick.
     fn prepare_read(&mut self, Ticket { id, cancel, .. }: &Ticket) -> Option<Work> {
         if !self.clients.table.admit_long_reply(*id) {
-            let reads = self.reads.confirmed.end_long(id.client_id);
+            let reads = self.reads.confirmed.remove(id.client_id);
             self.reads.confirmed.put_back(reads, Wait::Client);
             return None;
         }
@@ -95,7 +95,7 @@ impl Data {
             Outcome::DryRun(Ok(steps)) => self.clients.pass_dry_run(ticket.id, steps),
             Outcome::DryRun(Err(limit)) => self.refuse_job(&ticket, limit),
             Outcome::Read(below, reply, log) => {
-                let mut reads = self.reads.confirmed.end_long(ticket.id.client_id);
+                let mut reads = self.reads.confirmed.remove(ticket.id.client_id);
                 let read = reads.pop_front().expect("a long read stays first in its connection");
                 match reply {
                     Ok(mut reply) => self.answer_read(&read, below, *log, &mut reply),
@@ -111,7 +111,7 @@ impl Data {
         if ticket.kind == JobKind::DryRun {
             return self.clients.refuse_postponed(ticket.id, &self.store.refusal(limit));
         }
-        let mut reads = self.reads.confirmed.end_long(ticket.id.client_id);
+        let mut reads = self.reads.confirmed.remove(ticket.id.client_id);
         reads.pop_front();
         self.reads.confirmed.put_back(reads, Wait::Turn);
         self.clients.complete(ticket.id, &Reply::error(self.store.refusal(limit)));

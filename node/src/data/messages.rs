@@ -52,7 +52,6 @@ pub(super) struct Messages {
     has_numbers: bool,
     /// Whether the log still counts closed subscribers of the former epoch.
     has_stale_numbers: bool,
-    in_flight_count: usize,
     last_update_us: u64,
     /// The log time from which `PUBLISH` no longer counts the subscribers of this node.
     lease_end_ms: u64,
@@ -61,11 +60,11 @@ pub(super) struct Messages {
     announcement: Announcement,
 }
 
-/// What has happened since the last call of [`Messages::take_counts`].
-#[derive(Debug, Default)]
-pub(super) struct MessageCounts {
-    pub(super) delivered: u64,
-    pub(super) subscribers_closed: u64,
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MessageCounts {
+    pub delivered: u64,
+    /// Subscribers that were closed because they could miss messages.
+    pub subscribers_closed: u64,
 }
 
 pub(super) fn change_of(spec: &Spec) -> Option<SubscriptionChange> {
@@ -80,8 +79,8 @@ impl Messages {
         Messages { ring: Ring::new(ring_bytes_max), ..Messages::default() }
     }
 
-    pub(super) fn take_counts(&mut self) -> MessageCounts {
-        std::mem::take(&mut self.counts)
+    pub(super) fn counts(&self) -> MessageCounts {
+        self.counts
     }
 
     pub(super) fn has_subscribers(&self) -> bool {
@@ -92,9 +91,7 @@ impl Messages {
         !self.unauthenticated.is_empty()
     }
 
-    /// `update_count` is the number of updates in the batches of this node.
-    pub(super) fn check_invariants(&self, update_count: usize) {
-        assert_eq!(self.in_flight_count, update_count, "the updates in flight are miscounted");
+    pub(super) fn check_invariants(&self) {
         assert!(self.has_numbers || !self.has_subscribers(), "the log does not count a subscriber");
         for topic in Topic::ALL {
             self.subscribers.of(topic).check_invariants();
@@ -148,7 +145,7 @@ impl Messages {
         if names.is_empty() {
             return self.change_subscriptions(clients, id, call, change);
         }
-        let mut update = SubscriberUpdate::new(self.begins_numbers());
+        let mut update = SubscriberUpdate::new(self.begins_numbers(batches));
         names.into_iter().for_each(|name| update.push(change, name));
         if let Err(error) = check_size(&clients.statistics, &update) {
             return clients.complete(id, &error);
@@ -171,11 +168,10 @@ impl Messages {
     }
 
     /// Whether the next update begins with numbers of zero.
-    fn begins_numbers(&self) -> bool {
-        let Messages { departed, has_numbers, in_flight_count, .. } = self;
+    fn begins_numbers(&self, batches: &Batches) -> bool {
         // Without subscribers, the node has not renewed its lease.
-        let is_idle = !self.has_subscribers() && *in_flight_count == 0 && departed.is_empty();
-        !has_numbers || is_idle
+        let is_idle = !self.has_subscribers() && self.departed.is_empty() && !batches.has_updates();
+        !self.has_numbers || is_idle
     }
 
     fn log_update(
@@ -188,12 +184,10 @@ impl Messages {
     ) {
         let command = update.as_command();
         batches.add_command(Mode::default(), &[command.encoded()], false);
-        let update = Update { epoch: self.epoch, cause };
-        let request = BatchedRequest { id, kind: RequestKind::Update(update) };
-        batches.add_request(request, own_steps(command.len(), command.encoded().len()));
+        let kind = RequestKind::Update(Update { epoch: self.epoch, cause });
+        batches.add_request(id, kind, own_steps(command.len(), command.encoded().len()));
         self.has_numbers = true;
         self.has_stale_numbers = false;
-        self.in_flight_count += 1;
         self.last_update_us = clients.now_us;
     }
 
@@ -206,7 +200,7 @@ impl Messages {
         if !is_due || batches.is_full() {
             return;
         }
-        let mut update = SubscriberUpdate::new(self.begins_numbers());
+        let mut update = SubscriberUpdate::new(self.begins_numbers(batches));
         while update.as_command().encoded().len() < LARGE_BYTES
             && let Some((topic, name)) = self.departed.pop_front()
         {
@@ -227,7 +221,6 @@ impl Messages {
         let Some(BatchedRequest { id, kind: RequestKind::Update(update) }) = request else {
             return;
         };
-        self.in_flight_count -= 1;
         if has_effect {
             self.lease_end_ms = store.time_ms() + SubscriberUpdate::LEASE_MS;
         } else if rule!(EndedLeaseClosesSubscribers, update.epoch == self.epoch) {
@@ -318,7 +311,6 @@ impl Messages {
 
     /// Call this for an update that will not be applied here.
     pub(super) fn give_up_update(&mut self, clients: &mut ClientTable, update: &Update) {
-        self.in_flight_count -= 1;
         if rule!(LostUpdateClosesSubscribers, update.epoch == self.epoch) {
             self.close_subscribers(clients, "this node could not reach a leader");
         }
@@ -329,16 +321,9 @@ impl Messages {
         let former = std::mem::take(self);
         let has_stale_numbers =
             former.has_stale_numbers || former.has_subscribers() || !former.departed.is_empty();
-        let Messages { subscribers, unauthenticated, epoch, in_flight_count, counts, ring, .. } =
-            former;
-        *self = Messages {
-            counts,
-            ring,
-            epoch: epoch + 1,
-            has_stale_numbers,
-            in_flight_count,
-            ..Messages::default()
-        };
+        let Messages { subscribers, unauthenticated, epoch, counts, ring, .. } = former;
+        *self =
+            Messages { counts, ring, epoch: epoch + 1, has_stale_numbers, ..Messages::default() };
         let closed = subscribers.clients();
         let count = closed.len();
         self.counts.subscribers_closed += count as u64;
@@ -353,10 +338,8 @@ impl Messages {
     /// `text` is `<master name> <old host> <old port> <new host> <new port>`.
     pub(super) fn announce_master(&self, clients: &mut ClientTable, text: &str) {
         let message = sentinel::switch_master(text);
-        for subscribers in [&self.subscribers, &self.unauthenticated] {
-            subscribers.deliver(&message, None, None, clients);
-            subscribers.deliver(&message, None, Some(sentinel::PATTERN), clients);
-        }
+        self.subscribers.deliver(&message, None, clients);
+        self.unauthenticated.deliver(&message, None, clients);
     }
 
     /// Call this after each command of a log entry, and after its time mark, because keys expire there.
@@ -380,12 +363,8 @@ impl Messages {
         }
         for message in messages {
             if message.is_heard {
-                let (subscribers, position) = (&self.subscribers, Some(self.ring.end()));
-                self.counts.delivered += subscribers.deliver(&message, position, None, clients);
-                for pattern in &message.patterns {
-                    self.counts.delivered +=
-                        subscribers.deliver(&message, position, Some(pattern), clients);
-                }
+                let position = Some(self.ring.end());
+                self.counts.delivered += self.subscribers.deliver(&message, position, clients);
             }
             if rule!(RingKeepsUnheardMessages, true, instead_of = message.is_heard) {
                 self.ring.push(message);

@@ -29,10 +29,7 @@ impl Monitors {
                 // A monitor gets lines only after the replies to its earlier requests.
                 Some(lines)
                     if lines.is_empty() || clients.get(*id).is_some_and(Client::has_pending) => {}
-                Some(lines) if clients.admit_unasked(*id, lines.len()) => {
-                    clients.send_unasked(*id, lines)
-                }
-                Some(_) => {}
+                Some(lines) => _ = clients.send_unasked(*id, lines),
                 None => clients.cut_off(*id, "commands are executed too fast for a monitor"),
             }
         }

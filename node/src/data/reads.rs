@@ -47,7 +47,7 @@ impl PendingReads {
         for reads in self.in_rounds.values_mut().chain([&mut self.waiting]) {
             reads.retain(|read| read.id.client_id != id);
         }
-        self.confirmed.forget(id);
+        self.confirmed.remove(id);
     }
 
     /// Removes and returns the reads of the round `last` and of all earlier rounds.

@@ -20,7 +20,7 @@ impl Data {
         id: ClientId,
         command: Command<'_>,
     ) -> Option<&'static Spec> {
-        if self.clients.table.get(id).is_some_and(|it| it.connection.is_link && it.is_ending()) {
+        if self.clients.table.get(id).is_some_and(|it| it.connection.is_link() && it.is_ending()) {
             return None;
         }
         if command.name() == gateway::NAME {
@@ -156,5 +156,5 @@ impl Data {
 fn lacks_chunk(client: &Client, spec: &Spec) -> bool {
     let is_exec = matches!(spec.handler, Handler::Transaction(TransactionStep::Exec));
     let writes = if client.queue.is_some() { is_exec } else { spec.is_write() };
-    client.connection.is_link && writes && client.announced_chunk().is_none()
+    client.connection.is_link() && writes && client.announced_chunk().is_none()
 }

@@ -13,17 +13,15 @@ use super::Data;
 use super::batching::LARGE_BYTES;
 use super::blocking::Attempt;
 use super::chunk_plan::{ChunkPlan, First};
-use super::clients::{BorrowedRequest, Call, Client, Exec, Growth, RequestId, Resume};
+use super::clients::{Call, Client, ClientRequest, Exec, Growth, RequestId, Resume};
 use super::hold::Hold;
 use super::messages::change_of;
-use crate::log::batch::Mode;
 
 pub(super) enum Route<'a> {
     /// The write joins the open batch. For `may_grow`, see [`Data::admit`].
     Write {
         call: Call<'a>,
         chunk: ChunkPlan,
-        mode: Mode,
         may_grow: bool,
     },
     /// The transaction joins the open batch as one command, which begins with `chunk.head` and `head`.
@@ -31,7 +29,6 @@ pub(super) enum Route<'a> {
         exec: &'a mut Box<Exec>,
         chunk: ChunkPlan,
         head: CommandBuf,
-        mode: Mode,
         may_grow: bool,
     },
     /// The read joins the open batch, so that it sees the earlier writes of its connection.
@@ -44,7 +41,7 @@ pub(super) enum Route<'a> {
     Read(Option<Call<'a>>),
     Subscription(Call<'a>, SubscriptionChange),
     /// The action joins the open batch, even if memory or disks are full.
-    Session(SessionAction, Mode),
+    Session(SessionAction),
     Resume(&'a Resume),
     /// The blocking command waits for its keys.
     Sleep,
@@ -60,7 +57,7 @@ pub(super) enum Route<'a> {
 }
 
 /// If a request has several reasons to wait, the result is the one with the latest deadline.
-type Routed<'a> = Result<Route<'a>, Hold>;
+pub(super) type Routed<'a> = Result<Route<'a>, Hold>;
 
 fn hold_if(condition: bool, reason: Hold) -> Result<(), Hold> {
     if condition { Err(reason) } else { Ok(()) }
@@ -72,45 +69,54 @@ impl Data {
         &self,
         id: RequestId,
         client: &Client,
-        request: BorrowedRequest<'a>,
+        request: &'a mut ClientRequest,
     ) -> Routed<'a> {
-        hold_if(client.has_held(), Hold::EarlierRequest)?;
-        client.check_postponement(id.sequence)?;
+        client.check_order(id.sequence)?;
         match request {
-            BorrowedRequest::Command(call) => match change_of(call.spec) {
-                Some(change) => {
-                    self.check_alone(id, client, call.len_bytes())?;
-                    Ok(Route::Subscription(call, change))
-                }
-                None if self.redirects(client) => {
-                    self.route_to_leader(|| call.hash_slot().unwrap_or(0), call.is_watch())
-                }
-                None if client.awaits_alone(id.sequence) => self.route_blocking(id, client, call),
-                None if call.spec.is_write() => {
-                    self.check_write(id, client, call.len_bytes())?;
-                    Ok(self.route_write(id, client, call))
-                }
-                None => self.route_read(id, client, call),
-            },
-            BorrowedRequest::Session(action) => {
+            ClientRequest::Command(command) => self.route_command(id, client, command.call()),
+            ClientRequest::Session(action) => {
                 hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
                 self.check_write(id, client, 0)?;
-                Ok(Route::Session(action, client.mode(id.sequence)))
+                Ok(Route::Session(*action))
             }
-            BorrowedRequest::Resume(resume) => {
+            ClientRequest::Resume(resume) => {
                 self.check_alone(id, client, resume.bytes)?;
                 Ok(Route::Resume(resume))
             }
-            BorrowedRequest::Barrier => {
+            ClientRequest::Barrier => {
                 self.check_alone(id, client, 0)?;
                 Ok(Route::Read(None))
             }
             // These requests need the watched keys, and the earlier read may be a `WATCH`.
-            BorrowedRequest::Unwatch(_) | BorrowedRequest::Exec(_) if client.is_reading() => {
+            ClientRequest::Unwatch(_) | ClientRequest::Exec(_) if client.is_reading() => {
                 Err(Hold::EarlierRead)
             }
-            BorrowedRequest::Unwatch(reply) => Ok(Route::Unwatch(reply)),
-            BorrowedRequest::Exec(exec) => self.route_exec(id, client, exec),
+            ClientRequest::Unwatch(reply) => Ok(Route::Unwatch(reply)),
+            ClientRequest::Exec(exec) => self.route_exec(id, client, exec),
+        }
+    }
+
+    /// Call [`Client::check_order`] first.
+    pub(super) fn route_command<'a>(
+        &self,
+        id: RequestId,
+        client: &Client,
+        call: Call<'a>,
+    ) -> Routed<'a> {
+        match change_of(call.spec) {
+            Some(change) => {
+                self.check_alone(id, client, call.len_bytes())?;
+                Ok(Route::Subscription(call, change))
+            }
+            None if self.redirects(client) => {
+                self.route_to_leader(|| call.hash_slot().unwrap_or(0), call.is_watch())
+            }
+            None if client.awaits_alone(id.sequence) => self.route_blocking(id, client, call),
+            None if call.spec.is_write() => {
+                self.check_write(id, client, call.len_bytes())?;
+                Ok(self.route_write(id, client, call))
+            }
+            None => self.route_read(id, client, call),
         }
     }
 
@@ -152,7 +158,7 @@ impl Data {
         match self.admit(Growth::of(call.spec), mode.sender(), &[call.command.encoded()]) {
             Ok(may_grow) => {
                 let first = First { bytes: call.len_bytes(), may_grow, transaction: None };
-                Route::Write { call, chunk: self.plan_chunk(id, client, first), mode, may_grow }
+                Route::Write { call, chunk: self.plan_chunk(id, client, first), may_grow }
             }
             Err(limit) => Route::Refuse(limit, Reply::error(self.store.refusal(limit))),
         }
@@ -227,7 +233,7 @@ impl Data {
                 let bytes = parts[0].len() + exec.queue.bytes;
                 let first = First { bytes, may_grow, transaction: Some(&exec.queue) };
                 let chunk = self.plan_chunk(id, client, first);
-                Route::Exec { exec, chunk, head, mode, may_grow }
+                Route::Exec { exec, chunk, head, may_grow }
             }
             Err(limit) => Route::Refuse(limit, Transaction::discarded(&self.store.refusal(limit))),
         })
@@ -237,7 +243,7 @@ impl Data {
     fn redirects(&self, client: &Client) -> bool {
         self.behaviour.redirect
             && !self.consensus_status.service.leads()
-            && !client.connection.is_link
+            && !client.connection.is_link()
     }
 
     fn route_to_leader<'a>(&self, hash_slot: impl FnOnce() -> u16, is_watch: bool) -> Routed<'a> {

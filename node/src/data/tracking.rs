@@ -120,15 +120,16 @@ impl Trackers {
         clients.update(id, |client| client.tracked_bytes = bytes);
     }
 
-    /// Call this directly after the reply to a read. If the store has changed since the read, `old` has the
-    /// store and the first slot that the read has not seen.
+    /// Call this directly after a reply, with the keys that its client may cache. If the store has changed
+    /// since the read, `old` has the store and the first slot that the read has not seen.
     pub(super) fn track(
         &mut self,
         clients: &mut ClientTable,
         id: ClientId,
-        read: &KeyList,
+        read: Option<KeyList>,
         old: Option<(&Store, Slot)>,
     ) {
+        let Some(read) = read else { return };
         let Some(mode) = tracking_of(clients, id).map(|tracking| tracking.mode) else { return };
         let old = rule!(OldReplyIsInvalidated, old);
         if read.are_all() {
@@ -235,10 +236,7 @@ fn send_invalidation(clients: &mut ClientTable, id: ClientId, invalidation: Inva
     if protocol == Protocol::Resp2 && !(redirect.is_some() && client.connection.is_subscriber()) {
         return;
     }
-    let bytes = invalidation.encode(protocol);
-    if clients.admit_unasked(receiver, bytes.len()) {
-        clients.send_unasked(receiver, &bytes);
-    } else {
+    if !clients.send_unasked(receiver, &invalidation.encode(protocol)) {
         report_broken_redirect(clients, id);
     }
 }
@@ -258,9 +256,7 @@ fn report_broken_redirect(clients: &mut ClientTable, id: ClientId) {
     writer.push(2);
     writer.bulk("tracking-redir-broken");
     writer.integer(target as i64);
-    if clients.admit_unasked(id, writer.len_bytes()) {
-        clients.send_unasked(id, &writer.into_bytes());
-    }
+    clients.send_unasked(id, &writer.into_bytes());
 }
 
 impl Invalidation<'_> {

@@ -5,7 +5,7 @@
 //! a transaction survives a change of leader (DESIGN §6).
 
 use super::Data;
-use super::clients::{Call, ClientId, ClientRequest, Exec, Queue};
+use super::clients::{Call, ClientId, ClientRequest, Exec, Queue, REQUEST_BYTES};
 use crate::status::metrics::Op;
 use store::Limit;
 use store::commands::{self, ConnectionEffect, Handler, Transaction, TransactionStep as Step};
@@ -39,10 +39,12 @@ impl Data {
         }
     }
 
-    /// Ends the transaction of this connection without executing it.
+    /// Ends the transaction of this connection without executing it, and the watching of keys.
     pub(super) fn discard(&mut self, id: ClientId, reply: Reply) {
         self.clients.table.update(id, |client| client.queue = None);
-        self.submit(id, ClientRequest::Unwatch(reply));
+        if let Some(request) = self.clients.add_request(id, Op::Local, REQUEST_BYTES) {
+            self.begin(request, ClientRequest::Unwatch(reply));
+        }
     }
 
     pub(super) fn queue_of(&mut self, id: ClientId) -> Option<&mut Queue> {
@@ -68,8 +70,7 @@ impl Data {
                     self.clients.count_transaction_without_log(id);
                     return self.discard(id, Reply::error(text));
                 }
-                let exec = Exec { queue, watches: None };
-                return self.submit(id, ClientRequest::Exec(Box::new(exec)));
+                return self.submit_exec(id, Exec { queue, watches: None });
             }
             (Step::Discard, true) => {
                 let log = self.clients.statistics.activity.call_log();
@@ -87,7 +88,7 @@ impl Data {
             (Step::Unwatch, true) => return self.queue_answered(id, Reply::OK),
             (Step::Unwatch, false) => {
                 self.clients.executed_at_once(id, call);
-                return self.submit(id, ClientRequest::Unwatch(Reply::OK));
+                return self.discard(id, Reply::OK);
             }
         };
         self.clients.answer(id, Op::Invalid, &Reply::error(error));

@@ -44,8 +44,7 @@ impl Data {
         let command = request.command();
         let encoded = command.as_command().encoded();
         self.batches.add_command(Mode::default(), &[encoded], false);
-        let request = BatchedRequest { id: NOBODY, kind: RequestKind::Users(answer) };
-        self.batches.add_request(request, own_steps(0, encoded.len()));
+        self.batches.add_request(NOBODY, RequestKind::Users(answer), own_steps(0, encoded.len()));
     }
 
     /// Call this when the store has applied an operator's request. `request` is `None` if this process has

@@ -324,7 +324,7 @@ fn isolated_node_sends_its_waiters_and_subscribers_away() {
     cluster.wait(2_000);
     assert!(cluster.is_closing(follower, worker));
     assert!(cluster.is_closing(follower, subscriber));
-    assert_eq!(cluster.nodes[follower].data.counts.subscribers_closed, 1);
+    assert_eq!(cluster.nodes[follower].data.message_counts().subscribers_closed, 1);
     cluster.wait(30_000);
     assert_eq!(tell(&mut cluster, leader, "PUBSUB NUMPAT; PUBLISH news 1"), ":0 :0");
 }

@@ -7,7 +7,7 @@
 use rand::RngCore;
 use store::Part;
 
-use super::{BatchedRequest, Batches, RequestKind, own_steps};
+use super::{Batches, RequestKind, own_steps};
 use crate::data::clients::{ClientTable, NOBODY, RequestId};
 use crate::data::hold::Hold;
 use crate::log::batch::Mode;
@@ -67,8 +67,7 @@ impl Batches {
         let part = Part::command(write.write_id, encoded, write.added_bytes..end);
         self.add_command(mode, &[part.as_command().encoded()], may_grow);
         if end < total_bytes {
-            let request = BatchedRequest { id: NOBODY, kind: RequestKind::Write };
-            self.add_request(request, own_steps(0, end - write.added_bytes));
+            self.add_request(NOBODY, RequestKind::Write, own_steps(0, end - write.added_bytes));
             self.long_write = Some(LongWrite { added_bytes: end, ..write });
             return Err(Hold::LongWrite);
         }

@@ -21,7 +21,7 @@ pub(super) struct Waiter {
     ticket: u64,
     /// Its places in the queues. Empty until a confirmed read has looked at its keys.
     awaited: Vec<Awaited>,
-    has_slept: bool,
+    pub(super) has_slept: bool,
     /// The client whose write has woken it.
     pub(super) cause: Option<ClientId>,
 }

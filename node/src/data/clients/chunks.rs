@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use rules::rule;
 use store::commands::TrackingMode;
+use store::resp::ReplyWriter;
 use store::resp::gateway::{Chunk, FURTHER_BYTES_MAX, Frame, LinkKind, header, kind};
-use store::resp::{Command, ReplyWriter};
 
 use super::reply_buffer::SharedBytes;
 use super::{Client, ClientId, ClientTable, Clients, LONG_REPLY_BYTES, RequestId, Sequence};
@@ -16,7 +16,6 @@ pub(super) struct LinkChunk {
     chunk: Chunk,
     /// The request of its first command. `None` until that command has passed the checks on arrival.
     sequence: Option<Sequence>,
-    has_slept: bool,
 }
 
 impl Client {
@@ -126,22 +125,13 @@ impl ClientTable {
         if has_chunk || chunk.further.len() > FURTHER_BYTES_MAX {
             return self.dismiss_now(id);
         }
-        let chunk = LinkChunk { chunk, sequence: None, has_slept: false };
+        let chunk = LinkChunk { chunk, sequence: None };
         self.update(id, |client| client.chunk = Some(chunk));
-    }
-
-    /// Call this whenever a blocking command goes to sleep.
-    pub(in crate::data) fn report_sleep(&mut self, id: RequestId, command: Command<'_>) {
-        let chunk = self.get_mut(id.client_id).and_then(|client| client.chunk.as_mut());
-        if let Some(chunk) = chunk.filter(|it| it.sequence == Some(id.sequence) && !it.has_slept) {
-            chunk.has_slept = true;
-            self.send_frame(id.client_id, &Frame::Blocked(command));
-        }
     }
 
     /// Call this when the store has postponed a request. Does nothing if the connection is no link.
     pub(in crate::data) fn report_postponement(&mut self, id: ClientId) {
-        let kind = self.get(id).map(|client| client.connection.link_kind).unwrap_or_default();
+        let kind = self.get(id).and_then(|client| client.connection.link_kind).unwrap_or_default();
         if rule!(PostponedChunkDropsNeighbours, kind == LinkKind::Shared) {
             self.update(id, Client::drop_further_commands);
         }

@@ -5,10 +5,7 @@ use std::collections::VecDeque;
 use store::apply::SessionAction;
 use store::resp::Reply;
 
-use super::{
-    Call, ClientId, ClientTable, Clients, Exec, OwnedCommand, REQUEST_BYTES, RequestId, Resume,
-    Stage, request_bytes,
-};
+use super::{ClientId, ClientTable, Clients, Exec, OwnedCommand, RequestId, Resume, Stage};
 use crate::data::hold::Hold;
 
 /// A request that has to wait, for example because the cluster has no leader.
@@ -32,40 +29,6 @@ pub enum ClientRequest {
     Barrier,
     /// A gateway opens a session, or settles a chunk.
     Session(SessionAction),
-}
-
-/// A borrowed [`ClientRequest`]. So a command is copied only if it has to wait.
-pub enum BorrowedRequest<'a> {
-    Command(Call<'a>),
-    Unwatch(&'a Reply),
-    Exec(&'a mut Box<Exec>),
-    Resume(&'a Resume),
-    Barrier,
-    Session(SessionAction),
-}
-
-impl ClientRequest {
-    pub fn as_request(&mut self) -> BorrowedRequest<'_> {
-        match self {
-            ClientRequest::Command(command) => BorrowedRequest::Command(command.call()),
-            ClientRequest::Unwatch(reply) => BorrowedRequest::Unwatch(reply),
-            ClientRequest::Exec(exec) => BorrowedRequest::Exec(exec),
-            ClientRequest::Barrier => BorrowedRequest::Barrier,
-            ClientRequest::Session(action) => BorrowedRequest::Session(*action),
-            ClientRequest::Resume(resume) => BorrowedRequest::Resume(resume),
-        }
-    }
-
-    pub fn len_bytes(&self) -> usize {
-        match self {
-            ClientRequest::Command(command) => request_bytes(command.call().command),
-            ClientRequest::Unwatch(_) | ClientRequest::Barrier | ClientRequest::Session(_) => {
-                REQUEST_BYTES
-            }
-            ClientRequest::Exec(exec) => exec.len_bytes() + REQUEST_BYTES,
-            ClientRequest::Resume(resume) => resume.bytes + REQUEST_BYTES,
-        }
-    }
 }
 
 impl Clients {

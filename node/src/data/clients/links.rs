@@ -24,7 +24,7 @@ impl Client {
     pub(super) fn dismiss_now(&mut self) {
         let rest_bytes = self.replies.frame_rest_bytes;
         let takes_frame = !self.drops_replies && rest_bytes <= DISMISSED_BYTES_MAX;
-        if rule!(DismissedClientDoesNotMove, self.connection.is_link) && takes_frame {
+        if rule!(DismissedClientDoesNotMove, self.connection.is_link()) && takes_frame {
             if self.unread_bytes() > DISMISSED_BYTES_MAX {
                 self.replies.ready.truncate(rest_bytes);
             }
@@ -60,7 +60,7 @@ impl Clients {
     pub(in crate::data) fn answer_heartbeat(&mut self, id: ClientId, status: Status) {
         let (now_us, frame) = (self.table.now_us, bytes_of(&Frame::Status(Box::new(status))));
         self.table.change(id, |client| {
-            client.is_heartbeat |= client.is_new() && !client.connection.is_link;
+            client.is_heartbeat |= client.is_new() && !client.connection.is_link();
             let sequence = client.add_own_request(Op::Local, now_us, 0);
             client.complete_verbatim(sequence, vec![frame]);
         });
@@ -69,7 +69,7 @@ impl Clients {
 
 impl ClientTable {
     pub fn is_link(&self, id: ClientId) -> bool {
-        self.get(id).is_some_and(|client| client.connection.is_link)
+        self.get(id).is_some_and(|client| client.connection.is_link())
     }
 
     /// Sends a frame that ends no request, behind all replies that are made so far. Does nothing if the
@@ -110,7 +110,7 @@ mod tests {
     fn dismissed_link_with_a_long_backlog_ends_with_whole_frames() {
         for sent_bytes in [0, 1, 1_004, 1_005, 1_007, 100_000] {
             let mut client = Client::default();
-            client.connection.is_link = true;
+            client.connection.become_link(Default::default());
             for _ in 0..1_000 {
                 client.push_unasked(&[b'x'; 1_000]);
             }

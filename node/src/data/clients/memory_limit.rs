@@ -149,9 +149,10 @@ impl ClientTable {
         takes
     }
 
-    /// Call [`ClientTable::admit_unasked`] first.
-    pub(in crate::data) fn send_unasked(&mut self, id: ClientId, bytes: &[u8]) {
-        self.change(id, |client| client.push_unasked(bytes));
+    /// Returns false if [`ClientTable::admit_unasked`] refuses the bytes.
+    pub(in crate::data) fn send_unasked(&mut self, id: ClientId, bytes: &[u8]) -> bool {
+        self.admit_unasked(id, bytes.len())
+            && self.change(id, |client| client.push_unasked(bytes)).is_some()
     }
 
     /// Returns how many bytes of missed messages a subscriber may get at once. Room for new ones remains.
@@ -159,7 +160,7 @@ impl ClientTable {
         self.room_for_reply_bytes(id).min(UNASKED_BYTES_MAX / 2)
     }
 
-    /// Like [`ClientTable::send_unasked`], but does not copy a long message.
+    /// Sends a message, and does not copy a long one. Call [`ClientTable::admit_unasked`] first.
     pub(in crate::data) fn send_shared(
         &mut self,
         id: ClientId,
@@ -317,15 +318,10 @@ impl MemoryLimit {
         SharedBytes::new(bytes, &self.shared_bytes)
     }
 
-    /// Call this after [`SharedBytes`] were made or dropped that no connection has.
-    pub(in crate::data) fn recount_shared(&mut self) {
-        self.count(0, 0);
-    }
-
-    /// Sets how many [`SharedBytes`] use the free memory of the data.
+    /// Sets how many [`SharedBytes`] use the free memory of the data, and counts all of them again.
     pub(in crate::data) fn set_borrowed_bytes(&mut self, bytes: usize) {
         self.borrowed_bytes = bytes;
-        self.recount_shared();
+        self.count(0, 0);
     }
 
     pub fn take_relieved(&mut self) -> bool {

@@ -35,8 +35,10 @@ impl Client {
         Some(seed)
     }
 
-    pub(in crate::data) fn check_postponement(&self, sequence: Sequence) -> Result<(), Hold> {
+    /// Checks that a request overtakes neither a held request nor a write that may be postponed.
+    pub(in crate::data) fn check_order(&self, sequence: Sequence) -> Result<(), Hold> {
         match self.postponement {
+            _ if self.has_held() => Err(Hold::EarlierRequest),
             Some((_, Postponement::InDryRun { .. })) => Err(Hold::DryRun),
             Some((of, Postponement::Possible | Postponement::Passed(_))) if of != sequence => {
                 rule!(RequestWaitsBehindPostponable, Err(Hold::EarlierRequest), instead_of = Ok(()))
@@ -79,7 +81,7 @@ impl Client {
         let is_delayed = self.postponement.is_some() && self.has_pipeline();
         // Only such a client drops its replies without closing.
         let has_rest = self.drops_replies && self.has_held();
-        !self.closing && !self.connection.is_link && (is_delayed || has_rest)
+        !self.closing && !self.connection.is_link() && (is_delayed || has_rest)
     }
 }
 
@@ -87,7 +89,7 @@ impl Clients {
     /// Call this for a new script or transaction. It becomes postponable if its direct client awaits no other reply.
     pub(in crate::data) fn allow_postponement(&mut self, id: RequestId) {
         let Some(client) = self.table.get(id.client_id) else { return };
-        if !client.connection.is_link && !client.has_pipeline() {
+        if !client.connection.is_link() && !client.has_pipeline() {
             rule!(LoneScriptIsPostponable, self.set_postponement(id, Postponement::Possible));
         }
     }

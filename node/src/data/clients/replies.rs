@@ -192,7 +192,7 @@ impl Client {
     /// Stores the reply to a request. Replies are sent in the order of the requests.
     pub(super) fn complete(&mut self, sequence: Sequence, reply: &[u8]) {
         let reply = if self.wants_reply(sequence) { reply } else { b"" };
-        let header = self.connection.is_link.then(|| header(kind::REPLY, reply.len()));
+        let header = self.connection.is_link().then(|| header(kind::REPLY, reply.len()));
         let header = header.as_slice().as_flattened();
         if self.drops_replies {
             return self.park(sequence, Vec::new());
@@ -209,7 +209,7 @@ impl Client {
         if !self.wants_reply(sequence) {
             return self.complete(sequence, b"");
         }
-        if self.connection.is_link {
+        if self.connection.is_link() {
             pieces.insert(0, header(kind::REPLY, pieces.iter().map(Vec::len).sum()).to_vec());
         }
         self.complete_verbatim(sequence, pieces);
@@ -231,7 +231,7 @@ impl Client {
 
     /// Adds bytes that answer no request, behind all replies that are made so far.
     pub(super) fn push_unasked(&mut self, bytes: &[u8]) {
-        if self.connection.is_link {
+        if self.connection.is_link() {
             self.push_verbatim(&header(kind::PUSH, bytes.len()));
         }
         self.push_verbatim(bytes);
@@ -254,7 +254,7 @@ impl Client {
 
     /// Like [`Client::push_unasked`], but does not copy a long message that can be sent now.
     pub(super) fn push_shared(&mut self, position: Option<Position>, message: &Arc<SharedBytes>) {
-        if self.connection.is_link {
+        if self.connection.is_link() {
             let Some(position) = position else { return };
             let mut encoded = [0; POSITION_BYTES];
             borsh::to_writer(&mut encoded[..], &position).expect("a position has this length");
@@ -360,7 +360,7 @@ impl Client {
     /// Removes the first `bytes` bytes of the replies, because they were sent.
     pub fn has_sent(&mut self, bytes: usize) {
         let ReplyQueue { ready, frame_rest_bytes, .. } = &mut self.replies;
-        if self.connection.is_link {
+        if self.connection.is_link() {
             while *frame_rest_bytes < bytes {
                 let next_bytes = frame_bytes(&ready.next_bytes()[*frame_rest_bytes..]);
                 debug_assert!(next_bytes.is_some(), "a header lies in two pieces");

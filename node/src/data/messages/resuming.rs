@@ -39,7 +39,7 @@ impl Messages {
         id: RequestId,
         resume: &Resume,
     ) {
-        let mut update = SubscriberUpdate::new(self.begins_numbers());
+        let mut update = SubscriberUpdate::new(self.begins_numbers(batches));
         for call in resume.calls() {
             let change = change_of(call.spec).expect("these commands subscribe");
             for name in call.command.words_after(1) {

@@ -12,7 +12,7 @@ use crate::data::name_index::entry_bytes;
 
 const CHANNEL: &[u8] = b"+switch-master";
 /// Lettuce subscribes to this pattern. No other pattern gets the message.
-pub(super) const PATTERN: &[u8] = b"*";
+const PATTERN: &[u8] = b"*";
 /// Maximum memory of the subscriptions of an unauthenticated client: enough for a dozen channels.
 const UNAUTHENTICATED_BYTES_MAX: usize = 2 << 10;
 
@@ -22,7 +22,7 @@ pub(super) fn switch_master(text: &str) -> Publication {
         topic: Topic::Channel,
         channel,
         payload,
-        patterns: Vec::new(),
+        patterns: vec![PATTERN.into()],
         is_heard: true,
         lacks_payload: false,
     }

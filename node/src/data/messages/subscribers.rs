@@ -42,38 +42,34 @@ impl Subscribers {
         self.0.iter().map(|index| index.bytes_of(id)).sum()
     }
 
-    /// Sends a message to the subscribers of its channel, or to those of one pattern. Returns their number.
+    /// Sends a message to the subscribers of its channel, then to those of its patterns. Returns their number.
     /// A message that is not in the log has no position, and does not go to links.
     pub(super) fn deliver(
         &self,
         message: &Publication,
         position: Option<Position>,
-        pattern: Option<&[u8]>,
         clients: &mut ClientTable,
     ) -> u64 {
-        let (topic, name) = match pattern {
-            Some(pattern) => (Topic::Pattern, pattern),
-            None => (message.topic, &message.channel[..]),
-        };
-        let (mut in_resp2, mut in_resp3) = (None, None);
+        let Publication { topic, channel, payload, patterns, .. } = message;
         let mut count = 0;
-        for id in self.of(topic).clients_of(name) {
-            if !clients.admit_unasked(id, message.channel.len() + message.payload.len()) {
-                continue;
+        for pattern in std::iter::once(None).chain(patterns.iter().map(|it| Some(&it[..]))) {
+            let ids = match pattern {
+                Some(pattern) => self.of(Topic::Pattern).clients_of(pattern),
+                None => self.of(*topic).clients_of(channel),
+            };
+            let (mut in_resp2, mut in_resp3) = (None, None);
+            for id in ids {
+                if !clients.admit_unasked(id, channel.len() + payload.len()) {
+                    continue;
+                }
+                let protocol = clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();
+                let bytes = if protocol == Protocol::Resp2 { &mut in_resp2 } else { &mut in_resp3 };
+                let bytes = bytes.get_or_insert_with(|| {
+                    clients.memory.share(encode(*topic, pattern, channel, payload, protocol))
+                });
+                clients.send_shared(id, position, bytes);
+                count += 1;
             }
-            let protocol = clients.get(id).map(|it| it.connection.protocol).unwrap_or_default();
-            let bytes = if protocol == Protocol::Resp2 { &mut in_resp2 } else { &mut in_resp3 };
-            let bytes = bytes.get_or_insert_with(|| {
-                clients.memory.share(encode(
-                    message.topic,
-                    pattern,
-                    &message.channel,
-                    &message.payload,
-                    protocol,
-                ))
-            });
-            clients.send_shared(id, position, bytes);
-            count += 1;
         }
         count
     }

@@ -40,86 +40,67 @@ pub(in crate::data) enum ReadPath {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::data) enum Wait {
     Turn,
+    /// The client must read earlier replies. Each tick retries the read.
     Client,
+    /// The read needs a newer time stamp in the log: see [`WaitingRead::retry_after`].
     TimeMark,
+    /// The read is a job (`background.rs`).
     OtherThread,
 }
 
-/// Each connection in `reads` is in exactly one of the other fields.
+/// Each connection in `reads` is in exactly one of the `queues`.
 #[derive(Debug, Default)]
 pub(in crate::data) struct ConfirmedReads {
     reads: FxHashMap<ClientId, VecDeque<WaitingRead>>,
-    ready: VecDeque<ClientId>,
-    /// Connections that wait until their client reads earlier replies. Each tick retries them.
-    set_aside: VecDeque<ClientId>,
-    /// Connections whose next read needs a newer time stamp in the log: see
-    /// [`WaitingRead::retry_after`].
-    past_deadline: VecDeque<ClientId>,
-    /// Connections whose next read is a job (`background.rs`).
-    long: VecDeque<ClientId>,
+    queues: [VecDeque<ClientId>; 4],
 }
 
 impl ConfirmedReads {
     pub(in crate::data) fn push(&mut self, read: WaitingRead) {
         let reads = self.reads.entry(read.id.client_id).or_default();
         if reads.is_empty() {
-            self.ready.push_back(read.id.client_id);
+            self.queues[Wait::Turn as usize].push_back(read.id.client_id);
         }
         reads.push_back(read);
     }
 
     /// Removes the reads of the connection whose turn it is.
     pub(in crate::data) fn next_turn(&mut self) -> Option<VecDeque<WaitingRead>> {
-        self.reads.remove(&self.ready.pop_front()?)
+        self.reads.remove(&self.queues[Wait::Turn as usize].pop_front()?)
     }
 
     /// Puts the remaining reads of a connection back.
     pub(in crate::data) fn put_back(&mut self, reads: VecDeque<WaitingRead>, wait: Wait) {
         let Some(id) = reads.front().map(|read| read.id.client_id) else { return };
         self.reads.insert(id, reads);
-        match wait {
-            Wait::Turn => self.ready.push_back(id),
-            Wait::Client => self.set_aside.push_back(id),
-            Wait::TimeMark => self.past_deadline.push_back(id),
-            Wait::OtherThread => self.long.push_back(id),
-        }
+        self.queues[wait as usize].push_back(id);
     }
 
     pub(in crate::data) fn first_of(&self, id: ClientId) -> &WaitingRead {
         &self.reads[&id][0]
     }
 
-    /// Removes the reads of a connection whose job has ended. The long read is the first.
-    pub(in crate::data) fn end_long(&mut self, id: ClientId) -> VecDeque<WaitingRead> {
-        self.long.retain(|other| *other != id);
+    /// Removes the reads of a connection that is closed, or whose job has ended.
+    pub(in crate::data) fn remove(&mut self, id: ClientId) -> VecDeque<WaitingRead> {
+        for ids in &mut self.queues {
+            ids.retain(|other| *other != id);
+        }
         self.reads.remove(&id).unwrap_or_default()
     }
 
-    /// Removes the reads of a closed connection.
-    pub(in crate::data) fn forget(&mut self, id: ClientId) {
-        self.reads.remove(&id);
-        for ids in [&mut self.ready, &mut self.set_aside, &mut self.past_deadline, &mut self.long] {
-            ids.retain(|other| *other != id);
-        }
-    }
-
-    /// Makes the reads ready that waited for a new time stamp. If it is still too old for a read,
-    /// the read waits again.
-    pub(in crate::data) fn retry_past_deadline(&mut self) {
-        self.ready.append(&mut self.past_deadline);
-    }
-
-    pub(in crate::data) fn retry_set_aside(&mut self) {
-        self.ready.append(&mut self.set_aside);
+    /// Gives a turn to the connections that wait for this reason. A read may then have to wait again.
+    pub(in crate::data) fn retry(&mut self, wait: Wait) {
+        let ids = std::mem::take(&mut self.queues[wait as usize]);
+        self.queues[Wait::Turn as usize].extend(ids);
     }
 
     /// Returns the first read of each connection that waits for a new time stamp.
     pub(in crate::data) fn past_deadline(&self) -> impl Iterator<Item = &WaitingRead> {
-        self.past_deadline.iter().filter_map(|id| self.reads.get(id)?.front())
+        self.queues[Wait::TimeMark as usize].iter().filter_map(|id| self.reads.get(id)?.front())
     }
 
     pub(in crate::data) fn has_ready(&self) -> bool {
-        !self.ready.is_empty()
+        !self.queues[Wait::Turn as usize].is_empty()
     }
 
     pub(in crate::data) fn is_empty(&self) -> bool {
@@ -135,8 +116,7 @@ impl ConfirmedReads {
     }
 
     pub(in crate::data) fn check_invariants(&self) {
-        let queues = [&self.ready, &self.set_aside, &self.past_deadline, &self.long];
-        let mut queued = Vec::from_iter(queues.into_iter().flatten());
+        let mut queued = Vec::from_iter(self.queues.iter().flatten());
         let mut reading = Vec::from_iter(self.reads.keys());
         queued.sort_unstable();
         reading.sort_unstable();

@@ -135,7 +135,7 @@ pub fn forbidden_setting(
     login: LoginId,
     connection: &ConnectionState,
 ) -> Option<&'static str> {
-    if !connection.is_link {
+    if !connection.is_link() {
         return None;
     }
     let is_forbidden = |name: &&str| {

@@ -40,9 +40,8 @@ pub struct ConnectionState {
     pub no_touch: bool,
     /// The number of watched keys. The node sets it when it copies the state for a command.
     pub watched_count: usize,
-    /// Whether the client is behind a gateway.
-    pub is_link: bool,
-    pub link_kind: LinkKind,
+    /// `None` unless the client is behind a gateway.
+    pub link_kind: Option<LinkKind>,
     /// The address of the client behind a link. Only its gateway vouches for it, so the log uses `address`.
     pub program_address: Option<String>,
     /// Whether the client waits for a key, as in `BLPOP`.
@@ -138,9 +137,12 @@ impl ConnectionState {
         self.is_subscriber() && self.protocol == Protocol::Resp2
     }
 
+    pub fn is_link(&self) -> bool {
+        self.link_kind.is_some()
+    }
+
     pub fn become_link(&mut self, kind: LinkKind) {
-        self.is_link = true;
-        self.link_kind = kind;
+        self.link_kind = Some(kind);
         self.program_address = kind.program_address(&self.address);
     }
 
@@ -156,7 +158,7 @@ impl ConnectionState {
 
     pub fn caller(&self) -> Caller<'_> {
         match self.link_kind {
-            LinkKind::Shared => {
+            Some(LinkKind::Shared) => {
                 Caller::SharedLink { address: &self.address, user: self.user_name() }
             }
             _ => Caller::Client { address: self.shown_address(), name: &self.name },
