@@ -62,7 +62,7 @@ rules::names! {
     ChunkCarriesAnsweredReplies,
     ChunkEndsBeforeBlockingCommand,
     TransactionWithSelectEndsChunk,
-    NoProducerJoinsConsumingTransaction,
+    RefusedTransactionTriesAlone,
     OnlySleepersTimeOut,
     PopWithoutElementSleepsAgain,
     KeysAreCheckedAtSleep,

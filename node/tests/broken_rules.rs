@@ -104,7 +104,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     ChunkEndsBeforeBlockingCommand:
         chunks::chunk_ends_before_a_command_that_needs_the_ordinary_path,
     TransactionWithSelectEndsChunk: chunks::transaction_has_all_its_replies_at_every_node,
-    NoProducerJoinsConsumingTransaction:
+    RefusedTransactionTriesAlone:
         blocks::full_leader_executes_a_deleting_transaction_with_a_producer_behind_it,
     OnlySleepersTimeOut: delivery::pop_in_a_batch_gets_its_element_after_its_timeout,
     PopWithoutElementSleepsAgain: delivery::pop_that_finds_nothing_in_the_log_sleeps_again,

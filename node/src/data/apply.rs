@@ -328,6 +328,10 @@ impl Data {
                 self.clients.table.update(id.client_id, Client::drop_further_commands);
                 self.clients.restart(id, ClientRequest::Command(first));
             }
+            Some(RequestKind::Exec(first)) if first.begins_mixed_chunk => {
+                self.clients.table.update(id.client_id, Client::drop_further_commands);
+                self.clients.restart(id, ClientRequest::Exec(first));
+            }
             _ if self.clients.table.get(id.client_id).is_some() => {
                 self.clients.statistics.count_refusal(Limit::Disk);
                 self.clients.complete(id, &refusal);

@@ -34,7 +34,6 @@ pub(super) struct Load {
 pub(super) struct First<'a> {
     /// An upper bound of its length in the log.
     pub(super) bytes: usize,
-    pub(super) may_grow: bool,
     pub(super) transaction: Option<&'a Queue>,
 }
 
@@ -51,8 +50,6 @@ impl Data {
             || self.batches.has_begun(id)
             || client.is_singled_out(id.sequence)
             || rule!(TransactionWithSelectEndsChunk, selects);
-        // A full leader refuses the whole chunk, and only a single command can then try again alone.
-        let must_not_grow = first.transaction.is_some() && !first.may_grow;
         let reader = BlockReader {
             connection: &client.connection,
             login: mode.login,
@@ -71,9 +68,6 @@ impl Data {
                 break;
             }
             let Some(load) = self.load_of(mode, &block) else { break };
-            if load.may_grow && rule!(NoProducerJoinsConsumingTransaction, must_not_grow) {
-                break;
-            }
             if let Block::Select(db, _) = block {
                 mode.db = db;
             }

@@ -134,12 +134,16 @@ impl Data {
                     head.as_command().encoded(),
                     &exec.queue.data,
                 ];
+                exec.begins_mixed_chunk =
+                    rule!(RefusedTransactionTriesAlone, chunk.further.may_grow && !may_grow);
                 let may_grow = may_grow || chunk.further.may_grow;
                 batches.add_write(&clients.table, random, id, mode, &parts, may_grow)?;
                 clients.expect_value(id, chunk.further.reply_bytes);
                 // `bytes` includes the replies to queued commands such as `ECHO`, which the batch keeps.
                 let steps = own_steps(exec.queue.word_count, exec.queue.bytes);
-                exec.queue.data = Vec::new();
+                if !exec.begins_mixed_chunk {
+                    exec.queue.data = Vec::new();
+                }
                 let kind = RequestKind::Exec(std::mem::take(exec));
                 batches.add_request(id, kind, steps + chunk.further.steps);
             }

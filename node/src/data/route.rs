@@ -157,7 +157,7 @@ impl Data {
         let mode = client.mode(id.sequence);
         match self.admit(Growth::of(call.spec), mode.sender(), &[call.command.encoded()]) {
             Ok(may_grow) => {
-                let first = First { bytes: call.len_bytes(), may_grow, transaction: None };
+                let first = First { bytes: call.len_bytes(), transaction: None };
                 Route::Write { call, chunk: self.plan_chunk(id, client, first), may_grow }
             }
             Err(limit) => Route::Refuse(limit, Reply::error(self.store.refusal(limit))),
@@ -231,7 +231,7 @@ impl Data {
         Ok(match self.admit(exec.queue.growth, mode.sender(), &parts) {
             Ok(may_grow) => {
                 let bytes = parts[0].len() + exec.queue.bytes;
-                let first = First { bytes, may_grow, transaction: Some(&exec.queue) };
+                let first = First { bytes, transaction: Some(&exec.queue) };
                 let chunk = self.plan_chunk(id, client, first);
                 Route::Exec { exec, chunk, head, may_grow }
             }

@@ -70,7 +70,7 @@ impl Data {
                     self.clients.count_transaction_without_log(id);
                     return self.discard(id, Reply::error(text));
                 }
-                return self.submit_exec(id, Exec { queue, watches: None });
+                return self.submit_exec(id, Exec { queue, ..Exec::default() });
             }
             (Step::Discard, true) => {
                 let log = self.clients.statistics.activity.call_log();

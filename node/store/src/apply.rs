@@ -364,6 +364,8 @@ impl<'a> Run<'a> {
         } else if has_blocks
             && let Some(spec) = spec.filter(|it| it.connection_effect == ConnectionEffect::Selects)
         {
+            // The user may have lost this right since the chunk was planned.
+            commands::check_rights(store.users(), self.origin.sender.login, spec, command).ok()?;
             let former_db = self.origin.sender.db;
             let db = commands::database(spec.arguments(command).next()?).ok()?;
             self.origin.sender.db = rule!(ChunkFollowsItsSelect, db, instead_of = former_db);

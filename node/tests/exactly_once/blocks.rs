@@ -8,7 +8,7 @@ use super::cluster::as_text;
 use super::links::Link;
 use super::moves::rig::{Rig, Way};
 use super::users::{ALL, with_user};
-use super::waiting::{blocked};
+use super::waiting::blocked;
 
 #[test]
 fn pipeline_of_200_blocks_takes_few_entries_and_gets_the_replies_of_a_direct_client() {

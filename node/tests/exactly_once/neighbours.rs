@@ -30,6 +30,16 @@ pub(crate) fn neighbour_of_a_postponed_write_is_executed_once_and_settles_nothin
         assert_eq!(rig.tell("GET n; GET m"), "$1 $1");
         assert_eq!(rig.settled_count, 0);
     }
+
+    // The neighbour makes this script short. So the store would not end its second chunk behind it.
+    let mut rig = sharing(few_steps());
+    rig.cluster.holds_jobs = true;
+    rig.send("EVAL repeat\tuntil(redis.call('GET','m'))return(7) 0");
+    rig.send_as_neighbour("INCR m");
+    assert_eq!(rig.replies(), "");
+    rig.cluster.holds_jobs = false;
+    assert_eq!(rig.replies(), ":7");
+    assert_eq!(rig.tell("GET m"), "$1");
 }
 
 #[test]

@@ -105,6 +105,8 @@ pub struct Exec {
     /// The watched keys. `None` until the `EXEC` is processed, because an earlier `WATCH` may still
     /// wait.
     pub watches: Option<Watches>,
+    /// Whether only the further commands of its chunk add data. It then keeps its commands in the batch.
+    pub begins_mixed_chunk: bool,
 }
 
 impl Exec {

@@ -67,6 +67,10 @@ fn state_hash_includes_the_store_version() {
     assert_ne!(store.state_hash(), first);
     check_state_hash(&store);
 
+    // The snapshot of this store has only records that each version can read.
+    let mut store = Store::new();
+    store.set_version(STORE_VERSION_NEWEST);
+    apply(&mut store, 1, &["SET", "a", "1"]);
     let (head, chunks) = snapshot(&store);
     check_encoding(&head);
     for version in 0..=STORE_VERSION_NEWEST + 1 {
