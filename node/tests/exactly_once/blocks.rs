@@ -165,5 +165,5 @@ pub(crate) fn full_leader_executes_a_deleting_transaction_with_a_producer_behind
     }
     cluster.wait(100);
     cluster.lose(|_| false);
-    assert_eq!(link.answer(&mut cluster), "[*1 :0] [:0] end");
+    assert_eq!(link.answer(&mut cluster), "[*1 :0] end");
 }
