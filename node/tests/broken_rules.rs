@@ -240,6 +240,7 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     SettleSkipsRepliesOfOthers: moves::shared_writes_are_executed_once_wherever_their_link_breaks,
     ClientSettlesOnlyItsCommand: neighbours::reply_that_no_node_keeps_costs_its_neighbour_nothing,
     HangUpVoidsPostponedChunk: neighbours::postponed_write_is_void_if_its_client_has_given_up,
+    PauseIsNoTimeout: neighbours::bulk_load_behind_a_long_script_survives_its_half_close,
     LateInputHidesNoHangUp: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     PostponedClientIsRead: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     SettledSessionIsNotUsedAgain:

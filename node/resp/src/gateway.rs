@@ -23,6 +23,8 @@ pub const VERSION: u16 = 1;
 /// The client name of a shared link, for operators. Only nodes of release 0.2 act on it, because they
 /// know no [`LinkKind`].
 pub const SHARED_LINK_NAME: &str = "gateway-shared";
+/// The shortest timeout that is expected of a client. A client that has only finished sending closes sooner.
+pub const TIMED_OUT_US: u64 = 100_000;
 /// Limits for [`Chunk::further`].
 pub const FURTHER_COUNT_MAX: usize = 511;
 pub const FURTHER_BYTES_MAX: usize = 256 << 10;

@@ -179,7 +179,7 @@ pub(crate) fn script_of_a_client_that_has_left_never_overwrites_a_newer_write() 
     let increments = |count| vec!["INCR n"; count].join("; ");
     for (behind, leave, sum) in [
         (String::new(), reset, "$-1"),
-        (String::new(), end_input, "$-1"),
+        (String::new(), end_input, "$1"),
         (increments(1), reset, "$2"),
         (increments(1), end_input, "$2"),
         (increments(3_000), reset, "$3001"),
@@ -206,6 +206,19 @@ pub(crate) fn script_of_a_client_that_has_left_never_overwrites_a_newer_write() 
             assert!(scene.data().clients.table.get(client).is_none_or(|it| !it.drops_replies));
         }
     }
+}
+
+#[test]
+fn script_is_not_executed_if_its_client_closes_after_a_wait() {
+    let mut scene = Scene::new();
+    let client = scene.client;
+    scene.send(&long_set());
+    let job = scene.job();
+    scene.cluster.wait(100);
+    scene.data().clients.table.close_after_replies(client);
+    scene.tell("SET k new");
+    scene.finish(job);
+    assert_eq!(scene.tell("GET k; GET n"), "$new $-1");
 }
 
 #[test]

@@ -92,6 +92,9 @@ pub(crate) fn postponed_write_is_void_if_its_client_has_given_up() {
             if !behind.is_empty() {
                 rig.send(behind);
             }
+            if behind == pipeline {
+                assert_eq!(rig.replies(), "");
+            }
             rig.hang_up_behind_input();
             rig.step();
             rig.add_worker("SET n 100");
@@ -113,4 +116,17 @@ fn client_that_has_only_finished_sending_gets_its_writes_and_replies() {
         rig.hang_up();
         assert_eq!(rig.replies(), ":1 +PONG :2 +OK", "{first}, after {ticks} ticks");
     }
+}
+
+#[test]
+pub(crate) fn bulk_load_behind_a_long_script_survives_its_half_close() {
+    let load = vec![format!("SET v {}", "7".repeat(100_000)); 12].join("; ");
+    let mut rig = Rig::with(few_steps());
+    rig.cluster.holds_jobs = true;
+    rig.send(&format!("{LONG}; {load}"));
+    rig.hang_up_behind_input();
+    rig.pass_without_nodes(2);
+    assert_eq!(rig.replies(), "");
+    rig.cluster.holds_jobs = false;
+    assert_eq!(rig.replies(), format!(":1{}", " +OK".repeat(12)));
 }

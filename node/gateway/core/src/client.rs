@@ -107,7 +107,7 @@ impl Client {
         if self.phase != Phase::Open {
             return input.len();
         }
-        if self.requests.is_empty() {
+        if self.requests.is_empty() || self.requests.unanswered_bytes() >= PAUSE_BYTES {
             self.patience.begin_wait(shared.now_us);
         }
         let cluster = shared.nodes.cluster();
@@ -192,6 +192,7 @@ impl Client {
         // A hang-up arrives only behind all bytes of the client.
         let reads_ahead = rule!(PostponedClientIsRead, is_postponed && shared.has_spare_memory);
         shared.sockets.set_may_read(self.socket, has_room || reads_ahead);
+        self.patience.note_reading(has_room || reads_ahead, shared.now_us);
         if let Some(link) = &self.link {
             // Always read the replies to a chunk, because nodes keep them only for a short time.
             let may_read = unread_bytes < PAUSE_BYTES || self.chunk.is_some();

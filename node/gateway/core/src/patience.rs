@@ -1,14 +1,11 @@
 //! Guesses why a client has closed its side. TCP does not tell whether it has given up, or has only
 //! finished sending and still wants its writes.
 
+use resp::gateway::TIMED_OUT_US;
 use rules::rule;
 
 use crate::events::Event;
 use crate::sockets::Sockets;
-
-/// The shortest timeout that the gateway expects of a client. A client that has finished sending
-/// closes sooner.
-const TIMED_OUT_US: u64 = 100_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Patience {
@@ -16,6 +13,7 @@ pub(crate) struct Patience {
     /// Since when the client waits for its next reply.
     waits_since_us: u64,
     hung_up_us: Option<u64>,
+    is_paused: bool,
     /// Whether [`Event::LeftInDoubt`] was reported for this client.
     is_reported: bool,
 }
@@ -25,7 +23,16 @@ impl Patience {
         self.last_input_us = now_us;
     }
 
-    /// Call this when another command becomes the oldest unanswered one.
+    /// The gateway sees no hang-up while it does not read. So the wait begins again after such a pause.
+    pub(crate) fn note_reading(&mut self, may_read: bool, now_us: u64) {
+        if rule!(PauseIsNoTimeout, self.is_paused) && self.hung_up_us.is_none() {
+            self.last_input_us = now_us;
+            self.waits_since_us = now_us;
+        }
+        self.is_paused = !may_read;
+    }
+
+    /// Call this when another command becomes the oldest unanswered one, and while a bulk load arrives.
     pub(crate) fn begin_wait(&mut self, now_us: u64) {
         if self.hung_up_us.is_none() {
             self.waits_since_us = now_us;
@@ -42,7 +49,7 @@ impl Patience {
     }
 
     /// Like [`Patience::has_timed_out`], but bytes during the wait for a reply do not count. They may be
-    /// a `QUIT`, or the rest of a pipeline that the gateway has read late.
+    /// a `QUIT`, or the commands of other threads of the program.
     pub(crate) fn has_left_while_waiting(&self) -> bool {
         self.has_timed_out()
             || rule!(LateInputHidesNoHangUp, self.has_closed_long_after(self.waits_since_us))

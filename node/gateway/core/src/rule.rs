@@ -24,6 +24,7 @@ rules::names! {
     ClientSettlesOnlyItsCommand,
     HangUpVoidsPostponedChunk,
     LateInputHidesNoHangUp,
+    PauseIsNoTimeout,
     PostponedClientIsRead,
     SettledSessionIsNotUsedAgain,
 }

@@ -5,6 +5,7 @@ use rules::{required, rule};
 use store::Store;
 use store::apply::{ChunkKind, DryRun, SessionAction};
 use store::commands::Transaction;
+use store::resp::gateway::TIMED_OUT_US;
 use store::resp::{CommandBuf, Reply};
 
 use super::{Client, ClientRequest, Clients, RequestId, Sequence};
@@ -144,6 +145,8 @@ impl Clients {
         let Some(client) = client.filter(|it| it.dry_run_seed(id.sequence).is_some()) else {
             return false;
         };
+        let has_waited =
+            self.table.now_us >= client.unanswered(id.sequence).arrived_us + TIMED_OUT_US;
         if let Some(chunk) = client.chunk_of(id.sequence) {
             if required!(VoidNumberEndsDryRun, store.is_none_or(|it| it.accepts_chunk(chunk.id))) {
                 return true;
@@ -152,7 +155,7 @@ impl Clients {
             self.complete_with_end(id);
         } else if required!(DryRunNeedsVisibleClient, self.table.has_room(id.client_id)) {
             return true;
-        } else if client.is_ending() && !client.has_pipeline() {
+        } else if client.is_ending() && has_waited && !client.has_pipeline() {
             self.refuse_postponed(id, IS_CLOSING);
         } else {
             self.set_postponement(id, Postponement::Waived);
