@@ -31,7 +31,7 @@ QUEUES = {
     "sidekiq": Library(["ruby", "sidekiq_jobs.rb"], ["sidekiq", "-r", "./sidekiq_jobs.rb", "-c", "1"]),
 }
 # Each writer adds numbers to the list with its name.
-WRITERS = {name: Library(_python(f"{name}.py"), None) for name in ["writes", "impatient"]}
+WRITERS = {name: Library(_python(f"{name}.py"), None) for name in ["writes", "impatient", "newcomer"]}
 LIBRARIES = {**QUEUES, "lock": Library(None, _python("lock.py")), **WRITERS}
 
 

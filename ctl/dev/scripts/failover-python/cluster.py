@@ -70,7 +70,7 @@ class Cluster(Store):
 
     def stop(self, host, how=signal.SIGKILL):
         """Sends the signal to the watcher, whose node ends in the same way."""
-        node = self._node_pid(host)
+        node = self.node_pid(host)
         watcher = int(Path(f"/proc/{node}/stat").read_text().split()[3])
         ends = [os.pidfd_open(node), os.pidfd_open(watcher)]
         # After SIGTERM, a watcher would start its node again.
@@ -84,7 +84,7 @@ class Cluster(Store):
         del self._node_pids[host]
 
     def send_signal(self, host, number):
-        os.kill(self._node_pid(host), number)
+        os.kill(self.node_pid(host), number)
 
     def close(self):
         for host in self._sshds:
@@ -106,7 +106,7 @@ class Cluster(Store):
             connected = [peer for peer in _status(host).get("peers", []) if peer["connected"]]
             if len(connected) < len(self.voters) - 1:
                 return False
-        return all(self._node_pid(host) for host in self.voters)
+        return all(self.node_pid(host) for host in self.voters)
 
     def ask_for_new_leader(self):
         leader = self.wait_for_leader()
@@ -114,10 +114,10 @@ class Cluster(Store):
         self._paxosctl("member", "lead", successor.name)
 
     def restart(self):
-        former = {self._node_pid(host) for host in self.voters}
-        self._paxosctl("restart")
+        former = {self.node_pid(host) for host in self.voters}
+        self._paxosctl("restart", "--label", "kind=node")
         self._node_pids.clear()
-        if any(self._node_pid(host) in former for host in self.voters):
+        if any(self.node_pid(host) in former for host in self.voters):
             raise Failure("the fault had no effect: a node was not restarted")
 
     def replace(self, host):
@@ -132,22 +132,26 @@ class Cluster(Store):
         return run(self.programs / "paxosctl", "--inventory", self._inventory, "--yes", *arguments)
 
     def _add_host(self, host):
-        """Starts the sshd of a host, and adds the host to the inventory."""
-        folder = self.folder / host.name
+        self._sshds[host] = self._add_machine(host.name, host.inside(), HOST.format(host=host))
+
+    def _add_machine(self, name, enter, table):
+        """Starts and returns the sshd of a machine, and adds its table to the inventory.
+        `enter` is the prefix for commands on this machine."""
+        folder = self.folder / name
         folder.mkdir()
         (folder / "passwd").write_text(PASSWD)
-        for name in ["key", "key.pub"]:
-            shutil.copy(self.folder / name, folder)
+        for key in ["key", "key.pub"]:
+            shutil.copy(self.folder / key, folder)
         for path in [folder, folder / "passwd", folder / "key.pub"]:
             os.chown(path, ACCOUNT, ACCOUNT)
-        sshd = host.inside(Path(__file__).parent / "host.sh", folder)
-        self._sshds[host] = Process(sshd, self.folder / f"{host.name}-sshd.log")
-        listeners = host.inside("ss", "--tcp", "--listening", "--no-header", "sport", ":22")
-        wait_until(f"the sshd of {host.name} listens", lambda: run(*listeners))
+        sshd = Process([*enter, Path(__file__).parent / "host.sh", folder], self.folder / f"{name}-sshd.log")
+        listeners = [*enter, "ss", "--tcp", "--listening", "--no-header", "sport", ":22"]
+        wait_until(f"the sshd of {name} listens", lambda: run(*listeners))
         with self._inventory.open("a") as inventory:
-            inventory.write(HOST.format(host=host))
+            inventory.write(table)
+        return sshd
 
-    def _node_pid(self, host):
+    def node_pid(self, host):
         """Fails after a crash of the node, also if its watcher has started it again."""
         for pid in host.pids():
             with suppress(FileNotFoundError, ProcessLookupError):

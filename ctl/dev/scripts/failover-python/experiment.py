@@ -8,7 +8,7 @@ from itertools import pairwise
 
 from clients import QUEUES, WRITERS, Clients
 from processes import Failure, happens_within, wait_until
-from witness import Witness
+from sickness import Slowdown
 
 
 @dataclass
@@ -48,6 +48,8 @@ class Round:
     ended: float
     # The damage of each library.
     damage: dict
+    # Only the faults of sickness.py measure this.
+    slowdown: Slowdown | None
     # Connections of clients that a gateway has closed. Libraries can hide this by a new connection.
     closed: int = 0
     # Executed writes whose replies a gateway has got from another node. A plain proxy would repeat them.
@@ -59,8 +61,7 @@ class Round:
 
 def run(store, faults, libraries):
     """Returns a `Round` for each fault."""
-    store.folder.mkdir()
-    witness = Witness(store.folder / "witness")
+    witness = store.witness
     with closing(store):
         store.create()
         store.settle()
@@ -76,7 +77,7 @@ def run(store, faults, libraries):
                 rounds.append(replace(round, **added))
             clients.stop_producers()
             time.sleep(store.recovery_seconds)
-            wait_until("the workers have emptied the queues", lambda: _are_queues_idle(witness))
+            wait_until("the workers have emptied the queues", lambda: are_queues_idle(witness))
         leader = store.connect(store.wait_for_leader())
         written = {name: Counter(map(int, leader.lrange(name, 0, -1))) for name in WRITERS}
     for library in libraries:
@@ -90,14 +91,14 @@ def _run_round(store, clients, libraries, name, fault):
     print(f"  {name}", flush=True)
     damage = {library: Damage() for library in libraries}
     began = time.monotonic()
-    fault(store)
+    slowdown = fault(store)
     store.settle()
     for client in clients.replace_stuck():
         damage[client.library].stuck += 1
     for client in clients.all:
         if client.ended_at > began:
             damage[client.library].crashed += 1
-    return Round(name, began, time.monotonic(), damage)
+    return Round(name, began, time.monotonic(), damage, slowdown)
 
 
 def _wait_for_empty_queues(witness, libraries):
@@ -116,7 +117,7 @@ def _wait_for_empty_queues(witness, libraries):
         raise Failure(f"the workers of {', '.join(lagging())} do not catch up; select fewer libraries")
 
 
-def _are_queues_idle(witness):
+def are_queues_idle(witness):
     return not any(library in QUEUES for library, _client in witness.working_since(time.monotonic() - 2))
 
 

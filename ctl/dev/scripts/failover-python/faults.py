@@ -11,11 +11,14 @@ from contextlib import contextmanager
 from functools import partial
 
 import network
+from experiment import are_queues_idle
 from processes import Failure, wait_until
 
 # A failed server stays away this long after its replacement. This is longer than the promised pause,
 # so its return cannot be the reason why work continues in time.
 AWAY_SECONDS = 3
+# Longer than the 15 s for which a gateway holds a request.
+OUTAGE_SECONDS = 20
 # The name of the fault after which a gateway promises a shorter pause.
 KILLED = "node in use killed"
 
@@ -60,6 +63,31 @@ def kill_node_of_clients(store):
         network.discard_unsent(host)
     _stay_away(store, host, was_leader)
     store.start(host)
+
+
+def outage(store):
+    """Kills a majority of the servers. The leader survives, unless it is the only server."""
+    leader = store.wait_for_leader()
+    victims = [host for host in store.voters if host != leader] or [leader]
+    for host in victims:
+        store.stop(host)
+    time.sleep(OUTAGE_SECONDS)
+    if store.witness.working_since(time.monotonic() - OUTAGE_SECONDS / 2):
+        raise Failure("the fault had no effect: clients work without a majority")
+    for host in victims:
+        store.start(host)
+
+
+def outage_with_idle_workers(store):
+    with store.witness.producers_paused():
+        wait_until("the workers have emptied the queues", lambda: are_queues_idle(store.witness))
+        outage(store)
+        store.settle()
+
+
+def update_gateway(store):
+    store.update_gateway()
+    time.sleep(AWAY_SECONDS)
 
 
 def of_other_nodes(count):

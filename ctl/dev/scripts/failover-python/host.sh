@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs the sshd of a host of this cluster: host.sh FOLDER. cluster.py has filled the folder.
 #
-# `ip netns exec` gives this script its own mounts, so no other process sees these changes.
+# `ip netns exec` or `unshare` gives this script its own mounts, so no other process sees these changes.
 set -eu
 mount --bind "$1" /mnt
 mount --bind /mnt/passwd /etc/passwd

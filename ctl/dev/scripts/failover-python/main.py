@@ -18,12 +18,14 @@ import network
 import promises
 import report
 import sentinel
+import sickness
 from clients import LIBRARIES
 from cluster import Cluster
 from gateway import ClusterWithGateway
 from network import VOTERS
 from processes import Failure, exit_on_signals
 from sentinel import RedisWithSentinel
+from single import SingleRedis
 
 STORES = {
     "gateway": "this cluster, with a gateway",
@@ -31,6 +33,7 @@ STORES = {
     "sentinel": "this cluster, with Sentinel",
     "redis": "Redis with Sentinel",
     "valkey": "Valkey with Sentinel",
+    "single": "one Redis",
 }
 FAULTS = {
     "kill": ("leader killed", faults.kill_leader),
@@ -38,7 +41,23 @@ FAULTS = {
     "planned": ("planned fail-over", faults.planned_failover),
     "restart": ("rolling restart", faults.rolling_restart),
     "own": ("clients' node killed", faults.kill_node_of_clients),
+    "delayed": ("leader delayed by 25 ms", sickness.delay_leader),
+    "starved": ("leader at 2 % of a core", sickness.starve_leader),
+    "lossy": ("20 % loss to the leader", sickness.lose_packets),
+    "outage": ("no quorum, busy workers", faults.outage),
+    "idle-outage": ("no quorum, idle workers", faults.outage_with_idle_workers),
+    "update": ("gateway updated", faults.update_gateway),
 }
+# The faults that follow each other in one installation, and their stores. Nodes and gateways remember
+# a sick node, so each sickness gets a new installation.
+SERIES = [
+    (["kill", "partition", "planned", "restart", "own"], ["gateway", "follower", "sentinel", "redis", "valkey"]),
+    (["delayed"], ["gateway"]),
+    (["starved"], ["gateway"]),
+    (["lossy"], ["gateway"]),
+    (["outage", "idle-outage"], ["gateway", "single"]),
+    (["update"], ["gateway"]),
+]
 # These run only if their program is on the PATH.
 OPTIONAL = {"valkey": "valkey-server", "sidekiq": "sidekiq"}
 
@@ -63,8 +82,9 @@ class Run:
                 print(f"skipped: {name}, because {OPTIONAL[name]} is not on the PATH")
         return available
 
-    def store(self, name):
-        folder = self.folder / name
+    def store(self, name, folder):
+        if name == "single":
+            return SingleRedis(folder)
         if name == "redis":
             return RedisWithSentinel(folder, "redis-server")
         if name == "valkey":
@@ -73,34 +93,41 @@ class Run:
             return ClusterWithGateway(folder, self.programs, self.idle_count)
         return Cluster(folder, self.programs, VOTERS[1] if name == "follower" else None)
 
-    def experiment(self, name, faults):
-        store = self.store(name)
+    def experiment(self, name, faults, series="check"):
+        store = self.store(name, self.folder / f"{name}-{series}")
         print(STORES[name], flush=True)
         if isinstance(store, RedisWithSentinel):
             print(f"  {sentinel.describe(store.program)}")
-        # Without a gateway, a client must not repeat a write.
-        libraries = [library for library in self.libraries if name == "gateway" or library != "impatient"]
+        # These two writers need one address that always leads to the data.
+        unfit = [] if name in ["gateway", "single"] else ["impatient", "newcomer"]
+        libraries = [library for library in self.libraries if library not in unfit]
         rounds = experiment.run(store, faults, libraries)
         report.print_details(rounds)
         return rounds
 
     def compare(self):
-        chosen = [FAULTS[name] for name in self.selected(FAULTS)]
-        stores = self.selected(STORES)
-        results = {name: self.experiment(name, chosen) for name in stores}
+        selected = [*self.selected(FAULTS), *self.selected(STORES)]
         rows = []
-        for number, (fault, _function) in enumerate(chosen):
-            rows += [(fault, STORES[name], [rounds[number]]) for name, rounds in results.items()]
+        for series, stores in SERIES:
+            chosen = [FAULTS[name] for name in series if name in selected]
+            if not chosen:
+                continue
+            results = {name: self.experiment(name, chosen, series[0]) for name in stores if name in selected}
+            for number, (fault, _function) in enumerate(chosen):
+                rows += [(fault, STORES[name], [rounds[number]]) for name, rounds in results.items()]
+        if not rows:
+            raise Failure("the selected stores have none of the selected faults; add `gateway`, which has all")
         report.print_table(rows)
+        report.print_slowdowns(rounds[0] for _fault, _store, rounds in rows)
 
     def check(self, count, is_strict):
-        if any(name in [*FAULTS, "redis", "valkey"] for name in self.names):
+        if any(name in [*FAULTS, "redis", "valkey", "single"] for name in self.names):
             raise Failure("the check has its own faults and stores; select libraries, gateway, follower or sentinel")
         rows = []
         broken = []
         for name in self.selected(["gateway", "follower", "sentinel"]):
             if name == "gateway":
-                rounds = self.experiment(name, faults.of_node_in_use(count))
+                rounds = self.experiment(name, [*faults.of_node_in_use(count), FAULTS["update"]])
                 for fault in dict.fromkeys(round.fault for round in rounds):
                     alike = [round for round in rounds if round.fault == fault]
                     rows.append((f"{fault}: {len(alike)}", STORES[name], alike))

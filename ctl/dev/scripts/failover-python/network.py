@@ -5,12 +5,16 @@ from the other hosts.
 """
 
 import json
+import shutil
+import socket
+import sys
+import time
 from contextlib import contextmanager
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
-from processes import Failure, run
+from processes import Failure, Process, run, wait_until
 
 CLIENTS_ADDRESS = "10.0.0.1"
 PORT = 6379
@@ -89,6 +93,50 @@ def unplugged(host):
 def replies_dropped(host):
     """Drops all replies of `host` to the clients, during a `with` block. Requests still arrive."""
     return _drop(["input"], [f"ip saddr {host.address} tcp sport {PORT} tcp flags psh"])
+
+
+def lossy(host, percent):
+    """Drops some packets between `host` and the clients, in both directions, during a `with` block."""
+    chance = f"numgen random mod 100 < {percent}"
+    return _drop(["input", "output"], [f"ip {end} {host.address} {chance}" for end in ["saddr", "daddr"]])
+
+
+@contextmanager
+def delayed(host, seconds, log):
+    """Delays each packet to and from `host`, during a `with` block."""
+    if not shutil.which("iptables"):
+        raise Failure("iptables is missing; install it: apt-get install iptables")
+    holder = Process(host.inside(sys.executable, Path(__file__).parent / "delay.py", str(seconds)), log)
+    wait_until("delay.py has its queue", lambda: run(*host.inside("cat", "/proc/net/netfilter/nfnetlink_queue")))
+    for chain, device in [("INPUT", "--in-interface"), ("OUTPUT", "--out-interface")]:
+        run(*host.inside("iptables", "--append", chain, device, "eth0", "--jump", "NFQUEUE"))
+    yield
+    if holder.has_ended():
+        raise Failure(f"delay.py has ended by itself; see {log.name}")
+    began = time.monotonic()
+    socket.create_connection((host.address, PORT)).close()
+    if time.monotonic() - began < 2 * seconds:
+        raise Failure(f"the fault had no effect: {host.name} answers without a delay")
+    run(*host.inside("iptables", "--flush"))
+    # The kernel would drop the packets that still wait.
+    time.sleep(10 * seconds)
+    holder.end()
+
+
+@contextmanager
+def metered(hosts):
+    """Yields a function. It returns the host to which the clients have sent most bytes since its last call."""
+    counters = "".join(f"counter {host.name} {{ }}; " for host in hosts)
+    rules = "".join(f"ip daddr {host.address} tcp dport {PORT} counter name {host.name}; " for host in hosts)
+    run("nft", f"table ip meters {{ {counters}chain sent {{ type filter hook output priority 0; {rules}}}; }}")
+
+    def busiest():
+        items = json.loads(run("nft", "--json", "reset counters table ip meters"))["nftables"]
+        sent = {item["counter"]["name"]: item["counter"]["bytes"] for item in items if "counter" in item}
+        return max(hosts, key=lambda host: sent[host.name])
+
+    yield busiest
+    run("nft", "delete table ip meters")
 
 
 def discard_unsent(host):

@@ -2,8 +2,10 @@
 
 from clients import LIBRARIES, QUEUES, WRITERS
 from promises import KILL_PAUSE_SECONDS, OTHER_PAUSE_SECONDS
+from sickness import REACTION_SECONDS
 
 COLUMNS = "{:<25}{:<29}{:>7}{:>7}{:>6}{:>7}{:>7}{:>9}{:>9}{:>8}{:>9}"
+SLOWDOWN_COLUMNS = "{:<25}{:>16}{:>12}{:>7}{:>14}{:>15}"
 ERRORS_SHOWN = 2
 
 
@@ -46,6 +48,18 @@ def print_table(rows):
             f"{max(round.pause() for round in rounds):.2f} s",
         ]
         print(COLUMNS.format(fault, store, *cells))
+
+
+def print_slowdowns(rounds):
+    slowdowns = {round.fault: round.slowdown for round in rounds if round.slowdown}
+    if slowdowns:
+        rates = ["writes/s before", f"after {REACTION_SECONDS} s", "share"]
+        print()
+        print(SLOWDOWN_COLUMNS.format("fault", *rates, "leader moved", "gateway moved"))
+    for fault, slowdown in slowdowns.items():
+        before, after = slowdown.rate_before, slowdown.rate_after
+        moves = [f"{seconds:.1f} s" if seconds else "no" for seconds in [slowdown.leader_moved, slowdown.gateway_moved]]
+        print(SLOWDOWN_COLUMNS.format(fault, f"{before:.0f}", f"{after:.0f}", f"{after / before:.0%}", *moves))
 
 
 def _damages(rounds, libraries):

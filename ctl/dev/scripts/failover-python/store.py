@@ -8,6 +8,7 @@ import redis
 
 from network import PORT, VOTERS
 from processes import wait_until
+from witness import Witness
 
 
 class Store(ABC):
@@ -23,7 +24,9 @@ class Store(ABC):
     recovery_seconds = 15
 
     def __init__(self, folder):
+        folder.mkdir()
         self.folder = folder
+        self.witness = Witness(folder / "witness")
         self.voters = list(VOTERS)
 
     @abstractmethod

@@ -4,6 +4,7 @@ Each line is a JSON list with the fields of `Event`. `programs/common.py` writes
 """
 
 import json
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 
@@ -36,6 +37,14 @@ class Witness:
                 self._bytes_read += len(line)
                 self._events.append(Event(*json.loads(line)))
         return self._events
+
+    @contextmanager
+    def producers_paused(self):
+        """The producers send nothing during this `with` block, but keep their connections."""
+        flag = self.path.with_suffix(".pause")
+        flag.touch()
+        yield
+        flag.unlink()
 
     def working_since(self, time):
         """Returns the library and the name of each client that has had a success after this time."""

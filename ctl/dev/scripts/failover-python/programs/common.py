@@ -65,10 +65,13 @@ def connect(package=redis, retry_class=Retry, **options):
 
 
 def produce(send, interval_seconds=INTERVAL_SECONDS):
-    """Calls `send` with a new number, until SIGTERM. After an error, this number is not sent again."""
+    """Calls `send` with a new number, until SIGTERM. After an error, this number is not sent again.
+    It pauses while the file of `witness.producers_paused` exists."""
     signals = []
     signal.signal(signal.SIGTERM, lambda number, _frame: signals.append(number))
     while not signals:
+        while os.path.exists(os.environ["WITNESS"] + ".pause"):
+            time.sleep(interval_seconds)
         number = time.monotonic_ns() // 1000
         try:
             send(number)

@@ -32,6 +32,7 @@ Redis.silence_deprecations = true
 
 unless Sidekiq.server?
   loop do
+    sleep 0.1 while File.exist?("#{ENV["WITNESS"]}.pause")
     number = Process.clock_gettime(Process::CLOCK_MONOTONIC, :microsecond)
     begin
       Job.perform_async(number)

@@ -1,0 +1,56 @@
+"""One Redis without replicas. Its clients have their default settings, as those of a gateway have."""
+
+import secrets
+import signal
+
+import redis
+
+from processes import Failure, Process
+from store import Store
+
+
+class SingleRedis(Store):
+    recovery_seconds = 0
+    _server = None
+
+    def __init__(self, folder):
+        super().__init__(folder)
+        self.voters = self.voters[:1]
+        self.password = secrets.token_hex(32)
+
+    def create(self):
+        (self.folder / self.voters[0].name).mkdir()
+        self.start(self.voters[0])
+
+    def start(self, host):
+        storage = ["--dir", self.folder / host.name, "--appendonly", "yes", "--appendfsync", "always"]
+        command = host.inside("redis-server", *storage, "--requirepass", self.password)
+        self._server = Process(command, self.folder / f"{host.name}.log")
+
+    def stop(self, host, how=signal.SIGKILL):
+        if self._server.has_ended():
+            raise Failure(f"the server of {host.name} has ended by itself")
+        self._server.end(how)
+
+    def send_signal(self, _host, number):
+        self._server.send_signal(number)
+
+    def close(self):
+        if self._server:
+            self._server.end()
+
+    def addresses_for_clients(self):
+        return {"GATEWAY": self.voters[0].address}
+
+    def leader_according_to(self, host):
+        try:
+            self.connect(host).ping()
+        except redis.RedisError:
+            return None
+        return host
+
+    def is_healthy(self):
+        return self.leader() is not None
+
+    def ask_for_new_leader(self):
+        raise Failure("a single Redis has no fail-over")
