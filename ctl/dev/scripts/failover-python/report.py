@@ -4,7 +4,11 @@ from clients import LIBRARIES, QUEUES, WRITERS
 from promises import KILL_PAUSE_SECONDS, OTHER_PAUSE_SECONDS
 from sickness import REACTION_SECONDS
 
-COLUMNS = "{:<25}{:<29}{:>7}{:>7}{:>6}{:>7}{:>7}{:>9}{:>9}{:>8}{:>9}"
+COLUMNS = "{:<25}{:<29}{:>7}{:>7}{:>6}{:>7}{:>7}{:>9}{:>9}{:>8}{:>9}{:>9}"
+HEADINGS = [
+    ["", "", "writes", "writes", "jobs", "jobs", "lock", "workers", "workers", "client", "clients", "longest"],
+    ["fault", "store", "lost", "twice", "lost", "twice", "twice", "stuck", "crashed", "errors", "closed", "pause"],
+]
 SLOWDOWN_COLUMNS = "{:<25}{:>16}{:>12}{:>7}{:>14}{:>15}"
 ERRORS_SHOWN = 2
 
@@ -32,8 +36,8 @@ def print_pauses(rounds, long_pauses):
 def print_table(rows):
     """Each row is the name of a fault, the name of a store, and the rounds to add up."""
     print()
-    print(COLUMNS.format("", "", "writes", "writes", "jobs", "jobs", "lock", "workers", "workers", "client", "longest"))
-    print(COLUMNS.format("fault", "store", "lost", "twice", "lost", "twice", "twice", "stuck", "crashed", "errors", "pause"))
+    for heading in HEADINGS:
+        print(COLUMNS.format(*heading))
     for fault, store, rounds in rows:
         everything = _damages(rounds, LIBRARIES)
         cells = [
@@ -44,7 +48,8 @@ def print_table(rows):
             sum(damage.twice for damage in _damages(rounds, ["lock"])),
             sum(damage.stuck for damage in everything),
             sum(damage.crashed for damage in everything),
-            sum(damage.errors.total() for damage in everything) + sum(round.closed for round in rounds),
+            sum(damage.errors.total() for damage in everything),
+            sum(round.closed for round in rounds),
             f"{max(round.pause() for round in rounds):.2f} s",
         ]
         print(COLUMNS.format(fault, store, *cells))
