@@ -9,6 +9,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::sync::mpsc::{self, TryRecvError};
 
 use ctl::local::metric;
+use rustix::process::Signal;
 use wait::until;
 
 use self::process::{Client, Gateway};
@@ -237,4 +238,23 @@ mod long_runs {
         gateway.says("have lost their links");
         assert!(gateway.log().lines().count() < 200);
     }
+}
+
+#[tokio::test]
+async fn writes_that_were_given_up_at_a_frozen_gateway_are_counted() {
+    let mut cluster = start(1, |_| {}).await;
+    let (_, gateway) = gateway_at_leader(&mut cluster, "").await;
+    let mut client = gateway.connect();
+    client.call("SET n 0", "+OK");
+    gateway.signal(Signal::STOP);
+    let timeout = std::time::Duration::from_secs(1);
+    tokio::time::sleep(timeout).await;
+    for _ in 0..3 {
+        client.send("INCR n");
+        tokio::time::sleep(timeout).await;
+        client = gateway.connect();
+    }
+    gateway.signal(Signal::CONT);
+    gateway.until_metric("left_in_doubt_total", |count| count == 3.0).await;
+    client.call("GET n", "$1|3");
 }

@@ -14,7 +14,8 @@ use crate::exactly_once::tracking::caches;
 #[cfg(feature = "mutants")]
 use crate::exactly_once::{
     self, blocks, chunks, delivery, dry_runs, forwarding, full, held, links, long_requests, moves,
-    neighbours, order, pace, resuming, sessions, settings, time, tracking, users, waiting,
+    neighbours, order, pace, resuming, sessions, settings, sick_paths, time, tracking, users,
+    waiting,
 };
 #[cfg(feature = "mutants")]
 use crate::{
@@ -241,6 +242,11 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     ClientSettlesOnlyItsCommand: neighbours::reply_that_no_node_keeps_costs_its_neighbour_nothing,
     HangUpVoidsPostponedChunk: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     PauseIsNoTimeout: neighbours::bulk_load_behind_a_long_script_survives_its_half_close,
+    HangUpInStallIsInDoubt:
+        sick_paths::write_is_in_doubt_if_its_client_has_closed_while_the_gateway_stalled,
+    LossyPathIsLeft: sick_paths::all_kinds_of_clients_leave_a_lossy_path_to_the_leader,
+    WaitingClientLeavesLossyPath: sick_paths::all_kinds_of_clients_leave_a_lossy_path_to_the_leader,
+    LossOnAllPathsMovesNobody: sick_paths::client_stays_at_the_leader_if_all_paths_lose_packets,
     LateInputHidesNoHangUp: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     PostponedClientIsRead: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     SettledSessionIsNotUsedAgain:

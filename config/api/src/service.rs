@@ -100,6 +100,8 @@ pub struct Status {
     pub problem: Option<String>,
     /// The addresses at which it reaches nodes. A gateway names the node for new clients first.
     pub nodes: Vec<String>,
+    /// The addresses that a gateway avoids, because the paths to them lose packets.
+    pub lossy_nodes: Vec<String>,
     pub client_count: usize,
     /// For a monitor: the programs that are ready, and those that its host lacks.
     pub programs: Vec<String>,

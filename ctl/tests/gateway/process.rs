@@ -69,7 +69,11 @@ impl Gateway {
     }
 
     pub(crate) fn terminate(&self) {
-        kill_process(Pid::from_child(&self.process.0), Signal::TERM).unwrap();
+        self.signal(Signal::TERM);
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process.0), signal).unwrap();
     }
 
     pub(crate) fn exit_code(&mut self) -> Option<i32> {

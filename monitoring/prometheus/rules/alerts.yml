@@ -125,7 +125,7 @@ groups:
         labels: {severity: critical, rank: "6"}
         annotations:
           summary: "{{ $labels.cluster }}: the gateway at {{ $labels.instance }} reaches no node"
-          description: "Its clients wait, and then get CLUSTERDOWN. If `paxosctl status` says that the cluster serves, check the network of this machine."
+          description: "Its clients wait, and then lose their connections. If `paxosctl status` says that the cluster serves, check the network of this machine."
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosgatewayreachesnonode"
 

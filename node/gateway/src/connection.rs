@@ -36,6 +36,7 @@ pub(crate) struct Connection {
     tls: Option<Box<ClientConnection>>,
     input: Input,
     is_writable: bool,
+    retransmission_count: u32,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +51,13 @@ enum Input {
 
 impl Connection {
     pub(crate) fn new(stream: Stream) -> Connection {
-        Connection { stream, tls: None, input: Input::Empty, is_writable: false }
+        Connection {
+            stream,
+            tls: None,
+            input: Input::Empty,
+            is_writable: false,
+            retransmission_count: 0,
+        }
     }
 
     /// Turns on TLS. The node's certificate must be valid for the host in `address`.
@@ -77,6 +84,12 @@ impl Connection {
 
     pub(crate) fn can_read(&self) -> bool {
         matches!(self.input, Input::Arrived | Input::Ending)
+    }
+
+    /// Whether TCP has sent a packet again since the last call.
+    pub(crate) fn has_retransmitted(&mut self) -> bool {
+        let count = crate::os::retransmission_count(&self.stream);
+        std::mem::replace(&mut self.retransmission_count, count) != count
     }
 
     pub(crate) fn has_ended(&self) -> bool {

@@ -367,6 +367,9 @@ impl EventLoop {
                 (_, Ok(Some([]))) => {}
                 (_, Ok(Some(bytes))) => {
                     self.new_links.forget(socket);
+                    if self.gateway.is_heartbeat(socket) && entry.connection.has_retransmitted() {
+                        self.gateway.retransmitted(socket);
+                    }
                     self.gateway.received(self.now_us, socket, bytes);
                 }
             }

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use gateway_core::{Condition, Gateway, Reason};
+use gateway_core::{Gateway, Reason};
 use monitoring::exposition::Exposition;
 use monitoring::metrics::gateway as table;
 
@@ -21,8 +21,10 @@ pub struct Health {
     /// The error says why the gateway cannot serve.
     pub readiness: Result<(), &'static str>,
     pub client_count: usize,
-    /// The addresses of the serving nodes, the leader first.
+    /// The addresses of the serving nodes. New clients go to the first one.
     pub nodes: Vec<String>,
+    /// The addresses that clients avoid, because the paths to them lose packets.
+    pub lossy_nodes: Vec<String>,
 }
 
 impl Health {
@@ -48,15 +50,14 @@ impl Metrics {
             readiness: Err("the gateway starts"),
             client_count: 0,
             nodes: Vec::new(),
+            lossy_nodes: Vec::new(),
         };
         Metrics { exposition, latest: Mutex::new(health) }
     }
 
     pub(crate) fn publish(&self, gateway: &Gateway, readiness: Result<(), &'static str>) {
         let stats = gateway.stats();
-        let mut serving = Vec::from_iter(gateway.conditions().filter(|(_, it)| it.serves()));
-        serving.sort_by_key(|(_, condition)| **condition != Condition::Leads);
-        let nodes = Vec::from_iter(serving.into_iter().map(|(address, _)| address.to_owned()));
+        let nodes = gateway.serving_nodes();
         for (metric, value) in [
             (table::SERVING_NODES, nodes.len()),
             (table::CLIENTS, stats.client_count),
@@ -77,6 +78,7 @@ impl Metrics {
             readiness,
             client_count: stats.client_count,
             nodes,
+            lossy_nodes: gateway.lossy_nodes().map(str::to_owned).collect(),
         };
         *self.latest.lock().expect("no holder of this lock panics") = health;
     }

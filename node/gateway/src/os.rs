@@ -19,6 +19,8 @@ const CLIENT_IDLE: Duration = Duration::from_secs(60);
 /// A link counts as dead after this many unanswered retransmissions or probes. In a local network,
 /// the retransmissions take three seconds.
 const UNANSWERED_PACKETS_MAX: u8 = 4;
+/// The length of the kernel's `tcp_info`, up to the end of `tcpi_total_retrans`.
+const TCP_INFO_BYTES: usize = 104;
 
 /// Opens a listener. Its accepted connections inherit its socket options.
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
@@ -50,7 +52,7 @@ fn configure(socket: &Socket, idle: Duration) -> io::Result<()> {
 /// Whether the other machine has stopped acknowledging data or probes. `TCP_USER_TIMEOUT` cannot
 /// replace this check, because it also ends a connection whose node has only paused reading.
 pub(crate) fn loses_all_packets(stream: &impl AsRawFd) -> bool {
-    let [_, _, retransmissions, probes] = tcp_info(stream);
+    let [_, _, retransmissions, probes, ..] = tcp_info(stream);
     retransmissions.max(probes) >= UNANSWERED_PACKETS_MAX
 }
 
@@ -67,10 +69,17 @@ pub(crate) fn has_undelivered(stream: &impl AsRawFd) -> bool {
     state == FIN_WAIT_1
 }
 
+/// Returns how many packets TCP has sent again on this connection (`tcpi_total_retrans`).
+pub(crate) fn retransmission_count(stream: &impl AsRawFd) -> u32 {
+    let [.., a, b, c, d] = tcp_info(stream);
+    u32::from_ne_bytes([a, b, c, d])
+}
+
 /// Returns zeros for a Unix socket.
 #[expect(unsafe_code, reason = "no socket library has a function for `TCP_INFO`")]
-fn tcp_info(stream: &impl AsRawFd) -> [u8; 4] {
-    let (fd, mut fields, mut size) = (stream.as_raw_fd(), [0_u8; 4], 4);
+fn tcp_info(stream: &impl AsRawFd) -> [u8; TCP_INFO_BYTES] {
+    let (fd, mut fields, mut size) =
+        (stream.as_raw_fd(), [0_u8; TCP_INFO_BYTES], TCP_INFO_BYTES as u32);
     // SAFETY: the kernel writes at most `size` bytes, which are the first fields of `tcp_info`.
     unsafe {
         libc::getsockopt(fd, libc::SOL_TCP, libc::TCP_INFO, fields.as_mut_ptr().cast(), &mut size)

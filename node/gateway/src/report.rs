@@ -112,6 +112,13 @@ impl Report {
     pub(crate) fn note(&mut self, event: Event) {
         match event {
             Event::NodeChanged { address, condition } => self.log_node(&address, condition),
+            Event::PathChanged { address, is_lossy: true } => warn!(
+                "the path to {address} loses packets; leaving this node while another one serves. Check the \
+                 network between the two machines"
+            ),
+            Event::PathChanged { address, is_lossy: false } => {
+                info!("the path to {address} is no worse than the others now; using it again");
+            }
             Event::LinkLost => {
                 self.metrics.count_move();
                 self.summary.get_or_insert_default().move_count += 1;

@@ -49,6 +49,7 @@ impl Service for GatewayService {
         (!self.0.has_ended()).then(|| Status {
             problem: problem.map(str::to_owned),
             nodes: health.nodes,
+            lossy_nodes: health.lossy_nodes,
             client_count: health.client_count,
             ..Status::default()
         })

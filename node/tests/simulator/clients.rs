@@ -118,7 +118,6 @@ pub struct Clients {
     ttl_error_percent: u64,
     /// The setting `hold_ms` of the nodes, in µs.
     hold_us: u64,
-    has_single_faults: bool,
     /// Time at which the clients last noticed a change of leader or a new fault.
     steady_since_us: u64,
     /// The leader's ballot and the number of faults at `steady_since_us`.
@@ -161,7 +160,6 @@ impl Clients {
             broken,
             all: (0..plan.clients).map(client).collect(),
             hold_us: plan.behaviour.hold_ms * 1_000,
-            has_single_faults: plan.has_single_faults,
             ttl_error_percent: TTL_ERROR_PERCENT + drift_percent,
             ..Clients::default()
         }
@@ -261,8 +259,7 @@ impl Clients {
     /// A change of leader is no reason for an error: only the end of the waiting time is one.
     pub fn check_patience(&mut self, server: Server, asked_us: u64, time_us: u64, reply: &Reply) {
         if let Server::Gateway(_) = server {
-            self.violation =
-                forbidden_error(reply, self.has_single_faults).or(self.violation.take());
+            self.violation = forbidden_error(reply).or(self.violation.take());
             return;
         }
         let Reply::Error(text) = reply else { return };
@@ -489,11 +486,10 @@ impl Clients {
 }
 
 /// Returns the text of an error that a client of a gateway must not get.
-pub fn forbidden_error(reply: &Reply, has_single_faults: bool) -> Option<String> {
+pub fn forbidden_error(reply: &Reply) -> Option<String> {
     let Reply::Error(text) = reply else { return None };
     let is_refusal = matches!(reply.error_word(), Some("MOVED" | "TRYAGAIN" | "CLUSTERDOWN"));
-    let is_excused = !has_single_faults && text.starts_with("CLUSTERDOWN The gateway");
-    (is_refusal && !is_excused).then(|| format!("a client of a gateway got an error: {text}"))
+    is_refusal.then(|| format!("a client of a gateway got an error: {text}"))
 }
 
 /// Returns the name of the key's group. The checker checks each group of keys separately. Keys with

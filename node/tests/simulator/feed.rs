@@ -89,11 +89,11 @@ impl Simulation {
         let Some(client) = self.feed.clients.get_mut(&connection) else { return };
         client.unread.extend_from_slice(bytes);
         while let Some(reply) = resp::take(&mut client.unread).expect("a gateway speaks RESP") {
-            if let Some(text) = forbidden_error(&reply, self.plan.has_single_faults) {
+            if let Some(text) = forbidden_error(&reply) {
                 return self.checker.fail(text);
             }
             let result = match reply.error_word() {
-                Some("OOM" | "CLUSTERDOWN") => return self.disconnect_from_feed(connection),
+                Some("OOM") => return self.disconnect_from_feed(connection),
                 Some(_) => Err("a reply is impossible"),
                 None => client.role.receive(&reply, &mut self.feed.written),
             };

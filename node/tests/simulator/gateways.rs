@@ -150,7 +150,10 @@ impl Simulation {
     fn note_report(&mut self, gateway: usize, report: &Report) {
         self.trace(|| format!("gateway {gateway} {report:?}"));
         let rare = match report {
-            Report::NodeChanged { .. } | Report::LinkLost | Report::LeftInDoubt => return,
+            Report::NodeChanged { .. }
+            | Report::PathChanged { .. }
+            | Report::LinkLost
+            | Report::LeftInDoubt => return,
             Report::Settled { was_executed: true } => Some(Rare::SettledExecuted),
             Report::Settled { was_executed: false } => Some(Rare::SettledVoid),
             _ if self.plan.has_single_faults => None,

@@ -56,11 +56,8 @@ impl Services {
             let report =
                 report.unwrap_or_else(|_| Err(Failure::Silent("no answer in time".to_owned())));
             let mut reading = Reading { host: host.clone(), report, is_late, node: None };
-            let node_name = |address: &String| {
-                let node = inventory.hosts.iter().find(|node| node.client_endpoint() == *address);
-                node.map_or_else(|| harmless(address), |node| node.name.clone())
-            };
-            reading.node = reading.status().and_then(|status| status.nodes.first()).map(node_name);
+            let address = reading.status().and_then(|status| status.nodes.first());
+            reading.node = address.map(|address| node_name(inventory, address));
             reading
         };
         let hosts = &inventory.services;
@@ -141,6 +138,11 @@ impl Services {
             view.facts(monitor.facts());
         }
     }
+}
+
+fn node_name(inventory: &Inventory, address: &str) -> String {
+    let node = inventory.hosts.iter().find(|node| node.client_endpoint() == address);
+    node.map_or_else(|| harmless(address), |node| node.name.clone())
 }
 
 /// Returns one row for gateways in the same state, with the sum of their clients.
@@ -235,6 +237,12 @@ impl Reading {
                 "the nodes serve, but programs behind {name} get errors: ",
                 Verb::Check.on(name),
                 " looks for a firewall"
+            ));
+        }
+        for address in status.lossy_nodes.iter().take(members.hosts.len()) {
+            let node = node_name(members, address);
+            hints.push(message!(
+                "{name} has left {node:.60}, because the path to it loses packets: check the network between them"
             ));
         }
         // Without a leader, it is not known which hosts are members.

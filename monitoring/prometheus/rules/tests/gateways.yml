@@ -32,7 +32,7 @@ tests:
           - exp_labels: {severity: critical, rank: 6, cluster: demo, job: paxos-gateway, instance: 'b:7383'}
             exp_annotations:
               summary: 'demo: the gateway at b:7383 reaches no node'
-              description: 'Its clients wait, and then get CLUSTERDOWN. If `paxosctl status` says that the cluster serves, check the network of this machine.'
+              description: 'Its clients wait, and then lose their connections. If `paxosctl status` says that the cluster serves, check the network of this machine.'
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosgatewayreachesnonode'
       - alertname: PaxosGatewayReachesNoNode

@@ -11,7 +11,7 @@ use crate::events::{Event, Reason};
 use crate::link::{Awaited, Link};
 use crate::nodes::{NodeKey, Nodes};
 use crate::offers::Key;
-use crate::patience::Patience;
+use crate::patience::{Patience, Stall};
 use crate::requests::Requests;
 use crate::search::Search;
 use crate::sent_chunk::{Delay, Receipt, SentChunk};
@@ -26,8 +26,6 @@ const PAUSE_BYTES: usize = 1 << 20;
 const PLAIN_MAX: usize = 1_024;
 /// Maximum length of a command, until the first node has reported the limit of the cluster.
 const FIRST_COMMAND_BYTES_MAX: u64 = 512 << 20;
-const NO_SERVICE: &[u8] =
-    b"-CLUSTERDOWN The gateway finds no node that can serve, the command was not executed\r\n";
 
 /// The parts of a gateway that all its clients use.
 #[derive(Debug)]
@@ -36,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) nodes: Nodes,
     pub(crate) sessions: Sessions,
     pub(crate) now_us: u64,
+    pub(crate) stall: Stall,
     /// Whether the clients use less than half of their memory.
     pub(crate) has_spare_memory: bool,
     /// The commands that clients have offered to the shared links since the last flush.
@@ -125,7 +124,7 @@ impl Client {
 
     /// Call this if the client has closed its side.
     pub(crate) fn hang_up(&mut self, shared: &mut Shared) {
-        self.patience.note_hang_up(shared.now_us);
+        self.patience.note_hang_up(shared.now_us, &shared.stall, &mut shared.sockets);
         self.end_input();
     }
 
@@ -208,7 +207,7 @@ impl Client {
                 && !self.is_searching()
                 && self.chunk.is_none()
                 && !self.is_sharing();
-            if !(link.has_new_leader(&shared.nodes) && is_at_rest && self.state.moves_freely()) {
+            if !(link.has_better_node(&shared.nodes) && is_at_rest && self.state.moves_freely()) {
                 return;
             }
             self.drop_link(shared);
@@ -218,7 +217,8 @@ impl Client {
             return;
         }
         if shared.nodes.is_down() || self.search.is_overdue(&shared.nodes) {
-            return self.give_up(NO_SERVICE, Reason::NoService, shared);
+            // Libraries connect again if Redis closes. An error reply would end some of their workers.
+            return self.give_up(b"", Reason::NoService, shared);
         }
         let avoids = |node| self.search.avoids(node);
         let Some((node, socket)) =
@@ -414,7 +414,7 @@ impl Client {
     fn on_executed(&mut self, reply: &[u8], shared: &mut Shared) {
         match self.chunk.as_mut().expect("a chunk is awaited").note_reply() {
             Receipt::New => {
-                self.patience.report_if_late(&mut shared.sockets);
+                self.patience.note_write(shared.now_us, &mut shared.sockets);
                 self.answer(reply, shared);
             }
             Receipt::Needless => {}
@@ -492,7 +492,7 @@ impl Client {
             shared.sockets.send(self.socket, error);
         }
         if self.chunk.is_some() && self.delay() != Some(Delay::Blocked) {
-            self.patience.report_if_late(&mut shared.sockets);
+            self.patience.note_write(shared.now_us, &mut shared.sockets);
         }
         self.close(Some(reason), shared);
     }
@@ -532,12 +532,17 @@ impl Client {
         self.is_searching() || self.link.as_ref().is_some_and(|link| !nodes.serves(link.node))
     }
 
-    /// Whether this client uses `REDIRECT`, and must give up its link because another node leads.
-    /// Both connections of a `REDIRECT` need the same node, and new connections go to the new
-    /// leader.
+    /// Whether this client must give up its link to a node that still serves.
     fn is_left_behind(&self, nodes: &Nodes) -> bool {
-        let link = self.link.as_ref().filter(|link| link.awaited.is_empty());
-        link.is_some_and(|link| link.has_new_leader(nodes)) && self.state.takes_part_in_redirect()
+        let Some(link) = &self.link else { return false };
+        // Both connections of a `REDIRECT` need the same node, and new connections go to the preferred one.
+        if link.has_better_node(nodes) && self.state.takes_part_in_redirect() {
+            return link.awaited.is_empty();
+        }
+        // A write first gets its reply, which may be too long for the other nodes to keep.
+        rule!(WaitingClientLeavesLossyPath, link.has_become_lossy(nodes))
+            && (self.chunk.is_none() || self.delay() == Some(Delay::Blocked))
+            && self.state.can_move()
     }
 
     pub(crate) fn memory_bytes(&self, sockets: &Sockets) -> usize {

@@ -8,6 +8,11 @@ pub enum Event {
         address: String,
         condition: Condition,
     },
+    /// The path to this node has begun or has stopped to lose far more packets than another path.
+    PathChanged {
+        address: String,
+        is_lossy: bool,
+    },
     /// The link of a client has broken, or its node is lost.
     LinkLost,
     Settled {

@@ -8,6 +8,7 @@ use crate::client::{Client, Shared};
 use crate::clients::Clients;
 use crate::events::{Condition, Event, Reason};
 use crate::nodes::Nodes;
+use crate::patience::Stall;
 use crate::sessions::Sessions;
 use crate::shared_links::SharedLinks;
 use crate::sockets::{Buffer, Output, Role, Socket, Sockets};
@@ -68,6 +69,7 @@ impl Gateway {
             nodes: Nodes::new(seeds, hold_us),
             sessions: Sessions::new(secret),
             now_us: 0,
+            stall: Stall::default(),
             has_spare_memory: true,
             offers: Vec::new(),
             answered_count: 0,
@@ -78,7 +80,8 @@ impl Gateway {
     }
 
     pub fn tick(&mut self, now_us: u64) {
-        self.shared.now_us = now_us;
+        self.set_time(now_us);
+        self.shared.stall.tick();
         self.shared.nodes.tick(&mut self.shared.sockets);
         if self.shared.nodes.forget_replaced_cluster() {
             self.shared.sockets.report(Event::ClusterReplaced);
@@ -141,7 +144,7 @@ impl Gateway {
     }
 
     pub fn received(&mut self, now_us: u64, socket: Socket, bytes: &[u8]) {
-        self.shared.now_us = now_us;
+        self.set_time(now_us);
         match self.shared.sockets.role(socket) {
             Some(Role::Client) => self.change(socket, |client, shared| {
                 read(shared, socket, bytes, |shared, input| client.on_input(input, shared));
@@ -173,6 +176,11 @@ impl Gateway {
         self.limit_memory();
     }
 
+    /// Call this when a socket for heartbeats has input, if TCP has sent a packet again since its last input.
+    pub fn retransmitted(&mut self, socket: Socket) {
+        self.shared.nodes.note_loss(socket);
+    }
+
     fn read_status(&mut self, socket: Socket, bytes: &[u8]) {
         let had_service = self.is_ready();
         let result = read_frames(&mut self.shared, socket, bytes, |shared, frame| {
@@ -196,7 +204,7 @@ impl Gateway {
 
     /// Call this when the peer has closed its sending side. A client still gets its replies.
     pub fn ended(&mut self, now_us: u64, socket: Socket) {
-        self.shared.now_us = now_us;
+        self.set_time(now_us);
         match self.shared.sockets.role(socket) {
             Some(Role::Client) => self.change(socket, Client::hang_up),
             _ => self.failed(now_us, socket, "it has closed the connection"),
@@ -206,7 +214,7 @@ impl Gateway {
     /// Call this if the socket could not connect, read or write. For a heartbeat, `why` becomes a
     /// [`Condition::Unreachable`].
     pub fn failed(&mut self, now_us: u64, socket: Socket, why: &str) {
-        self.shared.now_us = now_us;
+        self.set_time(now_us);
         let Shared { nodes, sockets, .. } = &mut self.shared;
         match sockets.role(socket) {
             Some(Role::Client) => {
@@ -266,6 +274,16 @@ impl Gateway {
         self.shared.nodes.conditions()
     }
 
+    /// Returns the addresses of the nodes that serve. New clients go to the first one.
+    pub fn serving_nodes(&self) -> Vec<String> {
+        self.shared.nodes.serving_addresses()
+    }
+
+    /// Returns the addresses that clients avoid, because the paths to them lose packets.
+    pub fn lossy_nodes(&self) -> impl Iterator<Item = &str> {
+        self.shared.nodes.lossy_addresses()
+    }
+
     pub fn stats(&self) -> Stats {
         Stats {
             client_count: self.clients.iter().len(),
@@ -275,6 +293,11 @@ impl Gateway {
             shared_link_count: self.shared_links.count(),
             answered_count: self.shared.answered_count,
         }
+    }
+
+    fn set_time(&mut self, now_us: u64) {
+        self.shared.stall.note_time(self.shared.now_us, now_us);
+        self.shared.now_us = now_us;
     }
 
     fn change(&mut self, socket: Socket, change: impl FnOnce(&mut Client, &mut Shared)) {

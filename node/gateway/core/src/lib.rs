@@ -26,6 +26,7 @@ mod events;
 mod further;
 mod gateway;
 mod link;
+mod losses;
 mod nodes;
 mod offers;
 mod patience;

@@ -14,8 +14,10 @@ use crate::state::State;
 pub(crate) struct Link {
     pub(crate) socket: Socket,
     pub(crate) node: NodeKey,
-    /// The node that led when this link was opened. The client moves to each new leader only once.
-    pub(crate) leader: Option<NodeKey>,
+    /// The preferred node when this link was opened. The client moves to each new one only once.
+    preferred: Option<NodeKey>,
+    /// Whether the path was lossy when this link was opened. The client then had no better node.
+    was_lossy: bool,
     /// The answers that the gateway expects from the node, oldest first.
     pub(crate) awaited: VecDeque<Awaited>,
     pub(crate) has_state: bool,
@@ -44,7 +46,8 @@ impl Link {
         Link {
             socket,
             node,
-            leader: nodes.leader(),
+            preferred: nodes.preferred(),
+            was_lossy: nodes.is_lossy(node),
             awaited: VecDeque::new(),
             has_state: false,
             input_tick: None,
@@ -52,9 +55,13 @@ impl Link {
         }
     }
 
-    /// Whether another node leads, which this client has not tried yet.
-    pub(crate) fn has_new_leader(&self, nodes: &Nodes) -> bool {
-        nodes.leader().is_some_and(|leader| leader != self.node) && nodes.leader() != self.leader
+    /// Whether another node is preferred, which this client has not tried yet.
+    pub(crate) fn has_better_node(&self, nodes: &Nodes) -> bool {
+        nodes.preferred().is_some_and(|node| node != self.node && Some(node) != self.preferred)
+    }
+
+    pub(crate) fn has_become_lossy(&self, nodes: &Nodes) -> bool {
+        !self.was_lossy && nodes.is_lossy(self.node)
     }
 
     pub(crate) fn send(&mut self, command: Command<'_>, awaited: Awaited, sockets: &mut Sockets) {

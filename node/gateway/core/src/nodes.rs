@@ -12,6 +12,7 @@ use resp::gateway::{
 use rustc_hash::FxHashSet;
 
 use crate::events::{Condition, Event};
+use crate::losses::Losses;
 use crate::sockets::{Role, Socket, Sockets};
 
 /// Time between two calls of [`Gateway::tick`](crate::Gateway::tick), and between two heartbeats.
@@ -57,6 +58,7 @@ struct Node {
     /// The number of ticks in which this node has not served while another node has. See
     /// [`LOST_TICKS`].
     lost_ticks: u64,
+    losses: Losses,
 }
 
 #[derive(Debug)]
@@ -115,6 +117,7 @@ impl Nodes {
             connects_at_tick: 0,
             asked_at_tick: None,
             lost_ticks: 0,
+            losses: Losses::default(),
         };
         self.last_key += 1;
         self.by_key.insert(NodeKey(self.last_key), node);
@@ -125,7 +128,9 @@ impl Nodes {
         self.follow_members(sockets);
         for node in self.by_key.values_mut() {
             node.beat(self.tick, sockets);
+            node.losses.forget_old(self.tick);
         }
+        self.judge_paths(sockets);
         if self.any_serves() {
             self.served_at_tick = self.tick;
             for node in self.by_key.values_mut() {
@@ -133,6 +138,25 @@ impl Nodes {
             }
         }
         self.forget_former_leader();
+    }
+
+    fn judge_paths(&mut self, sockets: &mut Sockets) {
+        let answering = self.by_key.values().filter(|node| node.condition.answers());
+        let counts = Vec::from_iter(answering.map(|node| node.losses.count()));
+        // A single path has no other to be compared with.
+        let Some(best_count) = counts.iter().min().filter(|_| counts.len() > 1) else { return };
+        for Node { address, losses, .. } in self.by_key.values_mut() {
+            if losses.judge(*best_count, self.tick) {
+                let is_lossy = losses.is_lossy();
+                sockets.report(Event::PathChanged { address: address.clone(), is_lossy });
+            }
+        }
+    }
+
+    pub(crate) fn note_loss(&mut self, socket: Socket) {
+        if let Some(node) = self.by_key.values_mut().find(|node| node.socket == Some(socket)) {
+            node.losses.note(self.tick);
+        }
     }
 
     fn follow_members(&mut self, sockets: &mut Sockets) {
@@ -256,7 +280,7 @@ impl Nodes {
         is_replaced
     }
 
-    /// Opens a link to the leader, or else to a follower.
+    /// Opens a link to the serving node with the lowest [`Nodes::rank`].
     pub(crate) fn link(
         &self,
         role: Role,
@@ -264,9 +288,8 @@ impl Nodes {
         sockets: &mut Sockets,
     ) -> Option<(NodeKey, Socket)> {
         let cluster = self.cluster.as_ref()?;
-        let usable = self.by_key.iter().filter(|(key, it)| it.condition.serves() && !avoids(**key));
-        let (key, node) = usable.min_by_key(|(key, _)| Some(**key) != self.leader)?;
-        let socket = sockets.connect(role, &node.address);
+        let key = self.serving().filter(|key| !avoids(*key)).min_by_key(|key| self.rank(*key))?;
+        let socket = sockets.connect(role, &self.by_key[&key].address);
         let kind = match role {
             Role::Link { client } => LinkKind::Own(sockets.address(client)),
             _ => LinkKind::Shared,
@@ -274,11 +297,38 @@ impl Nodes {
         let request =
             Request::Link { version: VERSION, cluster_uuid: cluster.cluster_uuid.clone(), kind };
         sockets.write(socket, |out| request.put(out));
-        Some((*key, socket))
+        Some((key, socket))
     }
 
-    pub(crate) fn leader(&self) -> Option<NodeKey> {
-        self.leader
+    fn serving(&self) -> impl Iterator<Item = NodeKey> {
+        self.by_key.iter().filter(|(_, node)| node.condition.serves()).map(|(key, _)| *key)
+    }
+
+    /// Nodes behind lossy paths come last. Otherwise the leader comes first.
+    fn rank(&self, key: NodeKey) -> (bool, bool) {
+        (self.is_lossy(key), Some(key) != self.leader)
+    }
+
+    /// Returns the node to which clients move between their commands. Without a leader, they stay.
+    pub(crate) fn preferred(&self) -> Option<NodeKey> {
+        match self.leader? {
+            leader if self.is_lossy(leader) => self.serving().min_by_key(|key| self.rank(*key)),
+            leader => Some(leader),
+        }
+    }
+
+    pub(crate) fn is_lossy(&self, key: NodeKey) -> bool {
+        self.by_key.get(&key).is_some_and(|node| node.losses.is_lossy())
+    }
+
+    pub(crate) fn serving_addresses(&self) -> Vec<String> {
+        let mut keys = Vec::from_iter(self.serving());
+        keys.sort_by_key(|key| self.rank(*key));
+        keys.iter().map(|key| self.by_key[key].address.clone()).collect()
+    }
+
+    pub(crate) fn lossy_addresses(&self) -> impl Iterator<Item = &str> {
+        self.by_key.values().filter(|node| node.losses.is_lossy()).map(|node| &node.address[..])
     }
 
     pub(crate) fn any_serves(&self) -> bool {

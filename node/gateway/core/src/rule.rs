@@ -25,6 +25,10 @@ rules::names! {
     HangUpVoidsPostponedChunk,
     LateInputHidesNoHangUp,
     PauseIsNoTimeout,
+    HangUpInStallIsInDoubt,
+    LossyPathIsLeft,
+    WaitingClientLeavesLossyPath,
+    LossOnAllPathsMovesNobody,
     PostponedClientIsRead,
     SettledSessionIsNotUsedAgain,
 }

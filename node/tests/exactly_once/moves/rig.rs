@@ -39,6 +39,7 @@ pub(crate) struct Rig {
     pub(crate) received: Vec<u8>,
     pub(crate) is_closed: bool,
     pub(crate) settled_count: usize,
+    pub(crate) doubt_count: usize,
     received_by_neighbour: Vec<u8>,
     /// What each client of [`Rig::add_worker`] has got.
     pub(crate) workers: BTreeMap<Socket, Vec<u8>>,
@@ -80,6 +81,7 @@ impl Rig {
             received: Vec::new(),
             is_closed: false,
             settled_count: 0,
+            doubt_count: 0,
             received_by_neighbour: Vec::new(),
             workers: BTreeMap::new(),
             has_unread_end: false,
@@ -209,6 +211,16 @@ impl Rig {
         self.breaks.push(Break { way, after_bytes });
     }
 
+    pub(crate) fn retransmit_heartbeat(&mut self, place: usize) {
+        let found = self.wires.iter().find(|(_, wire)| wire.is_heartbeat && wire.place == place);
+        self.gateway.retransmitted(*found.expect("each node gets heartbeats").0);
+    }
+
+    /// Returns the place of the node for each own and each shared link.
+    pub(crate) fn link_places(&self) -> Vec<usize> {
+        self.wires.values().filter(|wire| !wire.is_heartbeat).map(|wire| wire.place).collect()
+    }
+
     pub(crate) fn hang_up(&mut self) {
         self.gateway.ended(self.now_us(), self.client);
     }
@@ -282,6 +294,7 @@ impl Rig {
                     }
                 }
                 Output::Event(Event::Settled { .. }) => self.settled_count += 1,
+                Output::Event(Event::LeftInDoubt) => self.doubt_count += 1,
                 Output::Read(_) | Output::Event(_) => {}
             }
         }

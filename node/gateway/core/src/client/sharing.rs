@@ -85,7 +85,7 @@ impl Client {
             self.stop_sharing(shared);
         }
         if self.chunk.take().is_some() {
-            self.patience.report_if_late(&mut shared.sockets);
+            self.patience.note_write(shared.now_us, &mut shared.sockets);
         }
         self.answer(reply, shared);
     }

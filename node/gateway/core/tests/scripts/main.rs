@@ -3,5 +3,6 @@
 mod limits;
 mod members;
 mod moves;
+mod paths;
 mod sharing;
 mod stage;

@@ -132,7 +132,7 @@ fn client_is_closed_without_a_reply_if_no_node_knows_the_outcome() {
 }
 
 #[test]
-fn without_a_cluster_only_an_unsent_write_gets_an_error() {
+fn without_a_cluster_clients_are_closed_without_a_reply() {
     let (mut stage, in_doubt) = writing("INCR n");
     stage.nodes.clear();
     stage.pass(10);
@@ -142,7 +142,9 @@ fn without_a_cluster_only_an_unsent_write_gets_an_error() {
     assert_eq!(stage.reasons(), []);
     stage.pass(10);
     assert!(stage.is_closed(in_doubt));
-    assert!(stage.replies(late).starts_with("-CLUSTERDOWN"));
+    assert_eq!(stage.replies(late), "");
+    assert!(stage.is_closed(late));
+    assert_eq!(stage.reasons(), [Reason::NoService; 2]);
 }
 
 #[test]

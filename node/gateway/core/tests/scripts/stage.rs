@@ -85,6 +85,16 @@ impl Stage {
         }
     }
 
+    /// Lets time pass in which the gateway does not run.
+    pub(crate) fn stall(&mut self, ticks: u64) {
+        self.now_us += ticks * TICK_US;
+    }
+
+    pub(crate) fn retransmit_heartbeat(&mut self, address: &str) {
+        let (socket, _) = self.heartbeats.iter().find(|(_, its)| *its == address).unwrap();
+        self.gateway.retransmitted(*socket);
+    }
+
     fn take_outputs(&mut self) {
         self.gateway.flush();
         while let Some(output) = self.gateway.next_output() {

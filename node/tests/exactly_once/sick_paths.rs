@@ -1,0 +1,51 @@
+//! The path from a gateway to a node loses packets, or the gateway itself stalls.
+
+use super::moves::rig::Rig;
+
+/// Each of these paths loses one heartbeat per second.
+fn lose_heartbeats(rig: &mut Rig, places: &[usize], seconds: usize) {
+    for _ in 0..seconds {
+        for place in places {
+            rig.retransmit_heartbeat(*place);
+        }
+        assert_eq!(rig.replies(), "");
+    }
+}
+
+#[test]
+pub(crate) fn all_kinds_of_clients_leave_a_lossy_path_to_the_leader() {
+    let mut rig = Rig::new();
+    let leader = rig.leader;
+    rig.add_worker("BLPOP jobs 0");
+    rig.add_worker("SUBSCRIBE news");
+    lose_heartbeats(&mut rig, &[leader], 3);
+    assert_eq!(rig.link_places(), [leader; 3]);
+    lose_heartbeats(&mut rig, &[leader], 1);
+    for count in [":1", ":2", ":3", ":4"] {
+        assert_eq!(rig.ask_both("INCR a", "INCR b"), [count; 2]);
+    }
+    assert!(rig.shared_count() > 0);
+    assert!(!rig.link_places().contains(&leader), "a link uses the lossy path");
+    rig.ask("RPUSH jobs last; PUBLISH news last");
+    assert!(rig.workers.values().all(|received| received.ends_with(b"last\r\n")));
+}
+
+#[test]
+pub(crate) fn client_stays_at_the_leader_if_all_paths_lose_packets() {
+    let mut rig = Rig::new();
+    assert_eq!(rig.ask("WATCH n"), "+OK");
+    lose_heartbeats(&mut rig, &[0, 1, 2], 5);
+    assert_eq!(rig.link_places(), [rig.leader]);
+}
+
+#[test]
+pub(crate) fn write_is_in_doubt_if_its_client_has_closed_while_the_gateway_stalled() {
+    for (stall_ms, doubt_count) in [(0, 0), (1_000, 1)] {
+        let mut rig = Rig::new();
+        rig.cluster.wait(stall_ms);
+        rig.send("INCR n");
+        rig.hang_up();
+        assert_eq!(rig.replies(), ":1");
+        assert_eq!(rig.doubt_count, doubt_count);
+    }
+}
