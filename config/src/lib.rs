@@ -33,3 +33,6 @@ pub use presets::{PRESETS, is_path, preset, preset_names, unknown_preset};
 pub use problem::{NOWHERE, Problem, Problems, Severity, Span};
 pub use store_versions::{Marker, StoreVersions};
 pub use tls::{ClientTls, hide_private_keys};
+
+/// The environment variable that tells `paxos-node get /status` which process of a gateway must answer.
+pub const ASKED_PID_VARIABLE: &str = "PAXOS_ASKED_PID";

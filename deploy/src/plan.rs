@@ -23,6 +23,7 @@ mod preconditions;
 mod reboot;
 mod reload;
 mod restore;
+mod retirement;
 mod risks;
 mod schedule;
 mod service;
@@ -421,6 +422,10 @@ impl HostPlan {
             trial: facts.supervisor.trial.clone(),
             ..HostPlan::default()
         }
+    }
+
+    pub fn keeps_clients(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Restart { keeps_clients: true, .. }))
     }
 
     pub fn reboots(&self) -> bool {

@@ -5,7 +5,7 @@
 //! |---|---|---|---|
 //! | settings | [`crate::artifacts::render::node_toml`] | [`settings`] | [`settings`] |
 //! | is healthy when | all nodes have caught up | it reaches a node | its programs run |
-//! | may restart if | the quorum stays | it has no clients | its alert settings are valid |
+//! | may restart if | the quorum stays | it keeps its clients, or has none | its alert settings are valid |
 
 pub mod report;
 pub mod settings;
@@ -50,7 +50,7 @@ pub fn healthy_within(role: Role, asked: Duration) -> Duration {
 pub(crate) fn restart_disconnects(role: Role, status: Option<&Status>) -> bool {
     match role {
         // A gateway that does not answer may have clients.
-        Role::Gateway => status.is_none_or(|it| it.client_count > 0),
+        Role::Gateway => status.is_none_or(|it| it.client_count > 0 || !it.retired.is_empty()),
         Role::Node | Role::Monitor => false,
     }
 }

@@ -282,6 +282,76 @@ fn each_operation_asks_about_each_risk_of_each_role() {
     ");
 }
 
+/// Returns a gateway with a client, whose process can retire. `paxosctl` has a newer watcher.
+fn busy_gateway() -> Case {
+    let mut case = Case::new(Role::Gateway);
+    let facts = case.facts();
+    facts.service_status =
+        Some(Status { pid: 100, client_count: 1, can_share_ports: true, ..Status::default() });
+    facts.supervisor.can_start_beside = true;
+    facts.supervisor.is_outdated = true;
+    facts.offered_watcher = "c".repeat(12);
+    facts.former.as_mut().unwrap().deployment.setup = facts.current.clone().unwrap().setup;
+    case
+}
+
+#[test]
+fn running_gateway_keeps_its_watcher_without_an_endless_change() {
+    let mut case = busy_gateway();
+    case.facts().supervisor.retired_count = 2;
+    assert!(!case.plan(UP).unwrap().unwrap().differs());
+    stop(case.facts());
+    let plan = case.plan(UP).unwrap().unwrap();
+    assert_eq!(plan.hosts[0].deployment.as_ref().unwrap().watcher, "c".repeat(12));
+}
+
+/// `keeps`: no connection ends. `says`: a note says why they end. `ASKS`: the plan also has the risk.
+#[test]
+fn update_of_a_gateway_keeps_its_clients_or_says_why_not() {
+    let row = |name: &str, edit: fn(&mut Case)| {
+        let mut case = busy_gateway();
+        use_release(&mut case.world, "b");
+        edit(&mut case);
+        let [up, rollback, restart] =
+            [UP, Operation::RollBack, Operation::Restart].map(|operation| {
+                let plan = case.plan(operation).unwrap().unwrap();
+                let asks = plan.risks.iter().any(|risk| risk.kind == RiskKind::Disconnect);
+                match (plan.hosts[0].keeps_clients(), asks) {
+                    (true, false) => "keeps",
+                    (false, true) => "ASKS",
+                    (false, false) if !plan.notes.is_empty() => "says",
+                    _ => "?",
+                }
+            });
+        format!("{name:14}{up:9}{rollback:9}{restart}")
+    };
+    let table = [
+        "situation     up       rollback restart".to_owned(),
+        row("one retired", |case| case.facts().supervisor.retired_count = 1),
+        row("two retired", |case| case.facts().supervisor.retired_count = 2),
+        row("from 0.2", |case| case.facts().service_status.as_mut().unwrap().pid = 0),
+        row("back to 0.2", |case| {
+            case.facts().former_store_versions =
+                Some(config::StoreVersions { oldest: 1, newest: 2 });
+        }),
+        row("old watcher", |case| case.facts().supervisor.can_start_beside = false),
+        row("silent", |case| case.facts().service_status = None),
+        row("new port", |case| case.host.http_port += 1),
+        row("new limit", |case| case.host.limits.nofile = Some(4096)),
+    ];
+    insta::assert_snapshot!(table.join("\n"), @r"
+    situation     up       rollback restart
+    one retired   keeps    keeps    ASKS
+    two retired   ASKS     says     ASKS
+    from 0.2      ASKS     says     ASKS
+    back to 0.2   keeps    says     ASKS
+    old watcher   ASKS     says     ASKS
+    silent        ASKS     says     ASKS
+    new port      ASKS     keeps    ASKS
+    new limit     ASKS     keeps    ASKS
+    ");
+}
+
 #[test]
 fn older_inventory_shows_the_receiver_that_it_would_remove() {
     let mut case = Case::new(Role::Monitor);

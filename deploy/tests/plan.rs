@@ -479,7 +479,11 @@ fn new_watcher_and_new_limits_are_on_trial() {
     let plan = world.plan().unwrap();
     for (host, why) in plan.hosts.iter().zip(["its service changed", "a new paxos-host"]) {
         assert_eq!(host.activation(), Some(deploy::plan::Activation::OnTrial));
-        assert!(host.steps.contains(&Step::Restart { because: vec![why.to_owned()] }), "{host:?}");
+        assert!(
+            host.steps
+                .contains(&Step::Restart { because: vec![why.to_owned()], keeps_clients: false }),
+            "{host:?}"
+        );
     }
     assert_eq!(plan.restarts(), 2);
 }

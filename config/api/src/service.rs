@@ -94,6 +94,8 @@ pub struct Status {
     pub cluster: String,
     pub name: String,
     pub release: String,
+    /// 0 in release 0.2.
+    pub pid: u32,
     /// The [`Access::revision`] that is in effect.
     pub revision: String,
     /// Why the service cannot do its work.
@@ -103,6 +105,9 @@ pub struct Status {
     /// The addresses that a gateway avoids, because the paths to them lose packets.
     pub lossy_nodes: Vec<String>,
     pub client_count: usize,
+    /// True if a new process of this gateway can get its ports.
+    pub can_share_ports: bool,
+    pub retired: Vec<RetiredProcess>,
     /// For a monitor: the programs that are ready, and those that its host lacks.
     pub programs: Vec<String>,
     pub missing_programs: Vec<String>,
@@ -114,6 +119,15 @@ pub struct Status {
     pub dashboard_problem: Option<String>,
     /// `None` for a gateway, and for a monitor of release 0.2.
     pub alerts: Option<AlertStatus>,
+}
+
+/// A former process of a gateway. It takes no new clients, and ends when its last client has left.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RetiredProcess {
+    pub pid: u32,
+    pub release: String,
+    pub client_count: usize,
 }
 
 /// What a monitor knows about its alerts.

@@ -25,8 +25,9 @@ use crate::error::{Error, Kind, Result};
 /// running nodes must be restarted, this happens one node at a time, the leader last, and the
 /// cluster keeps its quorum.
 ///
-/// Gateways and the monitor come after the nodes. A gateway with clients restarts only after a question
-/// (--allow disconnect). If some of these hosts fail, the others are done, and the exit code is 9.
+/// Gateways and the monitor come after the nodes. The old process of a gateway serves its clients until
+/// they leave. If that is not possible, the command asks first (--allow disconnect).
+/// If some of these hosts fail, the others are done, and the exit code is 9.
 ///
 /// To try a change on one node first, select it with -n. Then run `up` again for the others.
 ///

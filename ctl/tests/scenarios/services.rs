@@ -4,6 +4,7 @@ mod alerts;
 pub(super) mod inbox;
 mod long_runs;
 pub(super) mod system;
+mod updates;
 
 use std::fs;
 use std::net::TcpStream;
@@ -70,19 +71,15 @@ fn whole_system_runs(system: &System) {
 
     system.with_queue(["n1", "n4"], || {
         let release = system.releases.build("second");
-        let said = system.ctl("up --yes").expect(0).says("not restarted, because it has clients");
-        said.says("still to do: ").says("up -n near,far --allow disconnect").never_says("up: done");
+        system.ctl("up --yes").expect(0).says("without closing a connection");
         assert_eq!(site.running_release("n5"), Some(release));
         system.write_inventory(&[1, 2, 3, 5], &services);
         system.ctl("member replace n3 n5 --yes").expect(0).says("send the list of targets");
     });
-    system.await_status(&[
-        "reads all 5 targets",
-        "a gateway runs another release",
-        "has not loaded its plugin",
-    ]);
+    system.await_status(&["reads all 5 targets", "has not loaded its plugin"]);
     system.ctl("status").never_says("lacks");
 
+    until("the retired process has ended", || site.running_release("n4").is_some());
     site.crash_node("n4");
     system.connect("n4");
     failures_reach_alertmanager(system);
@@ -172,15 +169,16 @@ fn gateway_has_the_trials_and_the_commands_of_a_node() {
     }
     let second = system.releases.build("second");
     let mut client = system.connect("n2");
-    until("the client is counted", || {
-        system.ctl("status -o json").json()["companions"][0]["status"]["client_count"] == 1
-    });
-    system.ctl("up -n gw --yes").expect(7).says("--allow disconnect");
     client.set::<_, _, ()>("k", "v").unwrap();
-    system.ctl("up -l kind=gateway --allow disconnect").expect(0);
+    system.ctl("up -l kind=gateway --yes").expect(0);
+    until("the status has the retired process", || system.ctl("status").stdout.contains("retired"));
+    let said = system.ctl("restart --yes").expect(0).says("not restarted, because it has clients");
+    said.says("still to do: ").says("-n gw --allow disconnect");
+    system.ctl("restart -n gw --yes").expect(0);
+    assert!(client.exists::<_, bool>("k").is_err());
     assert_eq!(site.running_release("n2"), Some(second));
     system.ctl("rollback -n gw --yes").expect(0);
-    assert_eq!(site.running_release("n2"), first);
+    until("only the first release runs", || site.running_release("n2") == first);
 
     system.ctl("stop -n gw").expect(2).says("--yes");
     system.ctl("stop -n gw --yes").expect(0);
@@ -219,7 +217,7 @@ fn restart_waits_for_the_lock(system: &System) {
 fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     let Some(site) = Site::new("gwfollow", 3) else { return };
     let mut system = System::of(site);
-    let gateway = system.gateway("gw", "n3");
+    let gateway = system.gateway("gw", "n3") + "hold = '60s'\n";
     system.head = system
         .head
         .replace("[security]", "[security]\ntls = { ca = 'first.pem', ca_key = 'first.key' }");
@@ -239,6 +237,11 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     system.ctl("restore old.paxos --yes").expect(0);
     assert_eq!(system.connect("n3").get::<_, String>("k").unwrap(), "kept");
 
+    let mut at_retired = system.connect("n3");
+    let gateway = gateway.replace("60s", "59s");
+    system.write_inventory(&[2], &gateway);
+    system.ctl("up -n gw --yes").expect(0);
+
     system.head = system.head.replace("first.", "second.");
     system.write_inventory(&[2], &gateway);
     system.ctl("up --new-ca").expect(0);
@@ -248,7 +251,11 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
     });
     system.ctl("up --no-restart").expect(0);
     system.ctl("status").never_says("lacks");
+    system.site().crash_node("n2");
     system.connect("n3");
+    assert_eq!(at_retired.get::<_, String>("k").unwrap(), "kept");
+    drop(at_retired);
+    until("the retired process has ended", || system.site().running_release("n3").is_some());
     system.site().crash_node("n3");
     system.connect("n3");
 }

@@ -16,6 +16,7 @@ use crate::protocol::{BackupEnvironment, Secret, WriteBackupJob};
 use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Folder, Setup, TextFile};
 use crate::site::{Site, trouble};
 use crate::state::State;
+use crate::watcher::link::Order;
 use crate::{boot, diagnosis, digest, installation, layout, node, process, supervisor};
 
 /// Besides those in use, this many old releases, watchers and settings files stay on the host.
@@ -261,10 +262,12 @@ fn remove_old(
     name_in: impl Fn(&Deployment) -> &String,
 ) -> Result<()> {
     let State { current, previous, .. } = State::read(&site.deploy)?;
-    let used = [current, previous, node::running(site)?.map(|node| node.deployment)];
+    let report = node::order(site, &Order::Report)?.map(|it| it.report).unwrap_or_default();
+    let running = report.formers.into_iter().chain(report.node).map(|node| node.deployment);
+    let used = Vec::from_iter(running.chain(current).chain(previous));
     names.sort_by_key(|name| site.deploy.modified(&path_of(name)));
     for name in names.iter().rev().skip(OLD_FILES_KEPT) {
-        if !used.iter().flatten().any(|deployment| name_in(deployment) == name) {
+        if !used.iter().any(|deployment| name_in(deployment) == name) {
             site.deploy.remove(&path_of(name))?;
         }
     }

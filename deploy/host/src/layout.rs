@@ -16,6 +16,7 @@
 //!   members.toml  inventory.toml  preset.toml  history.json  audit.ndjson  lock
 //! data_dir/
 //!   trace/node.out              what the node and its watcher have printed
+//!   process-PID                 the socket of each process of a gateway
 //! ```
 
 use crate::digest;

@@ -102,11 +102,9 @@ pub(crate) fn demand(site: &Site, arguments: &[&str], within: Duration) -> Resul
 
 /// Asks the running node for its page `/status`.
 pub(crate) fn status(site: &Site, running: Option<&Running>) -> Result<Page> {
-    if running.is_none() {
-        return Ok(Page::Stopped);
-    }
+    let Some(Running { pid, .. }) = running else { return Ok(Page::Stopped) };
     let mut command = command(site, running)?;
-    command.args(["get", "/status"]);
+    command.args(["get", "/status"]).env(config::ASKED_PID_VARIABLE, pid.to_string());
     Ok(match site.as_node(|| process::run(&mut command, "", PAGE_WITHIN)) {
         Ok(Output { status: 0, stdout, .. }) => Page::Text(stdout),
         Ok(Output { stdout, .. }) if !stdout.trim().is_empty() => Page::Loading(stdout),

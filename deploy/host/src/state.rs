@@ -115,6 +115,11 @@ pub(crate) fn data_dir_in(settings: &str) -> Option<String> {
     Some(line.trim().trim_matches('"').to_owned())
 }
 
+/// Returns whether the text of a settings file describes a gateway.
+pub(crate) fn is_of_gateway(settings: &str) -> bool {
+    settings.lines().any(|line| line == "[companion.gateway]")
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

@@ -17,7 +17,7 @@ use crate::{layout, node};
 /// Makes sure that the node runs, and waits for its process. A trial may first replace the watcher.
 pub(crate) fn start(
     site: &Site,
-    Start { restarts, trial, trial_seconds }: Start,
+    Start { restarts, keeps_clients, trial, trial_seconds }: Start,
 ) -> Result<Started> {
     let mut turn = Turn::take(site);
     let state = State::read(&site.deploy)?;
@@ -40,7 +40,10 @@ pub(crate) fn start(
     let has_watcher = report(site, &Order::Report)?.is_some();
     let timed = trial.map(|trial| TimedTrial { trial, seconds: trial_seconds });
     let restarts = restarts && has_watcher && old_pid.is_some();
-    let order = Order::Start { restarts, trial: timed.clone() };
+    let order = match timed.clone() {
+        Some(timed) if keeps_clients => Order::StartBeside(timed),
+        trial => Order::Start { restarts, trial },
+    };
     let needs_new_watcher = !has_watcher || trial_watcher != state.installation;
     let launched = match timed.zip(trial_watcher) {
         Some((timed, trial_watcher)) if needs_new_watcher => turn.begin(&timed, &trial_watcher),

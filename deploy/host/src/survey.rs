@@ -183,6 +183,8 @@ fn supervisor(
         is_watched: report.is_some(),
         is_stopped: state.is_stopped,
         is_held: state.is_held,
+        can_start_beside: report.is_some_and(|report| report.can_start_beside),
+        retired_count: report.map_or(0, |it| it.formers.iter().filter(|it| !it.is_ending).count()),
         trial: running.and_then(|node| node.trial.clone()),
         ..SupervisorState::default()
     }
@@ -202,6 +204,7 @@ fn describe_watcher(
     supervisor.setup = Some(stored.as_ref().unwrap_or(installed).setup.clone());
     // A power cut may have come between a confirmation and the installation of its watcher.
     let is_installed = supervisor.trial.is_some() || stored.as_ref() == Some(installed);
+    supervisor.can_start_beside &= stored.as_ref() == Some(installed);
     supervisor.is_outdated = !is_installed || stored.is_none_or(|it| it.program != own_digest);
     supervisor.is_changed = !installation::can_run(site, installed);
     supervisor.has_lost_boot_entry = !boot::is_intact(site, installed, state.boot);

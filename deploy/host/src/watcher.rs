@@ -8,8 +8,10 @@
 //!   confirmation. So a killed `paxosctl` leaves no node down, and no bad release behind.
 //! - The watcher writes nothing but its log, so it also works on a full disk.
 //! - The node ends with its watcher. So if no watcher runs, no node runs.
+//! - A gateway can run its trial beside the confirmed process, which retires at the confirmation.
 
 mod backup_job;
+mod children;
 pub(crate) mod link;
 
 use std::fs::{self, File, OpenOptions};
@@ -19,7 +21,7 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Resource, Rlimit, Signal};
+use rustix::process::{Resource, Rlimit, Signal};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
@@ -28,11 +30,12 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::account::own_uid;
 use crate::failure::{Context, fail};
 use crate::files::{Dir, last_lines};
-use crate::protocol::{Boot, Deployment, FailedTrial, Failure, Output, STOP_BOUND};
-use crate::state::{Installation, State, data_dir_in, last_data_dir};
+use crate::protocol::{Boot, Deployment, FailedTrial, Failure, Output};
+use crate::state::{Installation, State, data_dir_in, is_of_gateway, last_data_dir};
 use crate::{layout, process};
 use backup_job::BackupJobs;
-use link::{Order, Report, Running, TimedTrial};
+use children::{Formers, Node};
+use link::{Order, Report, TimedTrial};
 
 /// After these exit codes, a restart does not help: the node is not formatted, was removed, has
 /// damaged data, or has a different state than its peers.
@@ -56,6 +59,7 @@ struct Watcher {
     /// The data folder of the last start.
     data: Option<Dir>,
     node: Option<Node>,
+    formers: Formers,
     /// When the next node starts, if none runs.
     start_at: Instant,
     /// The trial for the next start.
@@ -65,17 +69,6 @@ struct Watcher {
     waits_for_disk_since: Option<Instant>,
     /// The exit code, if the watcher ends as soon as no node runs.
     exit_code: Option<u8>,
-}
-
-struct Node {
-    child: tokio::process::Child,
-    pid: u32,
-    deployment: Deployment,
-    began: Instant,
-    trial: Option<TimedTrial>,
-    /// When the node is killed, if it was asked to end.
-    kill_at: Option<Instant>,
-    _backups: BackupJobs,
 }
 
 /// Watches the node in `deploy_dir`, and returns the exit code of the watcher.
@@ -101,6 +94,7 @@ pub fn run(deploy_dir: &Path, is_on_trial: bool) -> Result<u8, Failure> {
         state: State::default(),
         data: None,
         node: None,
+        formers: Formers::default(),
         start_at: Instant::now() + if is_on_trial { FIRST_ORDER_WITHIN } else { Duration::ZERO },
         next_trial: None,
         failed: None,
@@ -123,9 +117,12 @@ impl Watcher {
         let mut terminate = signal(SignalKind::terminate())?;
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut hangup = signal(SignalKind::hangup())?;
+        let mut child_ended = signal(SignalKind::child())?;
         loop {
             self.do_due_work();
-            if let (Some(code), None) = (self.exit_code, &self.node) {
+            if let (Some(code), None) = (self.exit_code, &self.node)
+                && self.formers.is_empty()
+            {
                 return Ok(code);
             }
             let wake_at = self.wake_at();
@@ -133,6 +130,7 @@ impl Watcher {
                 // Notice the end of a node first, so that no dead node is confirmed.
                 biased;
                 status = exit_of(&mut self.node) => self.on_exit(status?),
+                _ = child_ended.recv() => {}
                 _ = terminate.recv() => self.on_signal("SIGTERM"),
                 _ = hangup.recv() => self.on_signal("SIGHUP"),
                 _ = interrupt.recv() => self.stop(),
@@ -148,25 +146,36 @@ impl Watcher {
     }
 
     fn wake_at(&self) -> Instant {
-        let Some(node) = &self.node else { return self.start_at };
+        let kill_at = self.formers.kill_at();
+        let Some(node) = &self.node else { return kill_at.unwrap_or(self.start_at) };
         let never = Instant::now() + Duration::from_secs(3600);
-        node.kill_at.or(node.deadline()).unwrap_or(never)
+        [kill_at, node.kill_at, node.deadline()].into_iter().flatten().min().unwrap_or(never)
     }
 
-    /// Does what is due: starts the node, kills it, or ends its trial.
+    /// Does what is due: kills processes, ends a trial, or starts the node.
     fn do_due_work(&mut self) {
         let now = Instant::now();
-        match &mut self.node {
-            None if self.exit_code.is_none() && now >= self.start_at => self.start(),
-            Some(node) if node.kill_at.is_some_and(|at| now >= at) => {
-                node.signal(Signal::KILL);
-                node.kill_at = Some(now + STOP_BOUND);
-            }
+        for (pid, status) in self.formers.collect_ended() {
+            self.log(&format!("the former process {pid} has ended ({status})"));
+        }
+        for node in self.node.iter_mut().chain(&mut self.formers.leaving) {
+            node.kill_if_due();
+        }
+        // A process that is still ending may hold the ports.
+        let may_start = self.exit_code.is_none() && self.formers.kill_at().is_none();
+        match &self.node {
+            None if may_start && now >= self.start_at => self.start(),
             Some(node) if node.deadline().is_some_and(|at| now >= at) => {
                 let seconds = node.trial.as_ref().map_or(0, |timed| timed.seconds);
-                self.undo(&format!("paxosctl did not confirm the change within {seconds} s"));
+                let why = format!("paxosctl did not confirm the change within {seconds} s");
+                // A gateway on trial may serve its clients well.
+                let has_predecessor = self.formers.predecessor.is_some();
+                self.undo(&why, if has_predecessor { Node::retire } else { Node::end });
             }
             _ => {}
+        }
+        if self.exit_code.is_some() {
+            self.formers.end_all();
         }
     }
 
@@ -196,8 +205,9 @@ impl Watcher {
         }
         let trial = self.next_trial.take();
         let deployment = trial.as_ref().map_or(confirmed, |timed| timed.trial.deployment.clone());
-        let settings = self.deploy.read(&layout::settings(&deployment.settings));
-        let data_dir = settings.ok().flatten().and_then(|text| data_dir_in(&text));
+        let settings = self.deploy.read(&layout::settings(&deployment.settings)).ok().flatten();
+        let is_gateway = settings.as_deref().is_some_and(is_of_gateway);
+        let data_dir = settings.and_then(|text| data_dir_in(&text));
         // If the settings are lost, the error of the node must still reach its log.
         let data_dir =
             data_dir.or_else(|| Some(self.state.installation.as_ref()?.setup.data_dir.clone()));
@@ -218,8 +228,16 @@ impl Watcher {
                 let pid = child.id().expect("the child has just started");
                 let began = Instant::now();
                 let _backups = BackupJobs::start(&self.deploy, &deployment, self.output());
-                self.node =
-                    Some(Node { child, pid, deployment, began, trial, kill_at: None, _backups });
+                self.node = Some(Node {
+                    child,
+                    pid,
+                    deployment,
+                    is_gateway,
+                    began,
+                    trial,
+                    kill_at: None,
+                    _backups,
+                });
             }
             Err(error) => {
                 let what = format!("cannot run release {}: {error}", deployment.release);
@@ -251,7 +269,10 @@ impl Watcher {
         let mut command = tokio::process::Command::new(program);
         command.arg("--config").arg(self.deploy.join(&layout::settings(&deployment.settings)));
         command.stdin(Stdio::null());
-        if let Some(data) = &self.data {
+        // Former processes still write to the present file.
+        if let Some(data) = &self.data
+            && self.formers.is_empty()
+        {
             let _ = fs::rename(data.join(layout::OUTPUT), data.join(layout::FORMER_OUTPUT));
         }
         if let Some(output) = self.output() {
@@ -328,7 +349,8 @@ impl Watcher {
         self.pause = (2 * self.pause).min(PAUSE_MAX);
     }
 
-    /// Logs why the trial has failed, and keeps this reason for the next report.
+    /// Logs why the trial has failed, and keeps this reason for the next report. Returns to the
+    /// predecessor, if there is one.
     fn fail_trial(&mut self, TimedTrial { trial, .. }: TimedTrial, why: &str) {
         let output = self.data.as_ref().and_then(|data| data.read_end(layout::OUTPUT, 4096).ok());
         let returned_to = self.state.current.clone().expect("a trial needs a confirmed deployment");
@@ -336,19 +358,24 @@ impl Watcher {
         self.log(&format!("returning from release {from} to {to}: {why}"));
         let why = format!("{why}\n{}", last_lines(&output.unwrap_or_default(), 12));
         self.failed = Some(FailedTrial { trial, why, returned_to });
+        if let Some(predecessor) = self.formers.predecessor.take() {
+            self.formers.leaving.extend(self.node.replace(predecessor));
+        }
     }
 
-    /// Ends the trial of the running node. The confirmed deployment starts next.
-    fn undo(&mut self, why: &str) {
-        if let Some(timed) = self.node.as_mut().and_then(|node| node.trial.take()) {
+    /// Ends the trial of the running node, and `dismiss`es its process. The confirmed deployment runs next.
+    fn undo(&mut self, why: &str, dismiss: fn(&mut Node)) {
+        if let Some(node) = &mut self.node
+            && let Some(timed) = node.trial.take()
+        {
+            dismiss(node);
             self.fail_trial(timed, why);
-            self.end_node();
         }
     }
 
     /// Ends the node in an orderly way. It starts again, unless the host is shutting down.
     fn on_signal(&mut self, name: &str) {
-        self.undo(&format!("the watcher got {name}"));
+        self.undo(&format!("the watcher got {name}"), Node::end);
         self.end_node();
         // systemd sends SIGINT to its own unit, also at a shutdown.
         let is_unit = matches!(self.state.boot, Boot::System | Boot::User);
@@ -364,15 +391,17 @@ impl Watcher {
         self.end_node();
     }
 
-    /// Asks the node to end, and sets the time at which it is killed.
+    /// Asks all processes to end.
     fn end_node(&mut self) {
-        if let Some(node) = self.node.as_mut().filter(|node| node.kill_at.is_none()) {
-            // A process that SIGSTOP has frozen handles SIGTERM only after SIGCONT.
-            node.signal(Signal::TERM);
-            node.signal(Signal::CONT);
-            node.trial = None;
-            node.kill_at = Some(Instant::now() + STOP_BOUND);
+        self.formers.end_all();
+        if let Some(node) = &mut self.node {
+            node.end();
         }
+    }
+
+    /// Returns whether a second process may start. Two nodes must never use one data folder.
+    fn runs_gateway(&self) -> bool {
+        self.node.as_ref().is_some_and(|node| node.is_gateway && node.kill_at.is_none())
     }
 
     /// Obeys one order from root or from the own account, and replies with a report.
@@ -397,12 +426,13 @@ impl Watcher {
             let confirmed = self.state.current.as_ref();
             if let Some(node) = self.node.as_mut().filter(|it| Some(&it.deployment) == confirmed) {
                 node.trial = None;
+                self.formers.retire_predecessor();
             }
         }
         Ok(())
     }
 
-    /// Applies an order. A start is only scheduled here: `do_due_work` runs it.
+    /// Applies an order. `Start` is only scheduled here: `do_due_work` runs it.
     fn obey(&mut self, order: &Order) {
         match order {
             Order::Report | Order::AwaitConfirmation => {}
@@ -414,10 +444,21 @@ impl Watcher {
                 self.start_at = Instant::now();
                 self.end_node();
             }
+            Order::StartBeside(timed)
+                if self.runs_gateway() && self.formers.predecessor.is_none() =>
+            {
+                self.formers.predecessor = self.node.take();
+                self.next_trial = Some(timed.clone());
+                self.failed = None;
+                self.start();
+            }
+            Order::StartBeside(timed) => {
+                self.obey(&Order::Start { restarts: true, trial: Some(timed.clone()) });
+            }
             Order::Undo(trial) => {
                 let running = self.node.as_ref().and_then(|node| node.trial.as_ref());
                 if running.is_some_and(|timed| timed.trial == *trial) {
-                    self.undo("the process was not healthy after its restart");
+                    self.undo("the process was not healthy after its restart", Node::end);
                 }
             }
             Order::Stop => self.stop(),
@@ -425,33 +466,15 @@ impl Watcher {
     }
 
     fn report(&self) -> Report {
-        let describe = |node: &Node| Running {
-            pid: node.pid,
-            deployment: node.deployment.clone(),
-            uptime_seconds: node.began.elapsed().as_secs(),
-            trial: node.trial.as_ref().map(|timed| timed.trial.clone()),
-            is_ending: node.kill_at.is_some(),
-        };
+        // The next start waits for this process.
+        let ending = self.formers.all().find(|node| node.kill_at.is_some());
         let awaited_folder = self.data.as_ref().filter(|_| self.waits_for_disk_since.is_some());
         Report {
-            node: self.node.as_ref().map(describe),
+            node: self.node.as_ref().or(ending).map(Node::describe),
+            formers: self.formers.all().map(Node::describe).collect(),
+            can_start_beside: self.runs_gateway(),
             failed: self.failed.clone(),
             waits_for: awaited_folder.map(|data| data.path.display().to_string()),
-        }
-    }
-}
-
-impl Node {
-    /// Returns when the trial of this node expires. `None` without a trial.
-    fn deadline(&self) -> Option<Instant> {
-        let seconds = self.trial.as_ref()?.seconds.min(u32::MAX.into());
-        Some(self.began + Duration::from_secs(seconds))
-    }
-
-    /// The pid cannot belong to another process, because the watcher has not collected its child.
-    fn signal(&self, signal: Signal) {
-        if let Some(pid) = i32::try_from(self.pid).ok().and_then(Pid::from_raw) {
-            let _ = rustix::process::kill_process(pid, signal);
         }
     }
 }

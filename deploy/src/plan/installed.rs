@@ -45,7 +45,7 @@ pub(super) fn restart_steps(host: &Host, facts: &Facts) -> Result<Vec<Step>> {
     // An interrupted run may have restarted the node on trial. Confirm the trial first, because
     // otherwise the host returns to the former release and settings.
     let confirm = facts.supervisor.trial.as_ref().map(|_| Step::Confirm);
-    let restart = Step::Restart { because: Vec::new() };
+    let restart = Step::Restart { because: Vec::new(), keeps_clients: false };
     Ok(confirm.into_iter().chain([restart]).collect())
 }
 
@@ -125,9 +125,15 @@ pub(super) fn rollback_steps(facts: &Facts, former: &Former) -> Vec<Step> {
     let deploy = Step::Deploy { from, to, activation: Activation::Rollback };
     match facts.process {
         Some(ref node) if node.deployment.watcher != former.deployment.watcher => {
-            vec![deploy, Step::Restart { because: vec!["the former paxos-host".to_owned()] }]
+            vec![
+                deploy,
+                Step::Restart {
+                    because: vec!["the former paxos-host".to_owned()],
+                    keeps_clients: false,
+                },
+            ]
         }
-        Some(_) => vec![deploy, Step::Restart { because: Vec::new() }],
+        Some(_) => vec![deploy, Step::Restart { because: Vec::new(), keeps_clients: false }],
         None => vec![deploy, Step::Start, Step::Confirm],
     }
 }

@@ -8,7 +8,7 @@ use super::installed::{
 };
 use super::{
     Goal, HostPlan, Operation, Plan, Quorum, Request, Risk, RiskKind, Step, Transition, needs_stop,
-    operators, up,
+    operators, retirement,
 };
 use crate::error::{Error, Kind, Result};
 use crate::learn::alerts;
@@ -28,7 +28,7 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
                 return Err(diagnosis::of(host, trouble).refusal());
             }
             check_data_dir(host, facts)?;
-            host_plan = up::host_plan(&request.desired, host, facts, None)?;
+            host_plan = retirement::plan_up(&request.desired, host, facts)?;
             host_plan.steps.extend((!is_claimed).then_some(Step::Claim));
             host_plan.steps.extend(secrets_step(inventory, host, facts)?);
             operators::record_update(&mut host_plan, all);
@@ -76,10 +76,21 @@ pub(super) fn plan(request: &Request<'_>, host: &Host, all: &AllFacts) -> Result
     let problem = facts.service_status.as_ref().and_then(|status| status.problem.as_ref());
     let name = &host.name;
     let note = |problem| message!("{name} does not work: {problem}").about(name);
+    let mut notes = Vec::from_iter(problem.filter(|_| host_plan.steps.is_empty()).map(note));
+    // `restart` is the way to end all connections and all retired processes.
+    let is_update = host_plan.restarts() && !matches!(request.operation, Operation::Restart);
+    if is_update
+        && host.role() == Role::Gateway
+        && let Err(why) = retirement::keep_clients(&mut host_plan, facts)
+    {
+        notes.push(
+            message!("the restart of {name} ends its connections, because {why}").about(name),
+        );
+    }
     Ok(Plan {
         role: host.role(),
         goal,
-        notes: Vec::from_iter(problem.filter(|_| host_plan.steps.is_empty()).map(note)),
+        notes,
         hosts: vec![host_plan],
         quorum: Quorum::MayBeLost,
         ..Plan::empty(inventory)
@@ -179,7 +190,7 @@ pub(super) fn risks(
         Operation::Restart => !request.has_selection,
         _ => false,
     };
-    let stops = own.restarts() || own.steps.contains(&Step::Stop);
+    let stops = (own.restarts() && !own.keeps_clients()) || own.steps.contains(&Step::Stop);
     if stop_is_side_effect
         && stops
         && role::restart_disconnects(host.role(), facts.service_status.as_ref())

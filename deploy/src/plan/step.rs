@@ -66,7 +66,8 @@ pub enum Step {
     /// to the former ones.
     Confirm,
     /// Stop a running node and start it again, for these reasons. This step confirms its own trial.
-    Restart { because: Vec<String> },
+    /// With `keeps_clients`, the process of a gateway retires instead of stopping.
+    Restart { because: Vec<String>, keeps_clients: bool },
     /// Reboot a machine, and wait until its nodes have caught up. `machine` is the id of its first host.
     Reboot { machine: u32 },
     /// Wait until the new node has caught up.
@@ -250,12 +251,13 @@ impl Step {
                 "keep the changes that are on trial",
                 &format!("keep the release and settings that the {role} runs on trial"),
             ),
-            Step::Restart { because } => {
+            Step::Restart { because, keeps_clients } => {
+                let how = if *keeps_clients { " without closing a connection" } else { "" };
                 let colon = if because.is_empty() { "" } else { ": " };
                 words(
                     Update,
                     &format!("restart {role}s one by one"),
-                    &format!("restart the {role}{colon}{}", because.join(", ")),
+                    &format!("restart the {role}{how}{colon}{}", because.join(", ")),
                 )
             }
             Step::Reboot { .. } => words(Update, "reboot hosts one by one", "reboot the host"),

@@ -243,7 +243,7 @@ fn steps_if_running(
         steps.push(Step::Confirm);
     }
     if restarts {
-        steps.push(Step::Restart { because });
+        steps.push(Step::Restart { because, keeps_clients: false });
     }
     steps
 }

@@ -75,7 +75,7 @@ impl Cluster {
 
         let cluster = Cluster { inventory, fleet, old, new, sshd };
         cluster.set_status(HEALTHY);
-        let start = Start { restarts: false, trial: None, trial_seconds: 0 };
+        let start = Start { restarts: false, keeps_clients: false, trial: None, trial_seconds: 0 };
         cluster.n1().session.ask("start", start).await.unwrap();
         Some(cluster)
     }
@@ -140,7 +140,12 @@ async fn trial_depends_only_on_the_restarted_node() {
 async fn rollback_of_a_trial_that_has_just_ended_undoes_no_second_change() {
     let Some(cluster) = Cluster::start().await else { return };
     let trial = Trial { deployment: cluster.old.clone(), is_rollback: false };
-    let start = Start { restarts: true, trial: Some(trial.clone()), trial_seconds: 600 };
+    let start = Start {
+        restarts: true,
+        keeps_clients: false,
+        trial: Some(trial.clone()),
+        trial_seconds: 600,
+    };
     cluster.n1().session.ask("restart", start).await.unwrap();
     let plan = cluster.rollback(&BTreeMap::from([(1, cluster.facts().await)]));
     cluster.n1().session.ask("undo", Undo(trial)).await.unwrap();

@@ -46,12 +46,21 @@ const QUIET_TICKS: u64 = 3;
 const CLOSED_TICKS_MAX: u64 = 100;
 const STOP_WITHIN: Duration = Duration::from_secs(5);
 
+/// What other threads ask of the event loop. It obeys between two ticks.
+pub(crate) enum Order {
+    Update(Update),
+    Accept,
+    Retire,
+}
+
 pub(crate) struct EventLoop {
     gateway: Gateway,
     report: Report,
     poll: Poll,
-    /// Empty while the gateway stops.
+    /// Empty while the gateway retires or stops.
     listeners: Vec<Listener>,
+    /// False before [`Order::Accept`].
+    may_accept: bool,
     own_address: SocketAddr,
     has_new_clients: bool,
     entries: FxHashMap<Socket, Entry>,
@@ -117,6 +126,7 @@ impl EventLoop {
             poll,
             own_address,
             listeners,
+            may_accept: false,
             has_new_clients: false,
             entries: FxHashMap::default(),
             queue: VecDeque::new(),
@@ -134,11 +144,12 @@ impl EventLoop {
         })
     }
 
-    /// Runs until `must_stop` is set, or until the first answers of the seeds show a mistake.
+    /// Runs until `must_stop` is set, until the first answers of the seeds show a mistake, or until the
+    /// last client of a retired gateway has left.
     pub(crate) fn run(
         mut self,
         must_stop: &AtomicBool,
-        updates: &Receiver<Update>,
+        orders: &Receiver<Order>,
     ) -> Result<(), Vec<Mistake>> {
         tracing::info!(
             clients_max = self.client_count_max,
@@ -146,25 +157,41 @@ impl EventLoop {
             self.own_address
         );
         let mut events = Events::with_capacity(EVENTS_MAX);
-        while !must_stop.load(Relaxed) {
+        while !must_stop.load(Relaxed) && (!self.listeners.is_empty() || self.has_clients()) {
             self.run_one_tick(&mut events);
             self.report.check_seeds(&self.gateway)?;
-            if let Ok(Update { seeds, tls }) = updates.try_recv() {
-                self.gateway.set_seeds(seeds);
-                self.tls = tls;
+            for order in orders.try_iter() {
+                match order {
+                    Order::Update(Update { seeds, tls }) => {
+                        self.gateway.set_seeds(seeds);
+                        self.tls = tls;
+                    }
+                    Order::Accept => self.may_accept = true,
+                    Order::Retire => self.close_listeners(),
+                }
             }
         }
 
-        self.listeners.clear();
+        self.close_listeners();
         self.report.begin_stop(&self.gateway);
         self.gateway.stop();
         let deadline = Instant::now() + STOP_WITHIN;
-        while self.client_count + self.gateway.stats().client_count > 0 && Instant::now() < deadline
-        {
+        while self.has_clients() && Instant::now() < deadline {
             self.run_one_tick(&mut events);
         }
         self.report.end_stop(&self.gateway);
         Ok(())
+    }
+
+    fn has_clients(&self) -> bool {
+        self.client_count + self.gateway.stats().client_count > 0
+    }
+
+    fn close_listeners(&mut self) {
+        for listener in self.listeners.drain(..) {
+            // Closing alone does not end the events of a port that another process shares.
+            let _ = self.poll.registry().deregister(&mut SourceFd(&listener.as_raw_fd()));
+        }
     }
 
     /// Ticks, and then runs rounds until the next tick is due.
@@ -266,7 +293,9 @@ impl EventLoop {
     /// Returns whether the next round should accept further clients.
     fn accept_some(&mut self, listener_index: usize) -> bool {
         for _ in 0..ACCEPTS_MAX {
-            if self.report.is_starting() || self.client_count >= self.client_count_max + REFUSED_MAX
+            if !self.may_accept
+                || self.report.is_starting()
+                || self.client_count >= self.client_count_max + REFUSED_MAX
             {
                 return false;
             }

@@ -19,6 +19,6 @@ mod running;
 pub use metrics::Health;
 pub use mistakes::Mistake;
 pub use options::{Options, Update};
-pub use os::return_free_memory;
+pub use os::{listen, return_free_memory};
 pub use pages::Pages;
-pub use running::{Running, StartError, start};
+pub use running::{Running, StartError, start, start_at};

@@ -23,7 +23,7 @@ const UNANSWERED_PACKETS_MAX: u8 = 4;
 const TCP_INFO_BYTES: usize = 104;
 
 /// Opens a listener. Its accepted connections inherit its socket options.
-pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
     socket.set_reuse_address(true)?;
     configure(&socket, CLIENT_IDLE)?;

@@ -5,7 +5,6 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,12 +26,11 @@ pub struct Pages {
 }
 
 impl Pages {
-    /// `page` returns the page for a path.
+    /// `listener` comes from [`crate::listen`]. `page` returns the page for a path.
     pub fn serve(
-        address: SocketAddr,
+        listener: std::net::TcpListener,
         page: impl Fn(&str) -> Answer + Send + Sync + 'static,
     ) -> io::Result<Pages> {
-        let listener = crate::os::listen(address)?;
         tracing::info!("serving HTTP pages at {}", listener.local_addr()?);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.spawn(serve(listener, Arc::new(page)));

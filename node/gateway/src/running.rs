@@ -1,7 +1,7 @@
 //! Starts and stops the threads of a gateway.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -10,7 +10,7 @@ use std::thread::{self, JoinHandle};
 
 use monitoring::http::server::Answer;
 
-use crate::event_loop::EventLoop;
+use crate::event_loop::{EventLoop, Order};
 use crate::listener::Listener;
 use crate::metrics::{Health, Metrics};
 use crate::mistakes::Mistake;
@@ -36,7 +36,7 @@ pub struct Running {
     address: SocketAddr,
     metrics: Arc<Metrics>,
     must_stop: Arc<AtomicBool>,
-    updates: Sender<Update>,
+    orders: Sender<Order>,
     thread: Option<JoinHandle<Result<(), Vec<Mistake>>>>,
     _pages: Option<Pages>,
 }
@@ -45,6 +45,14 @@ pub struct Running {
 pub fn start(options: Options) -> Result<Running, StartError> {
     let listener =
         os::listen(options.listen).map_err(|error| StartError::Listen(options.listen, error))?;
+    let running = start_at(options, listener)?;
+    running.accept_clients();
+    Ok(running)
+}
+
+/// Like [`start`], at a port from [`os::listen`] that another process may share. The gateway takes no
+/// client before [`Running::accept_clients`].
+pub fn start_at(options: Options, listener: TcpListener) -> Result<Running, StartError> {
     let address = listener.local_addr()?;
     let mut listeners = vec![Listener::Tcp(mio::net::TcpListener::from_std(listener))];
     if let Some(path) = &options.socket {
@@ -54,7 +62,8 @@ pub fn start(options: Options) -> Result<Running, StartError> {
     let mut pages = None;
     if let Some(http) = options.http {
         let metrics = Arc::clone(&metrics);
-        let served = Pages::serve(http, move |path| pages::answer(path, &metrics));
+        let served = os::listen(http)
+            .and_then(|port| Pages::serve(port, move |path| pages::answer(path, &metrics)));
         pages = Some(served.map_err(|error| StartError::Http(http, error))?);
     }
     if !address.ip().to_canonical().is_loopback() {
@@ -67,11 +76,11 @@ pub fn start(options: Options) -> Result<Running, StartError> {
         EventLoop::new(options, listeners, address, Report::new(Arc::clone(&metrics)))?;
     let must_stop = Arc::new(AtomicBool::new(false));
     let signal = Arc::clone(&must_stop);
-    let (updates, updated) = mpsc::channel();
+    let (orders, ordered) = mpsc::channel();
     let thread = thread::Builder::new()
         .name("gateway".to_owned())
-        .spawn(move || event_loop.run(&signal, &updated))?;
-    Ok(Running { address, metrics, must_stop, updates, thread: Some(thread), _pages: pages })
+        .spawn(move || event_loop.run(&signal, &ordered))?;
+    Ok(Running { address, metrics, must_stop, orders, thread: Some(thread), _pages: pages })
 }
 
 impl Running {
@@ -101,11 +110,25 @@ impl Running {
     }
 
     pub fn update(&self, update: Update) {
-        // This fails only if the gateway has ended.
-        let _ = self.updates.send(update);
+        self.order(Order::Update(update));
     }
 
-    /// Whether the gateway has given up its start. [`Running::stop`] then returns the reasons.
+    pub fn accept_clients(&self) {
+        self.order(Order::Accept);
+    }
+
+    /// Closes the port. The gateway serves its clients until they leave, and then ends.
+    pub fn retire(&self) {
+        self.order(Order::Retire);
+    }
+
+    fn order(&self, order: Order) {
+        // This fails only if the gateway has ended.
+        let _ = self.orders.send(order);
+    }
+
+    /// Whether the gateway has finished its retirement, or has given up its start.
+    /// [`Running::stop`] returns the reasons of a failed start.
     pub fn has_ended(&self) -> bool {
         self.thread.as_ref().is_none_or(JoinHandle::is_finished)
     }

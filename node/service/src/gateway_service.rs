@@ -1,15 +1,47 @@
 //! A gateway that `paxosctl up` has installed.
+//!
+//! An update closes no connection, and never closes the port:
+//!
+//! 1. The watcher starts the new process on trial, beside its *predecessor*.
+//! 2. The new process gets copies of both ports from its predecessor ([`siblings`]).
+//! 3. When it reaches a node, both processes accept clients. So a failed trial needs no way back.
+//! 4. After the confirmation, the predecessor *retires*: it closes its copies, and ends after its last
+//!    client. The new process then serves the HTTP pages for both ([`totals`]).
+//!
+//! Only these processes hold the port, so a crash closes it. Otherwise requests would wait in the
+//! kernel while their libraries repeat them.
 
+pub(crate) mod siblings;
+mod totals;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use api::service::{Access, GatewaySettings, Status};
-use gateway::{Options, Running, Update};
+use api::service::{Access, GatewaySettings, RetiredProcess, Settings, Status};
+use gateway::{Options, Pages, Running, StartError, Update};
 use monitoring::http::server::Answer;
+use tokio::sync::watch;
 
-use crate::service::Service;
+use self::siblings::{Folder, Offer, Ports, Report};
+use self::totals::Totals;
+use crate::service::{Service, listen_for_http};
 
-pub(crate) struct GatewayService(Running);
+/// A retired process stays this long after its last client, so that its last counters are read.
+const LAST_READING_WITHIN: Duration = Duration::from_secs(1);
+
+pub(crate) struct GatewayService {
+    running: Running,
+    folder: Folder,
+    offer: watch::Sender<Offer>,
+    /// The process whose ports this one shares, until it retires or ends.
+    predecessor: Option<u32>,
+    /// The last report of each other process, by its pid.
+    siblings: BTreeMap<u32, Report>,
+    totals: watch::Sender<Totals>,
+}
 
 fn update_for(access: &Access) -> Result<Update> {
     ensure!(!access.seeds.is_empty(), "the settings name no node; `paxosctl up` writes them again");
@@ -18,15 +50,100 @@ fn update_for(access: &Access) -> Result<Update> {
     Ok(Update { seeds: access.seeds.clone(), tls })
 }
 
+fn open_ports(clients: SocketAddr, http: SocketAddr) -> Result<Ports> {
+    Ok(Ports {
+        clients: gateway::listen(clients).map_err(|error| StartError::Listen(clients, error))?,
+        http: listen_for_http(http)?,
+    })
+}
+
 impl GatewayService {
-    pub(crate) fn start(settings: &GatewaySettings, access: &Access) -> Result<GatewayService> {
+    pub(crate) async fn start(
+        settings: &Settings,
+        own: &GatewaySettings,
+        access: &Access,
+    ) -> Result<GatewayService> {
         let Update { seeds, tls } = update_for(access)?;
-        Ok(GatewayService(gateway::start(Options {
+        let folder = Folder::open(&settings.data_dir)?;
+        let (ports, predecessor) = match open_ports(own.listen, settings.http) {
+            Ok(ports) => (ports, None),
+            Err(error) => {
+                let (ports, pid) =
+                    folder.copy_ports(own.listen, settings.http).await.ok_or(error)?;
+                tracing::info!("process {} shares the ports of process {pid}", std::process::id());
+                (ports, Some(pid))
+            }
+        };
+        let options = Options {
             tls,
-            hold: settings.hold,
-            memory_bytes_max: settings.memory_bytes.try_into()?,
-            ..Options::new(seeds, settings.listen)
-        })?))
+            hold: own.hold,
+            memory_bytes_max: own.memory_bytes.try_into()?,
+            ..Options::new(seeds, own.listen)
+        };
+        let running = gateway::start_at(options, ports.clients.try_clone()?)?;
+        if predecessor.is_none() {
+            running.accept_clients();
+        }
+        let (offer, offered) =
+            watch::channel(Offer { status: Status::default(), ports: Some(ports) });
+        let pages = running.pages();
+        // A gateway must start on a full disk too.
+        if let Err(error) = folder.serve(offered, move || pages("/metrics").body).await {
+            tracing::warn!(
+                "cannot create a socket in data_dir: {error}; the next update needs a restart"
+            );
+        }
+        let totals = watch::Sender::new(Totals::default());
+        Ok(GatewayService {
+            running,
+            folder,
+            offer,
+            predecessor,
+            siblings: BTreeMap::new(),
+            totals,
+        })
+    }
+
+    fn is_retired(&self) -> bool {
+        self.offer.borrow().ports.is_none()
+    }
+
+    async fn read_siblings(&mut self) {
+        let mut former = std::mem::take(&mut self.siblings);
+        for pid in self.folder.other_pids() {
+            let before = former.remove(&pid).unwrap_or_default();
+            let report = match tokio::time::timeout(Self::LOOK_EVERY, self.folder.read(pid)).await {
+                Ok(Ok(report)) => report,
+                Ok(Err(error)) if siblings::has_ended(&error) => continue,
+                _ => before.clone(),
+            };
+            if self.predecessor.is_none() {
+                self.totals.send_modify(|it| it.add_increases(&before.metrics, &report.metrics));
+            }
+            self.siblings.insert(pid, report);
+        }
+        let pages = self.siblings.values().map(|report| report.metrics.as_str());
+        self.totals.send_modify(|totals| totals.set_gauges(pages));
+    }
+
+    /// Takes clients as soon as this process can serve them, or no other process does.
+    fn follow_predecessor(&mut self) {
+        let Some(pid) = self.predecessor else { return };
+        if self.siblings.get(&pid).is_none_or(|report| report.is_retired) {
+            self.predecessor = None;
+        }
+        if self.predecessor.is_none() || self.running.is_ready() {
+            self.running.accept_clients();
+        }
+    }
+
+    fn retired_siblings(&self) -> Vec<RetiredProcess> {
+        let describe = |Report { status, .. }: &Report| RetiredProcess {
+            pid: status.pid,
+            release: status.release.clone(),
+            client_count: status.client_count,
+        };
+        self.siblings.values().filter(|report| report.is_retired).map(describe).collect()
     }
 }
 
@@ -34,29 +151,75 @@ impl Service for GatewayService {
     const LOOK_EVERY: Duration = Duration::from_millis(250);
 
     fn pages(&self) -> Box<dyn Fn(&str) -> Answer + Send + Sync> {
-        Box::new(self.0.pages())
+        let (pages, totals) = (self.running.pages(), self.totals.subscribe());
+        Box::new(move |path| {
+            let mut answer = pages(path);
+            if path == "/metrics" {
+                answer.body = totals.borrow().add_to(&answer.body);
+            }
+            answer
+        })
     }
 
     fn follow(&mut self, access: &Access) -> Result<()> {
-        self.0.update(update_for(access)?);
+        self.running.update(update_for(access)?);
         Ok(())
     }
 
     async fn look(&mut self, _: &Access) -> Option<Status> {
-        let health = self.0.health();
+        if !self.is_retired() {
+            self.read_siblings().await;
+            self.follow_predecessor();
+        }
+        let health = self.running.health();
         let problem =
             if health.has_stalled() { Some("it has stalled") } else { health.readiness.err() };
-        (!self.0.has_ended()).then(|| Status {
+        (!self.running.has_ended()).then(|| Status {
             problem: problem.map(str::to_owned),
             nodes: health.nodes,
             lossy_nodes: health.lossy_nodes,
             client_count: health.client_count,
+            can_share_ports: self.folder.has_own_socket(),
+            retired: self.retired_siblings(),
             ..Status::default()
         })
     }
 
+    fn update_pages(
+        &self,
+        pages: &mut Option<Pages>,
+        _: SocketAddr,
+        serve: impl Fn(TcpListener) -> io::Result<Pages>,
+    ) -> Result<()> {
+        match &self.offer.borrow().ports {
+            Some(ports) if pages.is_none() && self.predecessor.is_none() => {
+                *pages = Some(serve(ports.http.try_clone()?)?);
+            }
+            Some(_) => {}
+            None => *pages = None,
+        }
+        Ok(())
+    }
+
+    fn publish(&self, status: Status) {
+        self.offer.send_modify(|offer| offer.status = status);
+    }
+
+    fn retire(&mut self) {
+        let (pid, clients) = (std::process::id(), self.running.health().client_count);
+        tracing::info!(clients, "process {pid} retires; it serves its clients until they leave");
+        self.offer.send_modify(|offer| offer.ports = None);
+        self.running.retire();
+    }
+
     async fn stop(self) -> Result<()> {
-        self.0.stop().map_err(|mistakes| {
+        if self.is_retired() && self.running.has_ended() {
+            tracing::info!("the last client has left the retired process {}", std::process::id());
+            tokio::time::sleep(LAST_READING_WITHIN).await;
+        }
+        self.offer.send_modify(|offer| offer.ports = None);
+        self.folder.remove_socket(std::process::id());
+        self.running.stop().map_err(|mistakes| {
             let texts = Vec::from_iter(mistakes.into_iter().map(|it| it.text)).join("; ");
             anyhow!("{texts}. `paxosctl up` sends the current members and their CA")
         })

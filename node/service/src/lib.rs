@@ -18,7 +18,7 @@ use api::service::{Kind, Settings, Status};
 use monitoring::{http, monitor};
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
 
-use self::gateway_service::GatewayService;
+use self::gateway_service::{GatewayService, siblings};
 use self::monitor_service::MonitorService;
 
 /// The watcher waits for this file, because the disk of the data folder may be mounted late.
@@ -60,7 +60,7 @@ impl Runner {
         block_on(async {
             match &settings.service {
                 Kind::Gateway(own) => {
-                    let gateway = GatewayService::start(own, &access)?;
+                    let gateway = GatewayService::start(settings, own, &access).await?;
                     service::run(gateway, settings, release, access_file, access).await
                 }
                 Kind::Monitor(own) => {
@@ -93,7 +93,12 @@ impl Runner {
 
     /// Returns the page `/status` of the running process.
     pub fn status(&self) -> Result<String> {
-        Ok(serde_json::to_string(&block_on(self.read_status())?)?)
+        let pid = std::env::var(config::ASKED_PID_VARIABLE).ok().and_then(|it| it.parse().ok());
+        let status = match (&self.settings.service, pid) {
+            (Kind::Gateway(_), Some(pid)) => block_on(self.read_status_of(pid))?,
+            _ => block_on(self.read_status())?,
+        };
+        Ok(serde_json::to_string(&status)?)
     }
 
     /// Waits until the running process has followed `access.toml`.
@@ -115,6 +120,17 @@ impl Runner {
         let Kind::Monitor(own) = &self.settings.service else { bail!("a gateway sends no alerts") };
         let deliveries = block_on(monitor_service::test_alert::send(self, own, within))?;
         Ok(serde_json::to_string(&deliveries)?)
+    }
+
+    /// During the trial of a gateway, its predecessor answers at the HTTP port. That answer must not
+    /// confirm the trial.
+    async fn read_status_of(&self, pid: u32) -> Result<Status> {
+        let status = match siblings::Folder::open(&self.settings.data_dir)?.read(pid).await {
+            Ok(report) => report.status,
+            Err(_) => self.read_status().await?,
+        };
+        ensure!(status.pid == pid, "process {pid} does not answer");
+        Ok(status)
     }
 
     async fn read_status(&self) -> Result<Status> {

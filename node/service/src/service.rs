@@ -1,6 +1,8 @@
 //! The main loop of both kinds: it follows `access.toml`, and publishes the page `/status`.
 
+use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -21,6 +23,31 @@ pub(crate) trait Service {
     /// Returns the fields of the status that belong to this kind, or `None` if the service has ended.
     async fn look(&mut self, access: &Access) -> Option<Status>;
     async fn stop(self) -> Result<()>;
+
+    // Only a gateway can have several processes, and replaces the following methods.
+
+    /// Starts or ends the HTTP server in `pages`, as this process gets or loses the port.
+    fn update_pages(
+        &self,
+        pages: &mut Option<Pages>,
+        address: SocketAddr,
+        serve: impl Fn(TcpListener) -> std::io::Result<Pages>,
+    ) -> Result<()> {
+        if pages.is_none() {
+            *pages = Some(serve(listen_for_http(address)?)?);
+        }
+        Ok(())
+    }
+    /// Shows the status to the other processes.
+    fn publish(&self, _: Status) {}
+    /// The watcher asks for this with SIGUSR1.
+    fn retire(&mut self) {}
+}
+
+pub(crate) fn listen_for_http(address: SocketAddr) -> Result<TcpListener> {
+    gateway::listen(address).with_context(|| {
+        format!("cannot listen at {address}; choose another http_port in the inventory")
+    })
 }
 
 pub(crate) fn read_access(path: &Path) -> Result<Access> {
@@ -37,27 +64,33 @@ pub(crate) async fn run<S: Service>(
     mut access: Access,
 ) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
+    let mut retire = signal(SignalKind::user_defined1())?;
     let (publish, published) = watch::channel(None);
-    let other_pages = service.pages();
+    let other_pages = Arc::new(service.pages());
     let page = move |path: &str| match (path, published.borrow().clone()) {
         ("/status", Some(body)) => Answer { status: 200, content_type: "application/json", body },
         _ => other_pages(path),
     };
-    let _pages = Pages::serve(settings.http, page).with_context(|| {
-        format!("cannot listen at {}; choose another http_port in the inventory", settings.http)
-    })?;
+    let serve = |port| Pages::serve(port, page.clone());
+    let mut pages = None;
+    service.update_pages(&mut pages, settings.http, serve)?;
     let limiter = LogLimiter::default();
     while let Some(status) = service.look(&access).await {
         let status = Status {
             cluster: settings.cluster.clone(),
             name: settings.name.clone(),
             release: release.to_owned(),
+            pid: std::process::id(),
             revision: access.revision.clone(),
             ..status
         };
         publish.send_replace(Some(serde_json::to_string(&status)?));
-        if tokio::time::timeout(S::LOOK_EVERY, terminate.recv()).await.is_ok() {
-            break;
+        service.publish(status);
+        service.update_pages(&mut pages, settings.http, serve)?;
+        tokio::select! {
+            _ = terminate.recv() => break,
+            _ = retire.recv() => service.retire(),
+            () = tokio::time::sleep(S::LOOK_EVERY) => {}
         }
         if let Err(error) = reload(&mut service, access_file, &mut access) {
             limiter.log(String::new(), |more| {
@@ -65,6 +98,7 @@ pub(crate) async fn run<S: Service>(
             });
         }
     }
+    drop(pages);
     service.stop().await
 }
 

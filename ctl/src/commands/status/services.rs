@@ -132,7 +132,7 @@ impl Services {
             view.empty_line();
         }
         if !groups.is_empty() {
-            view.table(&COLUMNS, &["RELEASE"], groups.values().map(|group| row(group)));
+            view.table(&COLUMNS, &["RELEASE"], groups.values().flat_map(|group| rows(group)));
         }
         for monitor in monitors {
             view.facts(monitor.facts());
@@ -143,6 +143,25 @@ impl Services {
 fn node_name(inventory: &Inventory, address: &str) -> String {
     let node = inventory.hosts.iter().find(|node| node.client_endpoint() == address);
     node.map_or_else(|| harmless(address), |node| node.name.clone())
+}
+
+/// Returns the row of a group, and below it one for each release that its retired processes run.
+fn rows(group: &[&Reading]) -> Vec<Vec<Cell>> {
+    let mut clients_by_release = BTreeMap::<&str, usize>::new();
+    for process in group.iter().filter_map(|it| it.status()).flat_map(|status| &status.retired) {
+        let count = clients_by_release.entry(&process.release).or_default();
+        *count = count.saturating_add(process.client_count);
+    }
+    let mut rows = vec![row(group)];
+    for (release, count) in clients_by_release {
+        rows.push(vec![
+            "".into(),
+            "retired".into(),
+            format!("{release:.30}").into(),
+            count.to_string().into(),
+        ]);
+    }
+    rows
 }
 
 /// Returns one row for gateways in the same state, with the sum of their clients.
@@ -243,6 +262,13 @@ impl Reading {
             let node = node_name(members, address);
             hints.push(message!(
                 "{name} has left {node:.60}, because the path to it loses packets: check the network between them"
+            ));
+        }
+        if !status.retired.is_empty() {
+            hints.push(message!(
+                "a retired process serves its clients until they leave; ",
+                Verb::Restart.on(name),
+                " ends all connections now"
             ));
         }
         // Without a leader, it is not known which hosts are members.

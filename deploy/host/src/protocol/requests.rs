@@ -252,6 +252,8 @@ pub struct Select(pub Deployment);
 pub struct Start {
     /// True if a running node is stopped first. A trial always does this.
     pub restarts: bool,
+    /// True if a running gateway is not stopped for the trial. It retires at the confirmation.
+    pub keeps_clients: bool,
     pub trial: Option<Trial>,
     /// Without a [`Confirm`] within this time, the host ends the trial.
     pub trial_seconds: u64,

@@ -185,6 +185,10 @@ pub struct SupervisorState {
     pub is_stopped: bool,
     /// True if an operator has selected this node and stopped it, for example for a repair.
     pub is_held: bool,
+    /// True if the installed watcher runs a gateway, and can start a trial beside it.
+    pub can_start_beside: bool,
+    /// The number of a gateway's former processes that still run and were not asked to end.
+    pub retired_count: usize,
     pub trial: Option<Trial>,
 }
 

@@ -31,6 +31,8 @@ pub(crate) enum Order {
         restarts: bool,
         trial: Option<TimedTrial>,
     },
+    /// Start a trial beside the running gateway. Any other process is restarted instead.
+    StartBeside(TimedTrial),
     /// Start nothing until this connection closes. Then end the trial, if the state file confirms it.
     AwaitConfirmation,
     Undo(Trial),
@@ -49,6 +51,10 @@ pub(crate) struct TimedTrial {
 #[serde(default)]
 pub(crate) struct Report {
     pub(crate) node: Option<Running>,
+    /// The other processes of a gateway.
+    pub(crate) formers: Vec<Running>,
+    /// True if a gateway runs, and the watcher knows [`Order::StartBeside`].
+    pub(crate) can_start_beside: bool,
     /// The last trial, if it has failed.
     pub(crate) failed: Option<FailedTrial>,
     /// The data folder that the watcher waits for, because it holds no data of a node.

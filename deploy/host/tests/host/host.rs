@@ -23,8 +23,10 @@ pub(crate) const OPS: u32 = 61_002;
 pub(crate) const OUTSIDER: u32 = 61_003;
 const NOBODY: u32 = 65_534;
 
-pub(crate) const START: Start = Start { restarts: false, trial: None, trial_seconds: 0 };
-pub(crate) const RESTART: Start = Start { restarts: true, trial: None, trial_seconds: 0 };
+pub(crate) const START: Start =
+    Start { restarts: false, keeps_clients: false, trial: None, trial_seconds: 0 };
+pub(crate) const RESTART: Start =
+    Start { restarts: true, keeps_clients: false, trial: None, trial_seconds: 0 };
 pub(crate) const SURVEY: ReadSurvey = ReadSurvey { allows_systemd: false, forbids_cron: false };
 
 /// The program `cc` exists on this machine, because Cargo has linked this test with it.
@@ -261,7 +263,7 @@ pub(crate) fn name(bytes: &[u8]) -> String {
 }
 
 pub(crate) fn on_trial(trial: &Trial, trial_seconds: u64) -> Start {
-    Start { restarts: true, trial: Some(trial.clone()), trial_seconds }
+    Start { restarts: true, keeps_clients: false, trial: Some(trial.clone()), trial_seconds }
 }
 
 /// Returns the deployment that a rollback would select.

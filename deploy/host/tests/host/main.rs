@@ -7,6 +7,7 @@ mod host;
 mod lock;
 mod new_watcher;
 mod reboot;
+mod retirement;
 mod root;
 mod serve;
 mod trials;

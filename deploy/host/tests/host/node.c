@@ -3,6 +3,7 @@
 // - A running node appends its pid to the file `starts` in its data folder. If the folder `journal`
 //   exists, the node keeps `journal/lock` open, with its pid in it.
 // - It ends with exit code 0 after SIGTERM, 74 after SIGUSR1, and 4 after SIGUSR2.
+// - With the settings of a gateway, SIGUSR1 only appends its pid to the file `retired`.
 // - The words `crashes` and `hangs` in its settings break it.
 // - It refuses access settings with the word `invalid`, and a backup with the word `damaged`.
 
@@ -30,15 +31,20 @@ static void end(int number) {
     _exit(number == SIGUSR1 ? 74 : number == SIGUSR2 ? 4 : 0);
 }
 
+static char pid[16];
+
+static void retire(int number) {
+    append("retired", pid);
+}
+
 static int run(const char *settings) {
     if (strstr(settings, "crashes")) {
         puts("the node has crashed");
         return 1;
     }
     signal(SIGTERM, strstr(settings, "hangs") ? SIG_IGN : end);
-    signal(SIGUSR1, end);
+    signal(SIGUSR1, strstr(settings, "gateway]") ? retire : end);
     signal(SIGUSR2, end);
-    char pid[16];
     snprintf(pid, sizeof pid, "%d", getpid());
     FILE *lock = fopen("journal/lock", "w");
     if (lock && (fputs(pid, lock) < 0 || fflush(lock))) return 1;

@@ -15,7 +15,12 @@ use crate::reach::fleet::Member;
 /// connection is lost.
 pub(crate) async fn start(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let restarts = plan.restarts();
-    let request = Start { restarts, trial: plan.new_trial(), trial_seconds: run.trial_seconds() };
+    let request = Start {
+        restarts,
+        keeps_clients: plan.keeps_clients(),
+        trial: plan.new_trial(),
+        trial_seconds: run.trial_seconds(),
+    };
     let doing = format!("{} the {}", if restarts { "restart" } else { "start" }, run.plan.role);
     let Started { pid, is_new } = member.ask(&doing, request).await?;
     run.progress.step(&plan.name, format!("{} {pid}", if is_new { "started" } else { "running" }));

@@ -12,7 +12,7 @@ use crate::scenarios::services::inbox::Inbox;
 use crate::scenarios::services::system::System;
 use crate::show;
 
-/// The host of the gateway `busy`, whose client keeps it on the older release.
+/// The host of the gateway `busy`, which has clients and stays on the older release.
 const BUSY: &str = "n4";
 const IDLE: &str = "n5";
 const MONITOR: &str = "n6";
@@ -31,19 +31,25 @@ mod long_runs {
         let system = &installation.system;
         installation.check("Installed", &HOSTS);
 
+        let status = system.ctl("status -o json").json();
+        let is_from_0_2 = status["companions"][0]["status"]["can_share_ports"] == false;
+        let warning = if is_from_0_2 { "release 0.2 cannot share" } else { "without closing" };
+        // A later release would be updated in spite of its clients.
+        let up = if is_from_0_2 { "up --yes" } else { "up --yes -n n1,n2,n3,idle,monitor" };
+
         system.with_queue([BUSY, BUSY], || {
             installation.await_clients([2, 0]);
-            system.ctl("up --yes").expect(0).says("not restarted, because it has clients");
-            system.ctl("up --yes").expect(0).says("No changes. ").never_says(" started ");
+            system.ctl(up).expect(0).says(warning);
+            system.ctl(up).expect(0).says("No changes. ").never_says(" started ");
             installation.check("Updated", &[BUSY]);
 
             system.ctl("rollback --yes").expect(0);
             installation.check("NodesRolledBack", &["n1", "n2", "n3", BUSY]);
-            system.ctl("rollback -n idle,monitor --yes").expect(0);
+            system.ctl("rollback -n idle,monitor --yes").expect(0).says(warning);
             installation.check("AllRolledBack", &HOSTS);
 
             installation.await_clients([2, 0]);
-            system.ctl("up --yes --allow undo-rollback").expect(0);
+            system.ctl(&format!("{up} --allow undo-rollback")).expect(0);
             system.ctl("up --finish --yes").expect(0);
             installation.check("Finished", &[BUSY]);
         });
@@ -111,11 +117,9 @@ impl Installation {
         for host in HOSTS {
             let wanted =
                 if old_hosts.contains(&host) { &self.old_release } else { &self.new_release };
-            assert_eq!(
-                system.site().running_release(host).as_ref(),
-                Some(wanted),
-                "{step}: {host}"
-            );
+            until(&format!("{step}: {host} runs only {wanted}"), || {
+                system.site().running_release(host).as_ref() == Some(wanted)
+            });
         }
         system.connect(BUSY).set::<_, _, ()>("step", step).unwrap();
         assert_eq!(system.connect(IDLE).get::<_, String>("step").unwrap(), step);

@@ -1,0 +1,98 @@
+//! The trial of a gateway runs beside the confirmed process, which retires at the confirmation.
+
+use std::path::Path;
+
+use paxos_host::protocol::{Confirm, Process, Start, Stop, Trial, Undo};
+use wait::blocking::until;
+
+use crate::host::{Host, RESTART, SURVEY, await_end, kill, on_trial};
+use crate::serve::Serve;
+
+const GATEWAY: &str = "\n[companion.gateway]";
+
+fn gateway(host: &Host) -> (Serve, Process) {
+    let (mut serve, _) = host.up();
+    let deployment = host.update(&mut serve, GATEWAY);
+    let process = host.await_node(&mut serve, &deployment);
+    (serve, process)
+}
+
+fn try_beside(host: &Host, serve: &mut Serve, word: &str, seconds: u64) -> Trial {
+    let deployment = host.deployment(serve, &format!("{word}{GATEWAY}"));
+    let trial = Trial { deployment, is_rollback: false };
+    serve.ask(Start { keeps_clients: true, ..on_trial(&trial, seconds) });
+    trial
+}
+
+fn update(host: &Host, serve: &mut Serve, word: &str) -> Process {
+    let trial = try_beside(host, serve, word, 600);
+    let process = host.await_node(serve, &trial.deployment);
+    assert_eq!(serve.ask(Confirm(trial)), None);
+    process
+}
+
+fn runs(process: &Process) -> bool {
+    Path::new(&format!("/proc/{}", process.pid)).exists()
+}
+
+fn has_retired(host: &Host, process: &Process) -> bool {
+    host.read("disk/data/retired").lines().any(|pid| pid == process.pid.to_string())
+}
+
+#[test]
+fn retired_process_keeps_its_release_and_outlives_its_successors() {
+    let host = Host::plain();
+    let (mut serve, old) = gateway(&host);
+    for word in ["a", "b", "c", "d"] {
+        let new = update(&host, &mut serve, word);
+        kill(new.pid);
+        host.await_node(&mut serve, &new.deployment);
+    }
+    until("the old process retires", || has_retired(&host, &old));
+    assert!(runs(&old) && serve.ask(SURVEY).releases.contains(&old.release));
+    kill(old.pid);
+    until("the watcher forgets it", || serve.ask(SURVEY).supervisor.retired_count == 3);
+}
+
+#[test]
+fn failed_trials_leave_the_confirmed_process_alone() {
+    let host = Host::plain();
+    let (mut serve, old) = gateway(&host);
+    for (word, seconds) in [("crashes", 600), ("unhealthy", 600), ("unconfirmed", 1)] {
+        let trial = try_beside(&host, &mut serve, word, seconds);
+        if word == "unhealthy" {
+            let new = host.await_node(&mut serve, &trial.deployment);
+            serve.ask(Undo(trial.clone()));
+            await_end(new.pid);
+        }
+        assert_eq!(host.await_node(&mut serve, &old.deployment).pid, old.pid, "{word}");
+        assert!(serve.ask(Confirm(trial)).is_some() && !has_retired(&host, &old), "{word}");
+    }
+}
+
+#[test]
+fn restart_and_stop_end_all_processes() {
+    let host = Host::plain();
+    let (mut serve, first) = gateway(&host);
+    let second = update(&host, &mut serve, "second");
+    serve.ask(RESTART);
+    assert!(!runs(&first) && !runs(&second));
+
+    let retired = host.await_node(&mut serve, &second.deployment);
+    let confirmed = update(&host, &mut serve, "third");
+    let trial = try_beside(&host, &mut serve, "fourth", 600);
+    let all = [retired, confirmed, host.await_node(&mut serve, &trial.deployment)];
+    assert!(all.iter().all(runs));
+    serve.ask(Stop);
+    assert!(!all.iter().any(runs));
+}
+
+#[test]
+fn node_never_gets_a_second_process() {
+    let host = Host::plain();
+    let (mut serve, first) = host.up();
+    let node = host.await_node(&mut serve, &first);
+    assert!(!serve.ask(SURVEY).supervisor.can_start_beside);
+    try_beside(&host, &mut serve, "second", 600);
+    assert!(!runs(&node));
+}

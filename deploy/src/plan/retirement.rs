@@ -1,0 +1,78 @@
+//! Decides whether the process of a gateway can *retire* at an update: it then keeps its clients, while a
+//! new process takes the new ones.
+
+use hosts::Host;
+
+use super::{DesiredState, HostPlan, Step, up};
+use crate::error::Result;
+use crate::learn::differences::Values;
+use crate::learn::facts::Facts;
+
+/// Each retired process may use as much memory as the current one.
+const RETIRED_MAX: usize = 2;
+/// The marker of a program names only its store versions. Release 0.2 has this one, and shares no ports.
+const STORE_VERSION_OF_0_2: u32 = 2;
+
+/// Plans `up` for a service. A running gateway keeps its watcher, because all its processes would end with
+/// it. The new watcher comes with the next `up` that stops or starts the gateway anyway.
+pub(super) fn plan_up(desired: &DesiredState<'_>, host: &Host, facts: &Facts) -> Result<HostPlan> {
+    if let Some(process) = &facts.process
+        && facts.supervisor.can_start_beside
+    {
+        let mut same_watcher = facts.clone();
+        same_watcher.offered_watcher.clone_from(&process.deployment.watcher);
+        same_watcher.supervisor.is_outdated = false;
+        let plan = up::host_plan(desired, host, &same_watcher, None)?;
+        let stops = plan.steps.contains(&Step::Stop)
+            || (plan.restarts() && obstacle(&plan, facts).is_some());
+        if !stops {
+            return Ok(plan);
+        }
+    }
+    up::host_plan(desired, host, facts, None)
+}
+
+/// Lets the restart in the plan of an update or a rollback keep the clients, or returns why it cannot.
+pub(super) fn keep_clients(plan: &mut HostPlan, facts: &Facts) -> Result<(), &'static str> {
+    if let Some(why) = obstacle(plan, facts) {
+        return Err(why);
+    }
+    for step in &mut plan.steps {
+        if let Step::Restart { keeps_clients, .. } = step {
+            *keeps_clients = true;
+        }
+    }
+    Ok(())
+}
+
+fn obstacle(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
+    let (Some(process), Some(status)) = (&facts.process, &facts.service_status) else {
+        return Some("it does not answer");
+    };
+    let Some(trial) = plan.new_trial() else { return Some("its program was changed") };
+    let (old, new) = (&process.deployment, &trial.deployment);
+    let (settings, versions) = match &facts.former {
+        Some(former) if trial.is_rollback => (&former.text, facts.former_store_versions),
+        _ => (&plan.node_toml, plan.release.as_ref().and_then(|release| release.store_versions)),
+    };
+    let wanted = Values::parse(settings);
+    let changes = |name: &str| facts.values.setting(name) != wanted.setting(name);
+    if status.pid == 0 || versions.is_some_and(|it| it.newest <= STORE_VERSION_OF_0_2) {
+        Some("release 0.2 cannot share its port with another process")
+    } else if !status.can_share_ports {
+        Some("its socket in data_dir is missing")
+    } else if facts.supervisor.trial.is_some() {
+        Some("another change is still on trial")
+    } else if facts.supervisor.retired_count >= RETIRED_MAX {
+        Some("two retired processes still have clients")
+    } else if changes("listen.client") || changes("listen.http") {
+        Some("its addresses change")
+    } else if !facts.supervisor.can_start_beside
+        || old.watcher != new.watcher
+        || old.setup != new.setup
+    {
+        Some("its service or its paxos-host changes")
+    } else {
+        None
+    }
+}

@@ -1,0 +1,186 @@
+//! How the processes of one gateway reach each other. Each listens at `process-PID` in the data folder,
+//! which only their account can enter. A connection has one request of one byte, and one answer.
+//!
+//! The processes belong to different releases. So only add requests, and fields with a default.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::net::{SocketAddr, TcpListener};
+use std::os::fd::{AsFd, AsRawFd};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use api::service::Status;
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+const SOCKET_PREFIX: &str = "process-";
+/// The answer is a [`Report`] as JSON.
+const ASK_REPORT: u8 = b'r';
+/// The answer is one byte with the descriptors of the [`Ports`]. A retired process sends nothing.
+const ASK_PORTS: u8 = b'p';
+const PORTS_WITHIN: Duration = Duration::from_secs(5);
+const REQUEST_WITHIN: Duration = Duration::from_secs(2);
+const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(10);
+
+pub(super) struct Ports {
+    pub(super) clients: TcpListener,
+    pub(super) http: TcpListener,
+}
+
+/// What this process gives to the others.
+pub(super) struct Offer {
+    pub(super) status: Status,
+    /// `None` after this process has retired.
+    pub(super) ports: Option<Ports>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    pub(crate) status: Status,
+    pub(super) is_retired: bool,
+    /// The page `/metrics` of this process alone.
+    pub(super) metrics: String,
+}
+
+/// The data folder.
+pub(crate) struct Folder(File);
+
+impl Folder {
+    pub(crate) fn open(data_dir: &Path) -> io::Result<Folder> {
+        File::open(data_dir).map(Folder)
+    }
+
+    /// The real path may be too long for the address of a socket.
+    fn short_path(&self) -> PathBuf {
+        format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
+    }
+
+    fn socket(&self, pid: u32) -> PathBuf {
+        self.short_path().join(format!("{SOCKET_PREFIX}{pid}"))
+    }
+
+    pub(super) fn has_own_socket(&self) -> bool {
+        self.socket(std::process::id()).exists()
+    }
+
+    pub(super) fn remove_socket(&self, pid: u32) {
+        let _ = fs::remove_file(self.socket(pid));
+    }
+
+    /// Some of these processes may have crashed.
+    pub(super) fn other_pids(&self) -> Vec<u32> {
+        let Ok(files) = fs::read_dir(self.short_path()) else { return Vec::new() };
+        let pid_of = |file: fs::DirEntry| -> Option<u32> {
+            file.file_name().to_str()?.strip_prefix(SOCKET_PREFIX)?.parse().ok()
+        };
+        files.flatten().filter_map(pid_of).filter(|pid| *pid != std::process::id()).collect()
+    }
+
+    /// Removes the sockets of crashed processes, and starts the task that answers for this process.
+    pub(super) async fn serve(
+        &self,
+        offer: watch::Receiver<Offer>,
+        metrics: impl Fn() -> String + Send + Sync + 'static,
+    ) -> io::Result<()> {
+        for pid in self.other_pids() {
+            if UnixStream::connect(self.socket(pid)).await.is_err_and(|error| has_ended(&error)) {
+                self.remove_socket(pid);
+            }
+        }
+        self.remove_socket(std::process::id());
+        let listener = UnixListener::bind(self.socket(std::process::id()))?;
+        tokio::spawn(async move {
+            loop {
+                match listener.accept().await {
+                    Ok((stream, _)) => {
+                        _ = timeout(REQUEST_WITHIN, answer(stream, &offer, &metrics)).await
+                    }
+                    Err(_) => tokio::time::sleep(PAUSE_AFTER_ERROR).await,
+                }
+            }
+        });
+        Ok(())
+    }
+
+    async fn ask(&self, pid: u32, request: u8) -> io::Result<UnixStream> {
+        let mut stream = UnixStream::connect(self.socket(pid)).await?;
+        stream.write_u8(request).await?;
+        Ok(stream)
+    }
+
+    pub(crate) async fn read(&self, pid: u32) -> io::Result<Report> {
+        let mut json = Vec::new();
+        self.ask(pid, ASK_REPORT).await?.read_to_end(&mut json).await?;
+        Ok(serde_json::from_slice(&json)?)
+    }
+
+    /// Returns the ports with these addresses, and the process that shares them.
+    pub(super) async fn copy_ports(
+        &self,
+        clients: SocketAddr,
+        http: SocketAddr,
+    ) -> Option<(Ports, u32)> {
+        for pid in self.other_pids() {
+            let Ok(stream) = self.ask(pid, ASK_PORTS).await else { continue };
+            let received = stream.async_io(Interest::READABLE, || receive_ports(&stream));
+            if let Ok(Ok(Some(ports))) = timeout(PORTS_WITHIN, received).await
+                && ports.clients.local_addr().ok() == Some(clients)
+                && ports.http.local_addr().ok() == Some(http)
+            {
+                return Some((ports, pid));
+            }
+        }
+        None
+    }
+}
+
+/// Returns whether the error of a request shows that its process is gone.
+pub(super) fn has_ended(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::NotFound)
+}
+
+async fn answer(
+    mut stream: UnixStream,
+    offer: &watch::Receiver<Offer>,
+    metrics: &impl Fn() -> String,
+) -> io::Result<()> {
+    let request = stream.read_u8().await?;
+    let report = match (request, &*offer.borrow()) {
+        (ASK_REPORT, Offer { status, ports }) => {
+            Report { status: status.clone(), is_retired: ports.is_none(), metrics: metrics() }
+        }
+        (ASK_PORTS, Offer { ports: Some(ports), .. }) => return send_ports(&stream, ports),
+        _ => return Ok(()),
+    };
+    stream.write_all(&serde_json::to_vec(&report)?).await
+}
+
+fn send_ports(stream: &UnixStream, ports: &Ports) -> io::Result<()> {
+    let descriptors = [ports.clients.as_fd(), ports.http.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&descriptors));
+    sendmsg(stream, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL)?;
+    Ok(())
+}
+
+fn receive_ports(stream: &UnixStream) -> io::Result<Option<Ports>> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    recvmsg(stream, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+    let Some(RecvAncillaryMessage::ScmRights(mut descriptors)) = control.drain().next() else {
+        return Ok(None);
+    };
+    let both = descriptors.next().zip(descriptors.next());
+    Ok(both.map(|(clients, http)| Ports { clients: clients.into(), http: http.into() }))
+}

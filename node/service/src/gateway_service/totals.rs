@@ -1,0 +1,72 @@
+//! Adds the metrics of a gateway's other processes to the page `/metrics`. Programs may stay at a retired
+//! process for weeks, and alerts must see their errors.
+
+use std::collections::BTreeMap;
+
+use monitoring::metrics::Kind;
+use monitoring::metrics::gateway::{CLIENTS, MOVING_CLIENTS, TABLE};
+
+/// The share of the other processes in each series.
+#[derive(Default)]
+pub(super) struct Totals(BTreeMap<String, f64>);
+
+impl Totals {
+    /// Adds what a process has counted between two of its pages. Its earlier counts are left out,
+    /// because Prometheus would take them for new events.
+    pub(super) fn add_increases(&mut self, before: &str, now: &str) {
+        let before = BTreeMap::from_iter(before.lines().filter_map(sample));
+        for (series, value) in now.lines().filter_map(sample) {
+            let name = series.split('{').next();
+            let is_counter =
+                TABLE.iter().any(|it| Some(it.name) == name && matches!(it.kind, Kind::Counter));
+            if is_counter && let Some(former) = before.get(series) {
+                *self.0.entry(series.to_owned()).or_default() += value - former;
+            }
+        }
+    }
+
+    /// Takes the numbers of clients from the pages of all other processes.
+    pub(super) fn set_gauges<'a>(&mut self, pages: impl Iterator<Item = &'a str>) {
+        let samples = Vec::from_iter(pages.flat_map(str::lines).filter_map(sample));
+        for name in [CLIENTS.name, MOVING_CLIENTS.name] {
+            let matching = samples.iter().filter(|(series, _)| *series == name);
+            self.0.insert(name.to_owned(), matching.map(|(_, value)| value).sum());
+        }
+    }
+
+    pub(super) fn add_to(&self, own_page: &str) -> String {
+        let total = |line| {
+            let (series, own) = sample(line)?;
+            Some(format!("{series} {}\n", own + self.0.get(series)?))
+        };
+        own_page.lines().map(|line| total(line).unwrap_or_else(|| format!("{line}\n"))).collect()
+    }
+}
+
+/// Splits a line of a page into its series and its value.
+fn sample(line: &str) -> Option<(&str, f64)> {
+    let (series, value) = line.rsplit_once(' ')?;
+    Some((series, value.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retired_process_adds_only_new_events_and_they_stay_after_its_end() {
+        let page = |clients: u32, closed: u32| {
+            format!(
+                "paxos_gateway_serving_nodes 3\npaxos_gateway_clients {clients}\n\
+                 paxos_gateway_closed_clients_total{{reason=\"memory\"}} {closed}\n"
+            )
+        };
+        let mut totals = Totals::default();
+        totals.add_increases("", &page(9, 50));
+        totals.add_increases(&page(9, 50), &page(7, 52));
+        totals.set_gauges([page(7, 52).as_str()].into_iter());
+        assert_eq!(totals.add_to(&page(1, 1)), page(8, 3));
+        totals.set_gauges(std::iter::empty());
+        assert_eq!(totals.add_to(&page(1, 1)), page(1, 3));
+    }
+}
