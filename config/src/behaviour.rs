@@ -25,6 +25,9 @@ settings!(Behaviour {
     resend_ms: u64 = 200, integer(5..=MINUTE_MS);
     stalled_ms: u64 = 500, integer(50..=10 * MINUTE_MS);
     priority: u32 = 0, integer(0..=1_000_000);
+    /// A file has this key only if it is false, because release 0.2 refuses it.
+    #[serde(skip_serializing_if = "is_true")]
+    leave_slow_leader: bool = true, boolean();
     reads: Reads = Reads::Lease, word();
     lease_ms: u64 = 100, integer(LEASE_MS);
     drift_percent: u32 = 20, integer(DRIFT_PERCENT);
@@ -54,6 +57,10 @@ settings!(Behaviour {
     /// True if tests may inject faults into this node through its admin socket.
     chaos: bool = false, boolean();
 });
+
+fn is_true(value: &bool) -> bool {
+    *value
+}
 
 impl Behaviour {
     /// Returns `command_bytes_max`. If it is 0, returns the lowest value that a node computes.

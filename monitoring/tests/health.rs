@@ -510,6 +510,22 @@ fn leader_is_slow_only_if_it_has_work_and_a_follower_has_a_free_processor() {
 }
 
 #[test]
+fn slow_former_leader_is_named_with_the_cause_and_is_not_recommended() {
+    for (waiting, cause) in [(0.0, "its network was slow"), (0.5, "it waited for a processor")] {
+        let mut samples = cluster(3);
+        status(&mut samples, LEADER).sync_p99_us = Some(60_000);
+        status(&mut samples, 1).sync_p99_us = Some(1);
+        status(&mut samples, 1).resignation =
+            Some(api::status::Resignation { waiting, ..Default::default() });
+        let judged = judged(&samples);
+        let hints = hints_of(&judged).concat();
+        assert_eq!(judged.verdict, Health::Healthy);
+        assert!(hints.contains("n1 gave up the leadership") && hints.contains(cause), "{hints}");
+        assert!(hints.contains("member lead n3`"), "{hints}");
+    }
+}
+
+#[test]
 fn forged_page_hides_no_changed_program_of_another_node() {
     let mut samples = cluster(3);
     status(&mut samples, 2).has_changed_program = true;

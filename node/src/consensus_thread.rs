@@ -13,6 +13,7 @@ pub mod membership;
 mod metrics;
 mod refused_writes;
 pub mod shutdown;
+mod slowness;
 mod status;
 mod status_tracker;
 
@@ -308,6 +309,9 @@ impl ConsensusThread {
             if let Note::Deposed { led: true, reason, .. } = &note {
                 self.tracker.deposed = Some(*reason);
             }
+            if let Note::Slow { to, own_us, successor_us } = note {
+                self.on_resigning(now, to, own_us, successor_us);
+            }
             event_logging::log(&note);
         }
         self.follow_configuration(now);
@@ -327,6 +331,7 @@ impl ConsensusThread {
         if let Some(ballot) = self.consensus.replica.leader_ballot() {
             self.stats.observe_leader(ballot);
         }
+        self.report_work();
         self.publish_metrics(now);
         let status = self.status(now);
         let own_lag_slots = status.largest_lag_slots.filter(|_| status.leader == Some(status.id));

@@ -346,6 +346,7 @@ impl Data {
         if self.has_listeners() {
             self.listens_until_us = now.mono_us + LISTENS_US;
         }
+        let totals = &self.clients.statistics.activity.totals;
         self.to_consensus.report = Report {
             at_us: now.mono_us,
             first_unapplied: self.first_unapplied,
@@ -354,6 +355,7 @@ impl Data {
             next_deadline_ms: self.store.next_deadline_ms(),
             last_closed_round: self.reads.last_closed_round(),
             client_bytes: self.clients.table.memory.bytes() as u64,
+            network_bytes: totals.received_bytes + totals.sent_bytes,
             has_listeners: now.mono_us < self.listens_until_us,
         };
     }

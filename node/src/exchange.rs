@@ -165,6 +165,8 @@ pub struct Report {
     pub last_closed_round: u64,
     /// Memory of all client connections.
     pub client_bytes: u64,
+    /// The bytes from and to all clients so far.
+    pub network_bytes: u64,
     /// Whether blocked clients or subscribers have recently waited for the writes of other nodes.
     pub has_listeners: bool,
 }

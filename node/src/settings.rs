@@ -86,6 +86,7 @@ pub fn settings(behaviour: &Behaviour, id: NodeId, nonce: u64) -> Settings {
             && behaviour.election == Election::Ballot,
         store_version_newest: store_versions().newest,
         priority: behaviour.priority,
+        leave_slow_leader: behaviour.leave_slow_leader,
         limits: Limits {
             window_slots: behaviour.window_slots,
             window_bytes: behaviour.window_bytes as usize,

@@ -26,7 +26,7 @@ mod transfer;
 
 use borsh::{BorshDeserialize, BorshSerialize, io};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use paxos::{Ballot, Message, Slot, Value};
+use paxos::{Ballot, Message, Pace, Slot, Value};
 use smallvec::{SmallVec, smallvec};
 
 pub use self::hello::{Hello, Lane, Led, Pulse, Refusal, RefusalCode};
@@ -36,12 +36,12 @@ pub use self::record::{
 pub use self::stats::{LeaderChanges, Stats};
 pub use self::transfer::{FileId, TransferMessage};
 
-pub const WIRE_VERSION: u8 = 10;
+pub const WIRE_VERSION: u8 = 11;
 /// The oldest frame version that this release reads. If a release raises [`WIRE_VERSION`], it must
 /// still read the version of the release before it.
-pub const WIRE_VERSION_OLDEST: u8 = 9;
-/// The first frame version that has [`Frame::Stats`].
-pub const STATS_SINCE: u8 = 10;
+pub const WIRE_VERSION_OLDEST: u8 = 10;
+/// The first frame version in which a heartbeat ends with its [`Pace`].
+pub const PACE_SINCE: u8 = 11;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -159,6 +159,8 @@ impl From<io::Error> for WireError {
 pub struct EncodedFrame {
     /// All bytes before the payloads. [`EncodedFrame::finish`] fills in the header.
     head: Vec<u8>,
+    /// The length of `head` in a version before [`PACE_SINCE`].
+    older_head_len: usize,
     payloads: SmallVec<[Bytes; 1]>,
     is_handshake: bool,
 }
@@ -170,8 +172,12 @@ impl Frame {
         let mut head = Vec::with_capacity(256);
         ([0_u8; FRAME_HEAD_LEN], WIRE_VERSION, &self).serialize(&mut head)?;
         payloads.iter().for_each(|payload: &Bytes| head.put_u32_le(payload.len() as u32));
+        let older_head_len = head.len();
+        if let Frame::Paxos(Message::Heartbeat(heartbeat)) = &self {
+            heartbeat.pace.serialize(&mut head)?;
+        }
         let is_handshake = variant_number(&self) >= HANDSHAKE_KIND_MIN;
-        let frame = EncodedFrame { head, payloads, is_handshake };
+        let frame = EncodedFrame { head, older_head_len, payloads, is_handshake };
         match frame.len_bytes() {
             ..=FRAME_BYTES_MAX => Ok(frame),
             length => Err(WireError::TooLong { length, limit: FRAME_BYTES_MAX }),
@@ -207,12 +213,16 @@ impl Frame {
 }
 
 impl EncodedFrame {
+    /// The length in the newest version. It may be shorter in an older one.
     pub fn len_bytes(&self) -> usize {
         self.head.len() + self.payloads.iter().map(Bytes::len).sum::<usize>()
     }
 
     /// Fills in the header. Returns the bytes to send first, and the payloads that follow them.
     pub fn finish(mut self, version: u8) -> (Vec<u8>, SmallVec<[Bytes; 1]>) {
+        if version < PACE_SINCE {
+            self.head.truncate(self.older_head_len);
+        }
         let length = (self.len_bytes() - FRAME_HEAD_LEN) as u32;
         let (mut header, body) = self.head.split_at_mut(FRAME_HEAD_LEN);
         body[0] = if self.is_handshake { HANDSHAKE_VERSION } else { version };
@@ -328,6 +338,11 @@ fn decode_body(body: &Bytes, versions: Versions) -> Result<Frame, WireError> {
             short if short.len() <= COPY_BYTES_MAX => Bytes::copy_from_slice(short),
             long => body.slice_ref(long),
         };
+    }
+    if let Frame::Paxos(Message::Heartbeat(heartbeat)) = &mut frame
+        && version >= PACE_SINCE
+    {
+        heartbeat.pace = Pace::deserialize(rest)?;
     }
     // A handshake frame may have more fields at its end, which later releases have added.
     if !is_handshake && !rest.is_empty() {

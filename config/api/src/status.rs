@@ -12,7 +12,7 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::format::{grouped, read_harmless_json, read_name};
+use crate::format::{grouped, millis, read_harmless_json, read_name};
 
 /// Version of the page `/status`. It is raised if a field is removed or changes its meaning.
 pub const SCHEMA_VERSION: u32 = 1;
@@ -175,6 +175,12 @@ pub struct NodeStatus {
     pub restarts_ago_ms: Vec<u64>,
     /// `None` during the first seconds of the process.
     pub loop_load: Option<LoopLoad>,
+    /// The mean time in which a quorum has answered this node's heartbeats in the last second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quorum_rtt_us: Option<u64>,
+    /// Set for an hour after this node has given up its leadership because it was slow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resignation: Option<Resignation>,
     /// The security settings that are switched off, one word for each.
     pub insecure: Vec<String>,
     /// When the certificate of the client port expires, in milliseconds since 1970. `None` without TLS.
@@ -219,6 +225,37 @@ pub struct LoopLoad {
     pub working: f64,
     /// The event loop had work, but its thread did not run.
     pub waiting: f64,
+}
+
+/// Why a slow leader has transferred its leadership. It is displayed as this reason.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Resignation {
+    /// Wall clock of the node, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// The `quorum_rtt_us` of this node and of its successor.
+    pub own_us: u64,
+    pub successor_us: u64,
+    /// [`LoopLoad::waiting`] at this time.
+    pub waiting: f64,
+}
+
+impl Resignation {
+    /// The limit is low, because the node may have been slow for only half of the measured time.
+    pub fn lacked_processor(&self) -> bool {
+        self.waiting >= 0.2
+    }
+}
+
+impl fmt::Display for Resignation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let cause = match self.lacked_processor() {
+            true => "it waited for a processor",
+            false => "its network was slow",
+        };
+        let (own, successor) = (millis(self.own_us), millis(self.successor_us));
+        write!(f, "{cause} (a quorum answered it in {own}, and its successor in {successor})")
+    }
 }
 
 /// Ballots are compared by configuration, then round, then node.

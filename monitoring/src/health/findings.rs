@@ -70,6 +70,7 @@ const SLOW_WAITING_MIN: f64 = 0.5;
 const SLOW_WORKING_MIN: f64 = 0.01;
 /// A follower that could lead instead waits for at most this share of the time.
 const FREE_WAITING_MAX: f64 = 0.1;
+const PROCESSOR_SUSPECTS: &str = "other programs or a CPU limit";
 /// Fewer restarts than this are no finding (PaxosNodeRestarting).
 const RESTARTS_MIN: usize = 3;
 /// A series of crashes is over at the latest when the node has run for this time.
@@ -78,7 +79,7 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Returns the findings about one member.
 pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
-    let checks = [lost_data, damage, stuck, restarts, disk, slow_sync, certificate];
+    let checks = [lost_data, damage, stuck, restarts, disk, slow_sync, resignation, certificate];
     checks.into_iter().filter_map(|check| check(status))
 }
 
@@ -89,8 +90,8 @@ pub(super) fn unreliable(status: &NodeStatus) -> Option<Finding> {
 
 /// `followers` are the healthy voters that could replace the leader.
 pub(super) fn slow_leader(leader: &NodeStatus, followers: &[&NodeStatus]) -> Option<Finding> {
-    let has_space = |status: &&NodeStatus| disk(status).is_none();
-    let candidates: Vec<&NodeStatus> = followers.iter().copied().filter(has_space).collect();
+    let is_fit = |status: &&NodeStatus| disk(status).is_none() && status.resignation.is_none();
+    let candidates: Vec<&NodeStatus> = followers.iter().copied().filter(is_fit).collect();
     // Recommend only one new leader.
     slow_processor(leader, &candidates).or_else(|| slower_disk(leader, &candidates))
 }
@@ -317,8 +318,23 @@ fn certificate(status: &NodeStatus) -> Option<Finding> {
     })
 }
 
+/// Reports a former leader that was left because it was slow.
+fn resignation(status: &NodeStatus) -> Option<Finding> {
+    let (name, why) = (&status.name, status.resignation?);
+    let ago = duration(status.time_ms.saturating_sub(why.time_ms));
+    let suspects =
+        if why.lacked_processor() { PROCESSOR_SUSPECTS } else { "delays or lost packets" };
+    Some(Finding {
+        severity: Severity::Advice,
+        what: message!("{name} gave up the leadership {ago} ago, because {why}"),
+        needs_up: false,
+        next_step: message!("look for {suspects} on the host of {name}"),
+    })
+}
+
 /// Recommends another leader if this one mostly waits for a processor, and a candidate does not
 /// (PaxosLeaderSlow). If all nodes wait, as on one busy machine, another leader would not help.
+/// A leader with little work does not need this advice: it resigns by itself.
 fn slow_processor(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Finding> {
     let leader_load = leader.loop_load?;
     let is_starved =
@@ -335,8 +351,7 @@ fn slow_processor(leader: &NodeStatus, candidates: &[&NodeStatus]) -> Option<Fin
         needs_up: false,
         next_step: message!(
             Verb::MemberLead.with(successor),
-            " makes requests faster. Then look for other programs or a CPU limit on the host of \
-             {name}"
+            " makes requests faster. Then look for {PROCESSOR_SUSPECTS} on the host of {name}"
         ),
     })
 }

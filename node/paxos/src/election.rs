@@ -19,6 +19,7 @@ mod deciding;
 mod heartbeats;
 mod peer;
 mod reach;
+mod slowness;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -32,6 +33,8 @@ use crate::settings::{ElectionStrategy, Settings, travel_us};
 
 use heartbeats::Heartbeats;
 pub(crate) use peer::{Peer, Sent};
+use slowness::Slowness;
+pub use slowness::Work;
 
 #[derive(Clone, Copy, Debug)]
 struct Followed {
@@ -100,6 +103,7 @@ pub(crate) struct Election {
     pub(crate) peers: BTreeMap<NodeId, Peer>,
     followed: Option<Followed>,
     pub(crate) heartbeats: Heartbeats,
+    pub(crate) slowness: Slowness,
     back_off: BackOff,
     history: History,
     started_us: u64,
@@ -143,6 +147,7 @@ impl Election {
             peers: BTreeMap::new(),
             followed: None,
             heartbeats: Heartbeats::default(),
+            slowness: Slowness::default(),
             back_off: BackOff::default(),
             history: History::default(),
             started_us: now_us,
@@ -230,7 +235,7 @@ impl Election {
         if let Some(echoed_us) = echoed_us {
             peer.echoed_us = peer.echoed_us.max(Some(echoed_us));
             let there_and_back_us = now_us.saturating_sub(echoed_us);
-            peer.round_trip_us = Some(there_and_back_us.saturating_sub(heartbeat.echo_age_us));
+            peer.note_round_trip(there_and_back_us.saturating_sub(heartbeat.echo_age_us));
         }
         peer.received_us = Some(now_us);
         peer.first_unchosen = heartbeat.first_unchosen;

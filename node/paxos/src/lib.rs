@@ -101,9 +101,10 @@ pub use ballot::{Ballot, NodeId, Slot};
 pub use configuration::{
     Addresses, Change, ChangeRefusal, ClusterSettings, Configuration, LeaseTerms, Member, Role,
 };
+pub use election::Work;
 pub use evicted::Evicted;
 pub use log_size::entry_bytes;
-pub use message::{Accepted, BatchId, Envelope, Heartbeat, Message, PromisedEntry, Value};
+pub use message::{Accepted, BatchId, Envelope, Heartbeat, Message, Pace, PromisedEntry, Value};
 pub use output::{Deposed, JournalRead, Note, Output, Position, ReadId, Record};
 pub use replica::{HandoverRefusal, OnDisk, PeerView, Refusal, Replica};
 #[cfg(feature = "mutants")]

@@ -133,6 +133,21 @@ pub struct Heartbeat {
     pub asks_grant: bool,
     /// True if the sender leads and its election was not planned. Only monitoring uses this field.
     pub is_failover: bool,
+    /// `node/src/wire.rs` encodes this field, because release 0.2 does not know it.
+    #[borsh(skip)]
+    pub pace: Pace,
+}
+
+/// How fast a node would be as the leader: see `election/slowness.rs`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(BorshSerialize, BorshDeserialize)]
+pub enum Pace {
+    #[default]
+    Unknown,
+    /// The time in which a quorum answers this node.
+    RoundTripUs(u64),
+    /// The node has given up its leadership within the last hour, because it was slow.
+    Resigned,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -30,7 +30,7 @@ use rules::{required, rule};
 use crate::acceptor::{Acceptor, Trimmed};
 use crate::ballot::{Ballot, NodeId, Slot};
 use crate::configuration::Configuration;
-use crate::election::Election;
+use crate::election::{Election, Work};
 use crate::evicted::Evicted;
 use crate::learner::Learner;
 use crate::lease::{Granter, Holder};
@@ -175,6 +175,7 @@ impl Replica {
     pub fn tick(&mut self, now: Now, output: &mut Output) {
         self.call(now, output, |replica| {
             replica.election.last_tick_us = now.mono_us;
+            replica.election.compare_paces(now.mono_us, &replica.configuration);
             replica.run_election();
             replica.continue_transfer();
             let is_undisturbed = replica.is_undisturbed(now);
@@ -290,6 +291,12 @@ impl Replica {
     /// [`Replica::needs_lagging_stores`].
     pub fn set_store_lags(&mut self, lags: bool) {
         self.election.health.store_lags = lags;
+    }
+
+    /// Sets what this process has used since its start. Call this function several times a second. A
+    /// leader with much work stays, even if it is slow.
+    pub fn set_work(&mut self, work: Work) {
+        self.election.slowness.work = work;
     }
 
     /// Call this function when a connection to `peer` has closed. If `peer` was the leader, this

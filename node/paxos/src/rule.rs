@@ -95,6 +95,14 @@ rules::names! {
     LeaderWaitsTwoLeases,
     LateQuorumSkipsTrimmedSlot,
     TrimmedSlotEndsBallot,
+    SlowLeaderIsLeft,
+    SlowLeaderDoesNotReturn,
+    DistantLeaderStays,
+    BusyLeaderStays,
+    SuccessorIsFaster,
+    SlownessMustLast,
+    FasterNodeReachesAll,
+    RequestedLeaderStays,
 }
 
 /// True if a rule is broken on this thread. This is much faster than [`broken_rules`].

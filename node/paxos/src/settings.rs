@@ -107,6 +107,8 @@ pub struct Settings {
     /// The newest version of the state machine that this program supports.
     pub store_version_newest: u32,
     pub priority: u32,
+    /// If true, this node transfers its leadership when it has become much slower than another voter.
+    pub leave_slow_leader: bool,
     pub limits: Limits,
 }
 
@@ -132,6 +134,7 @@ impl Settings {
             takes_part_in_leases: true,
             store_version_newest: 1,
             priority: 0,
+            leave_slow_leader: true,
             limits: Limits { window_slots: 256, window_bytes: 16 << 20, chunk_bytes: 256 << 10 },
         }
     }

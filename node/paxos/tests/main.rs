@@ -13,5 +13,6 @@ mod models;
 mod mutants;
 mod scripts;
 mod simulator;
+mod slowness;
 mod starts;
 mod trimming;

@@ -117,6 +117,8 @@ impl ConsensusThread {
             starts: self.links.starts(),
             restarts_ago_ms: self.restarts.ago_ms(now.wall_ms),
             loop_load: self.tracker.load_meter.load(),
+            quorum_rtt_us: replica.quorum_round_trip_us(),
+            resignation: self.tracker.resignation.filter(|_| replica.has_resigned(now)),
             insecure: self.insecure(),
             certificate_expires_ms: self.setup.tls.as_ref().map(|tls| tls.expires_ms),
             chaos: self.faults.keys().map(ToString::to_string).collect(),

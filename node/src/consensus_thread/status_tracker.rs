@@ -1,5 +1,6 @@
 //! Remembers past events for the status of the node, for example the last change of leader.
 
+use api::status::Resignation;
 use monitoring::exposition::Exposition;
 use monitoring::metrics as table;
 use paxos::{Ballot, Deposed, Now};
@@ -24,6 +25,7 @@ pub(super) struct StatusTracker {
     observed_us: Option<u64>,
     /// Why this node no longer leads. `None` again as soon as the next leader is known.
     pub(super) deposed: Option<Deposed>,
+    pub(super) resignation: Option<Resignation>,
     /// The first slot that was not chosen when the process started. Metrics count the chosen slots
     /// from this one on.
     pub(super) first_slot: u64,

@@ -22,6 +22,11 @@ pub(crate) fn processor_us() -> u64 {
     micros(clock_gettime(ClockId::ThreadCPUTime))
 }
 
+/// Returns the CPU time of all threads of this process.
+pub(crate) fn process_us() -> u64 {
+    micros(clock_gettime(ClockId::ProcessCPUTime))
+}
+
 fn micros(time: Timespec) -> u64 {
     time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
 }

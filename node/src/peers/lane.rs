@@ -168,8 +168,8 @@ struct OutBuffer {
 
 impl OutBuffer {
     fn push(&mut self, frame: EncodedFrame, version: u8) {
-        self.len_bytes += frame.len_bytes();
         let (head, payloads) = frame.finish(version);
+        self.len_bytes += head.len() + payloads.iter().map(Bytes::len).sum::<usize>();
         self.last.extend_from_slice(&head);
         for payload in payloads {
             if payload.len() <= COPY_BYTES_MAX {

@@ -6,7 +6,7 @@ use paxos::{Ballot, Replica, Slot};
 
 use super::Links;
 use crate::log::time::LogTimeSample;
-use crate::wire::{Frame, Lane, STATS_SINCE, Stats};
+use crate::wire::{Frame, Lane, Stats};
 
 /// The highest promise and the last log slot that a replica knows. Peers refuse a node that knows
 /// less than it has reported before: see `disk_history.rs`.
@@ -62,13 +62,10 @@ impl Links {
         self.shared.reports.state.set(newest);
     }
 
-    /// Sends the statistics to each connected peer whose release knows them.
+    /// Sends the statistics to each connected peer.
     pub fn send_stats(&self, stats: Stats) {
         for peer in self.shared.peers.borrow().values().filter(|peer| !peer.is_removed()) {
-            let lane = peer.lane(Lane::Control);
-            if lane.get(|connection| connection.version >= STATS_SINCE) == Some(true) {
-                lane.push_short(Frame::Stats(stats));
-            }
+            peer.lane(Lane::Control).push_short(Frame::Stats(stats));
         }
     }
 }

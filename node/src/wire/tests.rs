@@ -104,6 +104,7 @@ fn heartbeats() -> impl Strategy<Value = Heartbeat> {
             lease_us: lease.0,
             asks_grant: lease.1,
             is_failover: lease.0 % 2 == 1,
+            pace: Pace::RoundTripUs(lease.3),
             full: lease.2,
             wall_ms: lease.3 / 2,
             store_lags: lease.3 % 2 == 1,

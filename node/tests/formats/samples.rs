@@ -101,6 +101,7 @@ pub(crate) fn one_of_each(configuration: Configuration) -> Vec<Message> {
             lease_us: 100_000,
             asks_grant: true,
             is_failover: true,
+            pace: paxos::Pace::Unknown,
         }),
         Message::Ping,
         Message::Chosen {

@@ -7,11 +7,11 @@ use node::log::entry::{Entry, Head};
 use node::log::order::BatchName;
 use node::log::order::ProcessId;
 use node::wire::{
-    FRAME_BYTES_MAX, FileId, Frame, FrameDecoder, Hello, Lane, LeaderChanges, Led, Pulse, Refusal,
-    RefusalCode, STATS_SINCE, Stats, TransferMessage, Versions, WIRE_VERSION, WIRE_VERSION_OLDEST,
-    WireError,
+    FRAME_BYTES_MAX, FileId, Frame, FrameDecoder, Hello, Lane, LeaderChanges, Led, PACE_SINCE,
+    Pulse, Refusal, RefusalCode, Stats, TransferMessage, Versions, WIRE_VERSION,
+    WIRE_VERSION_OLDEST, WireError,
 };
-use paxos::{NodeId, Slot};
+use paxos::{Heartbeat, Message, NodeId, Pace, Slot};
 use store::Limits;
 use store::apply::{ChunkHead, ChunkKind, SessionAction};
 use store::commands::Answered;
@@ -64,9 +64,13 @@ fn one_of_each_frame(version: u8) -> Vec<(&'static str, Frame)> {
         ("welcome", Frame::Welcome(hello())),
         ("refused", Frame::Refused(Refusal::new(RefusalCode::WrongIncarnation, "who are you?"))),
     ]);
-    if version >= STATS_SINCE {
-        let leader_changes = LeaderChanges { ballot: ballot(7), count: 3 };
-        frames.push(("figures", Frame::Stats(Stats { leader_changes, lag_slots: Some(12) })));
+    let leader_changes = LeaderChanges { ballot: ballot(7), count: 3 };
+    frames.push(("figures", Frame::Stats(Stats { leader_changes, lag_slots: Some(12) })));
+    if version >= PACE_SINCE {
+        for (name, pace) in [("pace", Pace::RoundTripUs(300)), ("resigned", Pace::Resigned)] {
+            let heartbeat = Heartbeat { pace, ..Heartbeat::default() };
+            frames.push((name, Frame::Paxos(Message::Heartbeat(heartbeat))));
+        }
     }
     frames
 }

@@ -44,7 +44,7 @@ fn requests() -> Vec<Vec<u8>> {
 }
 
 fn frames() -> Vec<Vec<u8>> {
-    let mut frames = bytes_of("wire-9.hex");
+    let mut frames = bytes_of("wire-11.hex");
     frames.push(frames.concat());
     // A list of very small elements takes the most memory for each byte of input.
     for values in [100, 20_000] {

@@ -1,6 +1,8 @@
 //! Tests of rolling upgrades. Each release supports its own protocol version and the version before
 //! it.
 
+use paxos::{Heartbeat, Pace};
+
 use super::*;
 
 /// The versions that a node of the next release reads and writes.
@@ -55,34 +57,29 @@ fn newer_node_uses_the_version_of_an_older_peer() {
     });
 }
 
-/// Release 0.1 closes a connection on which it gets a kind of frame that it does not know.
+/// Release 0.2 closes a connection on which it gets a field that it does not know.
 #[test]
-fn stats_go_only_to_peers_that_know_them() {
+fn pace_goes_only_to_peers_that_know_it() {
     run(async {
         let (disks, configuration) = format_cluster::<3>();
-        let first = Versions { oldest: 9, newest: 9 };
-        let [sender, mut old, mut new] = [(0, Versions::OURS), (1, first), (2, Versions::OURS)]
+        let former = Versions { oldest: 9, newest: 10 };
+        let [sender, mut old, mut new] = [(0, Versions::OURS), (1, former), (2, Versions::OURS)]
             .map(|(index, versions)| {
                 let disk: &Disk = &disks[index];
                 let settings = LinkSettings { versions, ..disk.settings(PeerSecurity::Tls) };
                 disk.start_as(disk.begin_process(), &configuration, settings)
             });
-        let (stats, states) = (wire::Stats::default(), [(Slot(64), 7)]);
+        let heartbeat = |pace| Message::Heartbeat(Heartbeat { pace, ..Heartbeat::default() });
+        let sent = heartbeat(Pace::RoundTripUs(300));
         for to in [2, 3].map(NodeId) {
-            while sender.send(to, &accept(1, 100)) != Sent::Queued {
+            while sender.send(to, &sent) != Sent::Queued {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }
-        sender.links.send_stats(stats);
-        sender.links.send_states(NodeId(2), &states);
+        assert_eq!(new.until_message(NodeId(1)).await, sent);
+        assert_eq!(old.until_message(NodeId(1)).await, heartbeat(Pace::Unknown));
+        sender.links.send_stats(wire::Stats::default());
         sender.links.flush();
-        new.until_frame(NodeId(1), &Frame::Stats(stats)).await;
-        let mut received = Vec::new();
-        while !received.contains(&Frame::States(states.to_vec())) {
-            if let LinkEvent::Received { frames, .. } = old.next().await {
-                received.extend(frames);
-            }
-        }
-        assert!(!received.contains(&Frame::Stats(stats)));
+        old.until_frame(NodeId(1), &Frame::Stats(wire::Stats::default())).await;
     });
 }

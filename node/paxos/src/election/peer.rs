@@ -34,6 +34,12 @@ pub(crate) struct Peer {
     /// Sending time of this node's newest heartbeat that the peer has confirmed.
     pub(super) echoed_us: Option<u64>,
     pub(crate) round_trip_us: Option<u64>,
+    /// The sum and the number of the round trips in the current second.
+    pub(super) round_trips_us: u64,
+    pub(super) round_trip_count: u64,
+    /// One bit for each of the last eight seconds, the newest lowest. It is 1 if this node was slow, and
+    /// the peer was much faster.
+    pub(super) faster_seconds: u8,
     /// The first slot that is not chosen yet, according to the peer's last report.
     pub(crate) first_unchosen: Slot,
     /// The last `Chosen` message to the peer. `content` is the first slot after its entries.
@@ -47,6 +53,12 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    pub(super) fn note_round_trip(&mut self, us: u64) {
+        self.round_trip_us = Some(us);
+        self.round_trips_us += us;
+        self.round_trip_count += 1;
+    }
+
     /// True if heartbeats have recently arrived in both directions.
     pub(super) fn is_connected(&self, now_us: u64, span_us: u64) -> bool {
         let is_recent = |at: Option<u64>, span_us: u64| {

@@ -5,7 +5,7 @@ use rules::required;
 use super::{Election, Peer};
 use crate::ballot::NodeId;
 use crate::configuration::Configuration;
-use crate::message::Heartbeat;
+use crate::message::{Heartbeat, Pace};
 
 impl Election {
     /// Returns the `command_bytes_max` in the last heartbeat of each peer.
@@ -22,15 +22,22 @@ impl Election {
     }
 
     /// Returns the peers that reach every node that this node reaches, and at least one more. Each
-    /// comes with the number of nodes that it reaches.
+    /// comes with the number of nodes that it reaches. A former leader that was slow is left out.
     pub(crate) fn better_connected(&self, now_us: u64) -> impl Iterator<Item = (usize, NodeId)> {
         let own_count = self.connected(now_us).count();
         self.connected(now_us).filter_map(move |(node, peer)| {
             let theirs = &peer.heartbeat.connected;
-            let reaches = |(other, _): (NodeId, &Peer)| other == node || theirs.contains(&other);
-            let is_better = theirs.len() > own_count && self.connected(now_us).all(reaches);
+            let is_better = theirs.len() > own_count
+                && self.reaches_as_much(now_us, node, peer)
+                && peer.heartbeat.pace != Pace::Resigned;
             is_better.then_some((theirs.len(), node))
         })
+    }
+
+    /// True if the peer `node` reaches every node that this node reaches.
+    pub(super) fn reaches_as_much(&self, now_us: u64, node: NodeId, peer: &Peer) -> bool {
+        let theirs = &peer.heartbeat.connected;
+        self.connected(now_us).all(|(other, _)| other == node || theirs.contains(&other))
     }
 
     /// True if this node reaches, in both directions, a quorum of voters that can accept proposals.

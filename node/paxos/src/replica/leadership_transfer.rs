@@ -16,7 +16,7 @@ use rules::{required, rule};
 
 use super::Replica;
 use crate::ballot::{Ballot, NodeId, Slot};
-use crate::message::{Message, Value};
+use crate::message::{Message, Pace, Value};
 use crate::output::{Deposed, Note, Output};
 use crate::proposer::{Proposer, Transfer};
 use crate::settings::{ElectionStrategy, Now};
@@ -125,6 +125,34 @@ impl Replica {
         }
     }
 
+    /// Called at each tick. A leader that has become slow transfers its leadership to the fastest voter.
+    pub(super) fn transfer_to_faster(&mut self) {
+        let is_on =
+            self.settings.leave_slow_leader && self.settings.election == ElectionStrategy::Ballot;
+        if !is_on || self.leading().is_none() {
+            return;
+        }
+        let faster = self.election.faster_peers(self.now.mono_us);
+        let fastest = faster.filter(|(_, node)| self.could_lead(*node).is_ok()).min();
+        if let Some((successor_us, to)) = fastest
+            && let Some(own_us) = self.quorum_round_trip_us()
+            && self.begin_transfer(Some(to)).is_ok()
+        {
+            self.election.on_resigning(self.now.mono_us);
+            self.output.notes.push(Note::Slow { to, own_us, successor_us });
+        }
+    }
+
+    /// Returns the mean time in which a quorum has answered this node in the last second.
+    pub fn quorum_round_trip_us(&self) -> Option<u64> {
+        self.election.slowness.last_us
+    }
+
+    /// True if this node has given up its leadership within the last hour, because it was slow.
+    pub fn has_resigned(&self, now: Now) -> bool {
+        self.leading().is_none() && self.election.slowness.pace(now.mono_us) == Pace::Resigned
+    }
+
     fn begin_transfer(&mut self, to: Option<NodeId>) -> Result<NodeId, HandoverRefusal> {
         let Some(leading) = self.proposer.leading() else {
             let leader = self.leader();
@@ -202,12 +230,13 @@ impl Replica {
     }
 
     /// Returns the best successor: the voter with the highest priority, then with the fewest
-    /// missing slots.
+    /// missing slots. A former leader that was slow comes last.
     fn best_successor(&self) -> Option<NodeId> {
         let able = self.configuration.voters().filter_map(|node| {
             let lacks = self.could_lead(node).ok()?;
-            let priority = self.election.peers.get(&node)?.heartbeat.priority;
-            Some((priority, std::cmp::Reverse(lacks), node))
+            let heartbeat = &self.election.peers.get(&node)?.heartbeat;
+            let rank = (heartbeat.pace != Pace::Resigned, heartbeat.priority);
+            Some((rank, std::cmp::Reverse(lacks), node))
         });
         able.max().map(|(_, _, node)| node)
     }
@@ -224,6 +253,7 @@ impl Replica {
             } else if self.now.mono_us >= transfer.deadline_us {
                 // No `Release` was sent yet, so this leader can continue under the same ballot.
                 leading.transfer = None;
+                self.election.slowness.resigned_us = None;
                 self.output.notes.push(Note::HandoverGivenUp { to: transfer.to });
                 if self.election.should_yield(&self.configuration) {
                     self.end_ballot(Deposed::LostQuorum);
@@ -319,6 +349,7 @@ impl Replica {
         let could_lead = self.is_voter() && self.election.health.can_accept && lacks_few;
         let has_ballot = self.proposer.ballot().is_some();
         if could_lead && self.acceptor.promised <= ballot && !has_ballot {
+            rule!(RequestedLeaderStays, self.election.accept_own_pace());
             self.begin_candidacy(Some(ballot));
         }
     }

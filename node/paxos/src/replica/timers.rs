@@ -76,7 +76,10 @@ impl Replica {
             stalled,
             bound,
         ) {
-            Decision::Stay => self.transfer_to_better_connected(),
+            Decision::Stay => {
+                self.transfer_to_better_connected();
+                rule!(SlowLeaderIsLeft, self.transfer_to_faster());
+            }
             Decision::TakeOver => self.begin_candidacy(None),
             Decision::TransferLeadership => self.transfer_before_stepping_down(),
             Decision::StepDown(reason) => self.end_ballot(reason),
@@ -224,6 +227,7 @@ impl Replica {
             lease_us: self.grant_us(),
             asks_grant: self.asks_grants(),
             is_failover: leading.is_some_and(|ballot| self.failovers.is_failover(ballot)),
+            pace: self.election.slowness.pace(self.now.mono_us),
         })
     }
 }

@@ -101,6 +101,7 @@ impl Coverage {
             | Note::Following { .. }
             | Note::Tallied { .. }
             | Note::BetterConnected { .. }
+            | Note::Slow { .. }
             | Note::Released { .. } => {}
         }
     }

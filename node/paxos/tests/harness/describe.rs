@@ -154,6 +154,7 @@ pub fn note(note: &Note) -> String {
         Note::Queued { ballot } => format!("has granted a lease: {ballot} waits"),
         Note::Leased { ballot } => format!("holds the lease of {ballot}"),
         Note::Released { ballot, to } => format!("lets go of {ballot}, {to} is to lead"),
+        Note::Slow { to, .. } => format!("is much slower than {to}"),
         Note::BetterConnected { to } => format!("reaches fewer members than {to}"),
         Note::HandoverGivenUp { to } => format!("waits no longer for {to}"),
         Note::ConfigurationKnown { number, slot } => {

@@ -8,6 +8,7 @@
 //! cluster nodes=3 learners=1 spares=1 strategy=highest-id window=4 chunk=1 disk=manual leader=1
 //!   lease=100 speeds=890000,1110000     leases of 100 ms; speed of the nodes' clocks in ppm
 //!   plain=2,3                           nodes that take no part in leases
+//!   stays=1                             nodes that keep their leadership when they are slow
 //!   highest-id=2,3                      only these nodes use the strategy highest-id
 //!   files=100,50,50 can=1,1,2           lease length in each node's file; store version it supports
 //!   priority=2:5                        priority of n2; the other nodes have 0
@@ -30,6 +31,10 @@
 //! cut 1-2 1>3 | isolate 3 | heal    cut links in both directions or in one
 //! lose accepted to=1       lose the matching messages whenever they are sent, until `heal`
 //! lose snapshot            no snapshot arrives, as if it were very large or the link very slow
+//! slow 1 25                messages from and to n1 take 25 ms longer, until `heal`
+//! lossy 1 20               20 % of them are lost, and hold up their link until TCP repeats them
+//! starve 1 98              n1 gets no processor for 98 of each 100 ms
+//! work 1 900 5000          in each ms, n1 uses 900 µs of processor time and sends 5000 bytes
 //! crash 1 keep=0 | start 1          keep: number of unsynced groups that survive
 //! start 1 can=2                     start a program that supports store version 2
 //! snapshot 1 | spoil 1     n1 writes a snapshot and trims | its newest snapshot is unreadable
@@ -46,6 +51,7 @@
 //! transfer 1 2             n1 transfers its leadership to n2 (without n2: to the best node)
 //! status                   promises, entries and chosen slots of each node
 //! expect leader 3          report a violation unless n3 is the only leader
+//! expect follower 1        ... unless another node than n1 is the only leader
 //! expect nobody            ... unless there is no leader
 //! expect ballots 2         ... unless at most 2 ballots were begun so far
 //! expect done 4            ... unless 4 batches are acknowledged and none is lost
@@ -64,9 +70,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use paxos::{
     Change, ClusterSettings, ElectionStrategy, Envelope, Member, Message, NodeId, Refusal,
-    Settings, Timing, Value,
+    Settings, Timing, Value, Work,
 };
 
+use super::chance::Chance;
 use super::cluster::{Cluster, Look};
 use super::describe;
 use super::foul::Foul;
@@ -174,6 +181,12 @@ struct Stage {
     delay_us: u64,
     /// Additional delay of messages from and to some nodes, in microseconds.
     slow_us: BTreeMap<NodeId, u64>,
+    loss_percent: BTreeMap<NodeId, u64>,
+    /// Time until which each link waits for the repetition of a lost packet.
+    held_until_us: BTreeMap<(NodeId, NodeId), u64>,
+    chance: Chance,
+    starved_percent: BTreeMap<NodeId, u64>,
+    work_per_ms: BTreeMap<NodeId, Work>,
     /// Bandwidth of a link for large messages, in bytes per millisecond. `None` means no limit.
     line_bytes_per_ms: Option<u64>,
     /// Time until which each link is busy with large messages.
@@ -194,6 +207,11 @@ impl Stage {
             syncs_by_itself: true,
             delay_us: 0,
             slow_us: BTreeMap::new(),
+            loss_percent: BTreeMap::new(),
+            held_until_us: BTreeMap::new(),
+            chance: Chance::new(0),
+            starved_percent: BTreeMap::new(),
+            work_per_ms: BTreeMap::new(),
             line_bytes_per_ms: None,
             busy_until_us: BTreeMap::new(),
             looks: Vec::new(),
@@ -255,9 +273,19 @@ impl Stage {
                 }
             }
             "lose" => self.lost.push(Pattern::parse(&words[1..])),
+            "slow" => drop(self.slow_us.insert(node(1), MS * number(words[2], ""))),
+            "lossy" => drop(self.loss_percent.insert(node(1), number(words[2], ""))),
+            "starve" => drop(self.starved_percent.insert(node(1), number(words[2], ""))),
+            "work" => {
+                let [processor_us, network_bytes] = [2, 3].map(|at| number(words[at], ""));
+                self.work_per_ms.insert(node(1), Work { processor_us, network_bytes });
+            }
             "heal" => {
                 self.cut.clear();
                 self.lost.clear();
+                self.slow_us.clear();
+                self.loss_percent.clear();
+                self.starved_percent.clear();
             }
             "crash" => {
                 let keep = words.get(2).map_or(0, |word| number(word, "keep="));
@@ -357,6 +385,7 @@ impl Stage {
                 option(name).is_some_and(|list| list.split(',').any(is_own))
             };
             settings.takes_part_in_leases = !is_listed("plain=");
+            settings.leave_slow_leader = !is_listed("stays=");
             let own = |name: &str, default: u64| {
                 let of_each = option(name).and_then(|list| list.split(',').nth(id.0 as usize - 1));
                 of_each.map_or(default, |text| number(text, ""))

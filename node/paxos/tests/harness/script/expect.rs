@@ -25,6 +25,10 @@ impl Stage {
         };
         match *words {
             ["leader", node] => must_lead(&[NodeId(number(node, "") as u32)]),
+            ["follower", node] => match leading[..] {
+                [leader] if u64::from(leader.0) != number(node, "") => Ok(()),
+                _ => Err(format!("the leaders are {leading:?}, expected: one, but not n{node}")),
+            },
             ["nobody"] => must_lead(&[]),
             ["ballots", most] => {
                 let begun = cluster.checker.begun_count() as u64;

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use paxos::{Envelope, Message, NodeId, Value};
+use paxos::{Envelope, Message, NodeId, Value, Work};
 
 use super::pattern::Pattern;
 use super::{MS, SMALL_BYTES_MAX, Stage, number};
 use crate::harness::describe;
+
+/// The time after which TCP repeats a lost packet, if later packets show the loss.
+const REPEAT_US: u64 = 50 * MS;
 
 impl Stage {
     pub(super) fn cut_link(&mut self, link: &str) {
@@ -30,7 +33,8 @@ impl Stage {
             let time_us = self.cluster().time_us;
             for envelope in std::mem::take(&mut self.cluster().outbox) {
                 let leaves_us = time_us + self.waits_for_line_us(time_us, &envelope);
-                self.network.push((leaves_us, envelope));
+                let held_until_us = self.lose_packet(time_us, &envelope);
+                self.network.push((leaves_us.max(held_until_us), envelope));
             }
             let (cut, lost) = (&self.cut, &self.lost);
             self.network.retain(|(_, envelope)| {
@@ -40,6 +44,27 @@ impl Stage {
             if !self.syncs_by_itself || !self.sync_all() {
                 return;
             }
+        }
+    }
+
+    /// May lose the packet of this message. Returns the time until which losses hold up its link.
+    fn lose_packet(&mut self, now_us: u64, envelope: &Envelope) -> u64 {
+        let (from, to) = (envelope.from, envelope.to);
+        let percent: u64 = [from, to].iter().filter_map(|end| self.loss_percent.get(end)).sum();
+        let until_us = self.held_until_us.entry((from, to)).or_default();
+        if self.chance.below(100) < percent {
+            *until_us = now_us + REPEAT_US;
+        }
+        *until_us
+    }
+
+    fn report_work(&mut self, now_ms: u64) {
+        for (id, rate) in self.work_per_ms.clone() {
+            let process = self.cluster().node(id).process.as_mut().expect("a running node");
+            process.replica.set_work(Work {
+                processor_us: rate.processor_us * now_ms,
+                network_bytes: rate.network_bytes * now_ms,
+            });
         }
     }
 
@@ -153,7 +178,10 @@ impl Stage {
             let now_us = self.cluster().time_us;
             self.pick_up();
             self.sync_all();
-            let paused = self.paused.clone();
+            self.report_work(now_us / MS);
+            let mut paused = self.paused.clone();
+            let starved = self.starved_percent.iter().filter(|(_, ms)| now_us / MS % 100 < **ms);
+            paused.extend(starved.map(|(id, _)| *id));
             let (delay_us, slow_us) = (self.delay_us, self.slow_us.clone());
             let due = |at_us: u64, envelope: &Envelope| {
                 let ends = [envelope.from, envelope.to];
@@ -172,8 +200,10 @@ impl Stage {
             self.install_wanted();
             for id in self.cluster().ids() {
                 // Each node ticks every 5 ms. The moment depends on its id, so that not all nodes
-                // tick at the same time.
-                if (now_us / MS + u64::from(id.0)).is_multiple_of(5) && !self.paused.contains(&id) {
+                // tick at the same time. A starved node ticks whenever it runs.
+                let is_due = (now_us / MS + u64::from(id.0)).is_multiple_of(5)
+                    || self.starved_percent.contains_key(&id);
+                if is_due && !paused.contains(&id) {
                     self.cluster().tick(id);
                 }
             }

@@ -1,0 +1,78 @@
+//! Simulates slow nodes and links, with random sizes and times. Each seed writes a script.
+
+use crate::harness::chance::Chance;
+use crate::harness::script::{parse, play};
+
+const SEEDS: u64 = 24;
+
+/// Starts a cluster that n1 leads, and plays the commands that `write` returns for this many nodes.
+fn simulate(write: impl Fn(&mut Chance, u64) -> String) {
+    for seed in 0..SEEDS {
+        let mut chance = Chance::new(seed);
+        let nodes = *chance.pick(&[3, 3, 4, 5]);
+        let calm_ms = chance.between(3_000, 7_000);
+        let script = format!(
+            "cluster nodes={nodes} leader=1 lease=100 priority=1:5 speeds=1000000,930000,1070000
+             run {calm_ms}ms
+             {}",
+            write(&mut chance, nodes)
+        );
+        let (_, violation) = play(&parse(&script), None);
+        assert_eq!(violation, None, "seed {seed}:\n{script}");
+    }
+}
+
+/// Returns a command that makes `node` slow, but never silent for an election timeout.
+fn sickness(chance: &mut Chance, node: u64) -> String {
+    match chance.below(3) {
+        0 => format!("slow {node} {}\n", chance.between(15, 30)),
+        1 => format!("starve {node} {}\n", chance.between(85, 98)),
+        _ => format!("lossy {node} {}\n", chance.between(50, 70)),
+    }
+}
+
+/// Returns the commands for one write at n1 in each second.
+fn writes(seconds: usize) -> String {
+    "propose 1 x\nrun 1000ms\n".repeat(seconds)
+}
+
+#[test]
+fn sick_leader_is_left_within_ten_seconds_and_does_not_return() {
+    simulate(|chance, _| {
+        sickness(chance, 1)
+            + &writes(10)
+            + "expect follower 1\nheal\nrun 8000ms\nexpect follower 1\nexpect ballots 2"
+    });
+}
+
+#[test]
+fn sick_follower_causes_no_change() {
+    simulate(|chance, _| sickness(chance, 2) + &writes(12) + "expect ballots 1");
+}
+
+#[test]
+fn slowness_that_all_nodes_share_causes_no_change() {
+    simulate(|chance, nodes| {
+        let mut script = String::new();
+        for _ in 0..4 {
+            for node in 1..=nodes {
+                script += &format!("slow {node} {}\n", chance.between(8, 18));
+            }
+            let [slow_ms, calm_ms] = [8_000, 2_000].map(|most| chance.between(500, most));
+            script += &format!("run {slow_ms}ms\nheal\nrun {calm_ms}ms\n");
+        }
+        script + "expect ballots 1"
+    });
+}
+
+#[test]
+fn nodes_that_are_sick_in_turn_lead_at_most_once() {
+    simulate(|chance, nodes| {
+        let mut script = String::new();
+        for turn in 0..2 * nodes {
+            script += &sickness(chance, 1 + turn % nodes);
+            script += "run 8000ms\nheal\n";
+        }
+        script + &format!("expect ballots {nodes}")
+    });
+}

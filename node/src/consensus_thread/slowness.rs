@@ -1,0 +1,26 @@
+//! Gives the replica the figures by which it judges a slow leader, and reports its decision.
+
+use api::status::Resignation;
+use paxos::{NodeId, Now, Work};
+
+use super::ConsensusThread;
+use crate::os::clock;
+
+impl ConsensusThread {
+    pub(super) fn report_work(&mut self) {
+        let members = self.consensus.configuration().members.keys();
+        let peers = members.filter_map(|id| self.links.counters(*id));
+        let peer_bytes: u64 =
+            peers.map(|peer| peer.sent_bytes.get() + peer.received_bytes.get()).sum();
+        let network_bytes = peer_bytes + self.consensus.report.network_bytes;
+        self.consensus.replica.set_work(Work { processor_us: clock::process_us(), network_bytes });
+    }
+
+    pub(super) fn on_resigning(&mut self, now: Now, to: NodeId, own_us: u64, successor_us: u64) {
+        let waiting = self.tracker.load_meter.load().map_or(0.0, |load| load.waiting);
+        let resignation = Resignation { time_ms: now.wall_ms, own_us, successor_us, waiting };
+        let (name, successor) = (&self.setup.config.name, self.member_name(to));
+        tracing::warn!("{name} transfers its leadership to {successor}, because {resignation}");
+        self.tracker.resignation = Some(resignation);
+    }
+}
