@@ -227,13 +227,13 @@ pub struct LoopLoad {
     pub waiting: f64,
 }
 
-/// Why a slow leader has transferred its leadership. It is displayed as this reason.
+/// Why a slow leader has given up its leadership. It is displayed as this reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Resignation {
     /// Wall clock of the node, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The `quorum_rtt_us` of this node and of its successor.
+    /// The `quorum_rtt_us` of this node and of the fastest other voter.
     pub own_us: u64,
     pub successor_us: u64,
     /// [`LoopLoad::waiting`] at this time.
@@ -254,7 +254,7 @@ impl fmt::Display for Resignation {
             false => "its network was slow",
         };
         let (own, successor) = (millis(self.own_us), millis(self.successor_us));
-        write!(f, "{cause} (a quorum answered it in {own}, and its successor in {successor})")
+        write!(f, "{cause} (a quorum answered it in {own}, and another voter in {successor})")
     }
 }
 

@@ -104,7 +104,7 @@ pub enum Note {
     Released { ballot: Ballot, to: NodeId },
     /// This leader transfers its leadership, because `to` reaches a member that this leader does not.
     BetterConnected { to: NodeId },
-    /// This leader transfers its leadership, because a quorum answers it in `own_us`, but `to` in
+    /// This leader, or former leader, resigns. A quorum answers it in `own_us`, but `to` in
     /// `successor_us`.
     Slow { to: NodeId, own_us: u64, successor_us: u64 },
     /// The leadership transfer to `to` did not succeed in time.

@@ -20,7 +20,9 @@ impl ConsensusThread {
         let waiting = self.tracker.load_meter.load().map_or(0.0, |load| load.waiting);
         let resignation = Resignation { time_ms: now.wall_ms, own_us, successor_us, waiting };
         let (name, successor) = (&self.setup.config.name, self.member_name(to));
-        tracing::warn!("{name} transfers its leadership to {successor}, because {resignation}");
+        tracing::warn!(
+            "{name} gives up the leadership, because {resignation}; {successor} is faster"
+        );
         self.tracker.resignation = Some(resignation);
     }
 }

@@ -23,6 +23,8 @@ const MARGINS_PER_SILENCE: u64 = 15;
 const SLOW_SECONDS_MIN: u32 = 5;
 /// From one of these amounts in a second on, its own work may be what slows a node down.
 const BUSY: Work = Work { processor_us: 200_000, network_bytes: 1 << 20 };
+/// A former leader is still judged for this long, because an election may replace a slow leader first.
+const JUDGED_US: u64 = 10 * SECOND_US;
 /// A slow leader is no successor for this long. So N voters make fewer than N such transfers in this time.
 const RESIGNED_US: u64 = 3_600 * SECOND_US;
 
@@ -48,7 +50,9 @@ pub(crate) struct Slowness {
     recent_us: Option<u64>,
     /// The lowest `recent_us` since this process has started, or was last asked to lead.
     shortest_us: Option<u64>,
-    /// When this node began to transfer its leadership because it was slow.
+    /// When this node last led.
+    pub(crate) led_us: Option<u64>,
+    /// When this node was found too slow to lead.
     pub(crate) resigned_us: Option<u64>,
 }
 
@@ -59,6 +63,12 @@ impl Slowness {
             return Pace::Resigned;
         }
         self.recent_us.map_or(Pace::Unknown, Pace::RoundTripUs)
+    }
+
+    /// True if this node has led until a moment ago, and has not resigned.
+    pub(crate) fn was_just_replaced(&self, now_us: u64) -> bool {
+        self.led_us.is_some_and(|at_us| now_us < at_us + JUDGED_US)
+            && self.pace(now_us) != Pace::Resigned
     }
 
     fn is_busy(&self) -> bool {
@@ -125,7 +135,7 @@ impl Election {
         })
     }
 
-    /// Called when this slow leader begins a transfer. A failed transfer has delayed the clients, so
+    /// Called when this node is too slow to lead. A failed transfer has delayed the clients, so
     /// the next one needs two more slow seconds.
     pub(crate) fn on_resigning(&mut self, now_us: u64) {
         self.slowness.resigned_us = Some(now_us);

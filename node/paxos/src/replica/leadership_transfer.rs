@@ -126,17 +126,23 @@ impl Replica {
     }
 
     /// Called at each tick. A leader that has become slow transfers its leadership to the fastest voter.
+    /// If it was replaced already, it only resigns, so that it reports the cause and does not return.
     pub(super) fn transfer_to_faster(&mut self) {
         let is_on =
             self.settings.leave_slow_leader && self.settings.election == ElectionStrategy::Ballot;
-        if !is_on || self.leading().is_none() {
+        let leads = self.leading().is_some();
+        if leads {
+            self.election.slowness.led_us = Some(self.now.mono_us);
+        }
+        let is_judged = leads || self.election.slowness.was_just_replaced(self.now.mono_us);
+        if !is_on || !is_judged {
             return;
         }
         let faster = self.election.faster_peers(self.now.mono_us);
         let fastest = faster.filter(|(_, node)| self.could_lead(*node).is_ok()).min();
         if let Some((successor_us, to)) = fastest
             && let Some(own_us) = self.quorum_round_trip_us()
-            && self.begin_transfer(Some(to)).is_ok()
+            && (!leads || self.begin_transfer(Some(to)).is_ok())
         {
             self.election.on_resigning(self.now.mono_us);
             self.output.notes.push(Note::Slow { to, own_us, successor_us });
