@@ -216,7 +216,7 @@ impl Client {
             self.search.end();
             return;
         }
-        if shared.nodes.is_down() || self.search.is_overdue(&shared.nodes) {
+        if self.search.is_overdue(&shared.nodes) {
             // Libraries connect again if Redis closes. An error reply would end some of their workers.
             return self.give_up(b"", Reason::NoService, shared);
         }

@@ -3,6 +3,10 @@
 use crate::events::Reason;
 use crate::nodes::{NodeKey, Nodes};
 
+/// In a long outage, a client is closed after this many ticks. Closing it at once would cause thousands of
+/// connections per second, because redis-rb repeats a blocking command without a pause.
+const OUTAGE_TICKS: u64 = 3;
+
 #[derive(Debug, Default)]
 pub(crate) struct Search {
     /// `None` while the client does not search.
@@ -38,7 +42,8 @@ impl Search {
     }
 
     pub(crate) fn is_overdue(&self, nodes: &Nodes) -> bool {
-        self.since_tick.is_some_and(|tick| nodes.is_overdue(tick))
+        let Some(tick) = self.since_tick else { return false };
+        nodes.is_overdue(tick) || (nodes.is_down() && nodes.current_tick() >= tick + OUTAGE_TICKS)
     }
 
     pub(crate) fn avoids(&self, node: NodeKey) -> bool {

@@ -148,6 +148,19 @@ fn without_a_cluster_clients_are_closed_without_a_reply() {
 }
 
 #[test]
+fn client_cannot_reconnect_in_a_busy_loop_during_a_long_outage() {
+    let mut stage = Stage::new(&["n1"]);
+    stage.nodes.clear();
+    stage.pass(2 * HOLD_TICKS);
+    let client = stage.gateway.accept();
+    stage.send(client, "BRPOP jobs 2");
+    stage.pass(2);
+    assert!(!stage.is_closed(client));
+    stage.pass(1);
+    assert!(stage.is_closed(client));
+}
+
+#[test]
 fn pop_of_a_client_that_has_left_becomes_void() {
     let (mut stage, client) = writing("BLPOP jobs 0");
     stage.expect("", &[Blocked(CommandBuf::of(["BLPOP", "jobs", "0"]).as_command())]);
