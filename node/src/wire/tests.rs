@@ -382,7 +382,7 @@ fn newer_versions_are_named() {
     let error = decode_in_pieces(&bytes, 99).expect_err("newer");
     assert_eq!(
         error.to_string(),
-        "frame version 11 is newer than 10, the newest that this release reads"
+        "frame version 12 is newer than 11, the newest that this release reads"
     );
     let next = RECORD_VERSION + 1;
     let error = decode_records(&[next, 1]).expect_err("newer");
