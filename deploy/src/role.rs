@@ -50,7 +50,7 @@ pub fn healthy_within(role: Role, asked: Duration) -> Duration {
 pub(crate) fn restart_disconnects(role: Role, status: Option<&Status>) -> bool {
     match role {
         // A gateway that does not answer may have clients.
-        Role::Gateway => status.is_none_or(|it| it.client_count > 0 || !it.retired.is_empty()),
+        Role::Gateway => status.is_none_or(|it| it.client_count > 0 || !it.siblings.is_empty()),
         Role::Node | Role::Monitor => false,
     }
 }

@@ -250,7 +250,7 @@ fn each_operation_asks_about_each_risk_of_each_role() {
     insta::assert_snapshot!(table.join("\n"), @r"
     risk and role            up       reload   finish   start    restart  reboot   rollback stop     destroy  member   restore  skip
     disconnect node          -        -        -        -        -        -        -        -        -        -        -        -
-    disconnect gateway       ASKS     -        .        -        ASKS     .        -        -        -        -        -        .
+    disconnect gateway       ASKS     -        .        -        ASKS     .        ASKS     -        -        -        -        .
     disconnect monitor       -        -        .        -        -        .        -        -        -        -        -        .
     empty-cluster node       ASKS     no       no       no       no       no       no       -        -        no       -        no
     empty-cluster gateway    -        -        .        no       no       .        no       -        -        -        -        .
@@ -305,9 +305,9 @@ fn running_gateway_keeps_its_watcher_without_an_endless_change() {
     assert_eq!(plan.hosts[0].deployment.as_ref().unwrap().watcher, "c".repeat(12));
 }
 
-/// `keeps`: no connection ends. `says`: a note says why they end. `ASKS`: the plan also has the risk.
+/// `keeps`: no connection ends. `ASKS`: the plan has the risk.
 #[test]
-fn update_of_a_gateway_keeps_its_clients_or_says_why_not() {
+fn update_of_a_gateway_keeps_its_clients_or_asks() {
     let row = |name: &str, edit: fn(&mut Case)| {
         let mut case = busy_gateway();
         use_release(&mut case.world, "b");
@@ -319,7 +319,6 @@ fn update_of_a_gateway_keeps_its_clients_or_says_why_not() {
                 match (plan.hosts[0].keeps_clients(), asks) {
                     (true, false) => "keeps",
                     (false, true) => "ASKS",
-                    (false, false) if !plan.notes.is_empty() => "says",
                     _ => "?",
                 }
             });
@@ -342,11 +341,11 @@ fn update_of_a_gateway_keeps_its_clients_or_says_why_not() {
     insta::assert_snapshot!(table.join("\n"), @r"
     situation     up       rollback restart
     one retired   keeps    keeps    ASKS
-    two retired   ASKS     says     ASKS
-    from 0.2      ASKS     says     ASKS
-    back to 0.2   keeps    says     ASKS
-    old watcher   ASKS     says     ASKS
-    silent        ASKS     says     ASKS
+    two retired   ASKS     keeps    ASKS
+    from 0.2      ASKS     ASKS     ASKS
+    back to 0.2   keeps    ASKS     ASKS
+    old watcher   ASKS     ASKS     ASKS
+    silent        ASKS     ASKS     ASKS
     new port      ASKS     keeps    ASKS
     new limit     ASKS     keeps    ASKS
     ");

@@ -107,7 +107,7 @@ pub struct Status {
     pub client_count: usize,
     /// True if a new process of this gateway can get its ports.
     pub can_share_ports: bool,
-    pub retired: Vec<RetiredProcess>,
+    pub siblings: Vec<Sibling>,
     /// For a monitor: the programs that are ready, and those that its host lacks.
     pub programs: Vec<String>,
     pub missing_programs: Vec<String>,
@@ -121,13 +121,27 @@ pub struct Status {
     pub alerts: Option<AlertStatus>,
 }
 
-/// A former process of a gateway. It takes no new clients, and ends when its last client has left.
+/// Another process of the same gateway, which an update has started or has left behind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RetiredProcess {
+pub struct Sibling {
+    pub state: SiblingState,
     pub pid: u32,
     pub release: String,
     pub client_count: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SiblingState {
+    /// It takes no new clients, and ends when its last client has left.
+    Retired,
+    /// It takes new clients too, because an update is on trial.
+    Accepting,
+    /// It does not answer, so the other fields are old or empty.
+    #[default]
+    #[serde(other)]
+    Silent,
 }
 
 /// What a monitor knows about its alerts.

@@ -8,7 +8,8 @@ use crate::error::Result;
 use crate::learn::differences::Values;
 use crate::learn::facts::Facts;
 
-/// Each retired process may use as much memory as the current one.
+/// Each retired process may use as much memory as the current one. A rollback may add one more, so that the
+/// last update can be undone.
 const RETIRED_MAX: usize = 2;
 /// The marker of a program names only its store versions. Release 0.2 has this one, and shares no ports.
 const STORE_VERSION_OF_0_2: u32 = 2;
@@ -63,7 +64,7 @@ fn obstacle(plan: &HostPlan, facts: &Facts) -> Option<&'static str> {
         Some("its socket in data_dir is missing")
     } else if facts.supervisor.trial.is_some() {
         Some("another change is still on trial")
-    } else if facts.supervisor.retired_count >= RETIRED_MAX {
+    } else if facts.supervisor.retired_count >= RETIRED_MAX + usize::from(trial.is_rollback) {
         Some("two retired processes still have clients")
     } else if changes("listen.client") || changes("listen.http") {
         Some("its addresses change")

@@ -186,7 +186,7 @@ pub(super) fn risks(
     let mut risks = Vec::new();
     // With all other operations, the operator asks for this very stop.
     let stop_is_side_effect = match request.operation {
-        Operation::Up { .. } => true,
+        Operation::Up { .. } | Operation::RollBack => true,
         Operation::Restart => !request.has_selection,
         _ => false,
     };

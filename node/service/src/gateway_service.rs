@@ -20,7 +20,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use api::service::{Access, GatewaySettings, RetiredProcess, Settings, Status};
+use api::service::{Access, GatewaySettings, Settings, Sibling, SiblingState, Status};
 use gateway::{Options, Pages, Running, StartError, Update};
 use monitoring::http::server::Answer;
 use tokio::sync::watch;
@@ -115,7 +115,7 @@ impl GatewayService {
             let report = match tokio::time::timeout(Self::LOOK_EVERY, self.folder.read(pid)).await {
                 Ok(Ok(report)) => report,
                 Ok(Err(error)) if siblings::has_ended(&error) => continue,
-                _ => before.clone(),
+                _ => Report { is_stale: true, ..before.clone() },
             };
             if self.predecessor.is_none() {
                 self.totals.send_modify(|it| it.add_increases(&before.metrics, &report.metrics));
@@ -137,13 +137,18 @@ impl GatewayService {
         }
     }
 
-    fn retired_siblings(&self) -> Vec<RetiredProcess> {
-        let describe = |Report { status, .. }: &Report| RetiredProcess {
-            pid: status.pid,
-            release: status.release.clone(),
-            client_count: status.client_count,
+    fn describe_siblings(&self) -> Vec<Sibling> {
+        let describe = |(pid, report): (&u32, &Report)| Sibling {
+            state: match report {
+                Report { is_stale: true, .. } => SiblingState::Silent,
+                Report { is_retired: true, .. } => SiblingState::Retired,
+                _ => SiblingState::Accepting,
+            },
+            pid: *pid,
+            release: report.status.release.clone(),
+            client_count: report.status.client_count,
         };
-        self.siblings.values().filter(|report| report.is_retired).map(describe).collect()
+        self.siblings.iter().map(describe).collect()
     }
 }
 
@@ -180,7 +185,7 @@ impl Service for GatewayService {
             lossy_nodes: health.lossy_nodes,
             client_count: health.client_count,
             can_share_ports: self.folder.has_own_socket(),
-            retired: self.retired_siblings(),
+            siblings: self.describe_siblings(),
             ..Status::default()
         })
     }

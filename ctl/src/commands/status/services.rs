@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::format::{counted, harmless};
 use api::messages::{Message, Verb, message};
-use api::service::Status;
+use api::service::{SiblingState, Status};
 use deploy::reach::fleet::in_parallel;
 use deploy::role;
 use deploy::role::report::{Report, read_directly, read_through_ssh};
@@ -145,18 +145,23 @@ fn node_name(inventory: &Inventory, address: &str) -> String {
     node.map_or_else(|| harmless(address), |node| node.name.clone())
 }
 
-/// Returns the row of a group, and below it one for each release that its retired processes run.
+/// Returns the row of a group, and below it one for each state and release of its other processes.
 fn rows(group: &[&Reading]) -> Vec<Vec<Cell>> {
-    let mut clients_by_release = BTreeMap::<&str, usize>::new();
-    for process in group.iter().filter_map(|it| it.status()).flat_map(|status| &status.retired) {
-        let count = clients_by_release.entry(&process.release).or_default();
+    let mut client_counts = BTreeMap::<(&str, &str), usize>::new();
+    for process in group.iter().filter_map(|it| it.status()).flat_map(|status| &status.siblings) {
+        let state = match process.state {
+            SiblingState::Retired => "retired",
+            SiblingState::Accepting => "in update",
+            SiblingState::Silent => "no answer",
+        };
+        let count = client_counts.entry((state, &process.release)).or_default();
         *count = count.saturating_add(process.client_count);
     }
     let mut rows = vec![row(group)];
-    for (release, count) in clients_by_release {
+    for ((state, release), count) in client_counts {
         rows.push(vec![
             "".into(),
-            "retired".into(),
+            state.into(),
             format!("{release:.30}").into(),
             count.to_string().into(),
         ]);
@@ -264,7 +269,7 @@ impl Reading {
                 "{name} has left {node:.60}, because the path to it loses packets: check the network between them"
             ));
         }
-        if !status.retired.is_empty() {
+        if status.siblings.iter().any(|it| it.state != SiblingState::Accepting) {
             hints.push(message!(
                 "a retired process serves its clients until they leave; ",
                 Verb::Restart.on(name),

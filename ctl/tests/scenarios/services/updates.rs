@@ -4,6 +4,7 @@ use std::sync::mpsc::{self, TryRecvError};
 use std::time::Duration;
 
 use redis::Commands;
+use rustix::process::{Pid, Signal, kill_process};
 use wait::blocking::until;
 
 use super::system::System;
@@ -28,11 +29,12 @@ fn update_and_end(system: &System, last_command: &str) {
     let processes = || system.site().lab.processes(HOST, "paxos-node").unwrap();
     system.write_inventory(&[1], &system.gateway("gw", HOST));
     system.ctl("up --yes").expect(0);
+    let first_pid = processes()[0];
     let mut at_first = system.connect(HOST);
     with_programs(system, || {
         system.releases.build("second");
         system.ctl("up -n gw --yes").expect(0).says("without closing a connection");
-        await_retired(system, 1);
+        await_siblings(system, "retired", 1);
         let mut at_second = system.connect(HOST);
         if system.releases.build_one_that_does_not_run().is_some() {
             system.ctl("up -n gw --yes").expect(9).says("does not work with its new release");
@@ -40,8 +42,8 @@ fn update_and_end(system: &System, last_command: &str) {
         system.releases.build("third");
         system.ctl("up -n gw --yes").expect(0);
         system.ctl("up -n gw --dry-run --detailed-exitcode").expect(0);
-        await_retired(system, 2);
-        crate::show(&system.ctl("status").says(" retired ").stdout);
+        await_siblings(system, "retired", 2);
+        crate::show(&system.ctl("status").stdout);
 
         system.releases.build("fourth");
         system
@@ -60,14 +62,17 @@ fn update_and_end(system: &System, last_command: &str) {
         exchange(&http, "/metrics").1.contains("\npaxos_gateway_clients 1\n")
     });
     assert_eq!(at_first.get::<_, String>("k").unwrap(), "v");
+    kill_process(Pid::from_raw(first_pid).unwrap(), Signal::STOP).unwrap();
+    await_siblings(system, "silent", 1);
     system.ctl(last_command).expect(0);
     assert!(processes().is_empty());
 }
 
-fn await_retired(system: &System, count: usize) {
-    until("the status has the retired processes", || {
+fn await_siblings(system: &System, state: &str, count: usize) {
+    until("the status has the other processes", || {
         let status = system.ctl("status -o json").json();
-        status["companions"][0]["status"]["retired"].as_array().map(Vec::len) == Some(count)
+        let siblings = status["companions"][0]["status"]["siblings"].as_array();
+        siblings.into_iter().flatten().filter(|it| it["state"] == state).count() == count
     });
 }
 

@@ -53,6 +53,7 @@ impl Node {
     /// Asks a gateway to take no new clients, and to end after its last one.
     pub(super) fn retire(&mut self) {
         self.signal(Signal::USR1);
+        self.signal(Signal::CONT);
     }
 
     pub(super) fn kill_if_due(&mut self) {

@@ -48,6 +48,9 @@ pub(super) struct Offer {
 pub(crate) struct Report {
     pub(crate) status: Status,
     pub(super) is_retired: bool,
+    /// The reader sets this if it has got no newer report.
+    #[serde(skip)]
+    pub(super) is_stale: bool,
     /// The page `/metrics` of this process alone.
     pub(super) metrics: String,
 }
@@ -156,9 +159,12 @@ async fn answer(
 ) -> io::Result<()> {
     let request = stream.read_u8().await?;
     let report = match (request, &*offer.borrow()) {
-        (ASK_REPORT, Offer { status, ports }) => {
-            Report { status: status.clone(), is_retired: ports.is_none(), metrics: metrics() }
-        }
+        (ASK_REPORT, Offer { status, ports }) => Report {
+            status: status.clone(),
+            is_retired: ports.is_none(),
+            is_stale: false,
+            metrics: metrics(),
+        },
         (ASK_PORTS, Offer { ports: Some(ports), .. }) => return send_ports(&stream, ports),
         _ => return Ok(()),
     };
