@@ -88,8 +88,9 @@ const STEADY_US: u64 = 500 * MS;
 /// Within this time, a node tells its peers what is durable on its disk.
 const TOLD_WITHIN_US: u64 = 1_200 * MS;
 /// Maximum time until a configuration change is chosen. The experiment repeats its request to the leader
-/// until the change is chosen or this time is over.
-const CHANGED_WITHIN_US: u64 = 10 * SECOND;
+/// until the change is chosen or this time is over. A new member needs most of it on a slow link, because
+/// the simulator's small chunks bring it only a few slots in each round trip.
+const CHANGED_WITHIN_US: u64 = 30 * SECOND;
 const ASKED_EVERY_US: u64 = 50 * MS;
 /// Maximum time until a leader that was told to stop has stopped.
 const STOPPED_WITHIN_US: u64 = 3 * SECOND;
