@@ -66,7 +66,7 @@ pub const HOLD_REASONS: &[&str] = &[
     "unread_replies",
     "client_memory",
     "older_pops",
-    "dry_run",
+    "trial",
 ];
 
 /// The result of a command (label `code` of `paxos_client_requests_total`).

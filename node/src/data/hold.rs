@@ -56,7 +56,8 @@ impl Hold {
             Hold::UnreadReplies => "unread_replies",
             Hold::ClientMemory => "client_memory",
             Hold::OlderPops => "older_pops",
-            Hold::DryRun => "dry_run",
+            // Release 0.2 has given the label this name.
+            Hold::DryRun => "trial",
         }
     }
 
