@@ -181,6 +181,8 @@ static inline int sandbox_printed(int bytes) {
 #define strtod(text, end) sandbox_strtod(sandbox_scanned(text), end)
 #define strtoul(text, end, base) strtoul(sandbox_scanned(text), end, base)
 #define sprintf(...) sandbox_printed(sprintf(__VA_ARGS__))
+#undef lua_number2str
+#define lua_number2str(text, number) sandbox_printed(sandbox_print_number(text, number, 14))
 
 /* A call without an image loads its bytecode, so this must be fast. The bytecode always comes from our
  * own compiler, in one piece. So it needs no checks, and no refill of the input. */

@@ -37,6 +37,8 @@ void sandbox_plan_collection(void);
 /* Defined in Rust, because the C library rounds differently on different systems. */
 double sandbox_pow(double base, double exponent);
 double sandbox_strtod(const char *text, char **end);
+/* Defined in ffi.rs. */
+int sandbox_print_number(char text[32], double number, int digits);
 
 static inline void sandbox_spend(int64_t steps) {
     sandbox.steps_left -= steps;

@@ -60,6 +60,12 @@ SANDBOX_SHARED TString *sandbox_intern(lua_State *L, const char *bytes, size_t l
 #define sandbox_stringlstring_c sandbox_intern
 #define luaS_newlstr SANDBOX_JOIN(sandbox_string, lstring_c)
 
+/* Grows the table of strings now, if `count` more strings would make it grow. */
+SANDBOX_SHARED void sandbox_expect_strings(lua_State *L, unsigned count) {
+    stringtable *strings = &G(L)->strt;
+    while (strings->nuse + count > (unsigned)strings->size) luaS_resize(L, 2 * strings->size);
+}
+
 /* Scratch memory is a userdata that scripts cannot reach. So the collector frees it after an error too.
  * This function removes it from the collector's list, in which the newest userdata is the first. */
 static inline void sandbox_unlink_scratch(lua_State *L, Udata *scratch) {

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::vm::Image;
 
-/// The memory of the images of one thread. A script of a queue library takes 35 to 100 KB.
-pub const IMAGES_BYTES_MAX: usize = 2 << 20;
+/// The memory of the images of one thread. The 63 scripts of BullMQ take 3 MiB, and at most 100 KiB each.
+pub const IMAGES_BYTES_MAX: usize = 4 << 20;
 /// About the memory of an entry without the content of its image.
 const ENTRY_BYTES: usize = 2 << 10;
 
@@ -51,6 +51,22 @@ impl Images {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::vm::{Budget, Machine};
+
+    #[test]
+    fn cache_holds_a_whole_queue_library_and_keeps_its_limit() {
+        let mut machine = Machine::new(crate::library::install);
+        let budget = Budget { steps: u64::MAX, memory_bytes: 1 << 20 };
+        let mut images = Images::default();
+        for count in 1..200 {
+            let capture = || machine.capture(budget, &|lua| Some(lua.string(&[0; 20 << 10])));
+            let image = images.get_or_capture(ScriptId::unique(), capture).unwrap();
+            assert!(image.bytes() >= 50 << 10, "less than an average script of BullMQ");
+            assert!(count > 63 || images.entries.len() == count);
+            let bytes: usize = images.entries.values().flatten().map(Image::bytes).sum();
+            assert!(bytes <= IMAGES_BYTES_MAX);
+        }
+    }
 
     #[test]
     fn script_is_captured_again_only_after_the_cache_was_full() {

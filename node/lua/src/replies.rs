@@ -49,16 +49,16 @@ pub(crate) fn decode<'a>(lua: Lua<'a>, input: &mut &[u8], depth: usize) -> Optio
         b'+' => lua.tagged("ok", lua.string(line)),
         b'(' => lua.tagged("big_number", lua.string(line)),
         b'-' => decode_error(lua, line),
-        b'$' => lua.string(take_bulk(input, parse(line)?)?),
+        b'$' => lua.string(take_bulk(input, length(line)?)?),
         b'=' => {
-            let bulk = take_bulk(input, parse(line)?)?;
+            let bulk = take_bulk(input, length(line)?)?;
             let table = lua.table(0);
             lua.set_field(table, "string", lua.string(bulk.get(4..)?));
             lua.set_field(table, "format", lua.string(bulk.get(..3)?));
             lua.tagged("verbatim_string", Value::Table(table))
         }
         b'*' => {
-            let count = parse(line)?;
+            let count = length(line)?;
             let table = lua.table(count);
             for position in 1..=count {
                 lua.set_element(table, position, decode(lua, input, depth + 1)?);
@@ -67,7 +67,7 @@ pub(crate) fn decode<'a>(lua: Lua<'a>, input: &mut &[u8], depth: usize) -> Optio
         }
         b'%' | b'~' => {
             let table = lua.table(0);
-            for _ in 0..parse::<usize>(line)? {
+            for _ in 0..length(line)? {
                 let key = decode(lua, input, depth + 1).filter(|key| !key.is_nil())?;
                 let value = if kind == b'%' {
                     decode(lua, input, depth + 1)?
@@ -92,6 +92,15 @@ fn decode_error<'a>(lua: Lua<'a>, message: &[u8]) -> Value<'a> {
 
 fn parse<T: std::str::FromStr>(line: &[u8]) -> Option<T> {
     str::from_utf8(line).ok()?.parse().ok()
+}
+
+/// Parses the length of a string or a list. This is faster than [`parse`].
+fn length(line: &[u8]) -> Option<usize> {
+    let mut length = 0_usize;
+    for &byte in line {
+        length = length.checked_mul(10)?.checked_add(char::from(byte).to_digit(10)? as usize)?;
+    }
+    (!line.is_empty()).then_some(length)
 }
 
 /// Returns the type marker and the rest of the next line.
@@ -125,18 +134,23 @@ pub(crate) fn encode_error<'a>(lua: Lua<'a>, message: &[u8]) -> &'a [u8] {
 pub(crate) fn to_resp2(mut input: &[u8]) -> Option<Vec<u8>> {
     let mut output = Vec::with_capacity(input.len());
     while !input.is_empty() {
+        let start = input;
         let (kind, line) = take_line(&mut input)?;
         let (kind, line, bulk) = match kind {
             b'_' => (b'$', &b"-1"[..], None),
             b'#' => (b':', if line == b"t" { &b"1"[..] } else { b"0" }, None),
             b'~' => (b'*', line, None),
             b'%' => {
-                write!(output, "*{}\r\n", 2 * parse::<usize>(line)?).ok()?;
+                write!(output, "*{}\r\n", 2 * length(line)?).ok()?;
                 continue;
             }
             b',' | b'(' => (b'$', line, Some(line)),
-            b'$' => (b'$', line, Some(take_bulk(&mut input, parse(line)?)?)),
-            b'=' => (b'$', line, Some(take_bulk(&mut input, parse(line)?)?.get(4..)?)),
+            b'$' => {
+                take_bulk(&mut input, length(line)?)?;
+                output.extend_from_slice(&start[..start.len() - input.len()]);
+                continue;
+            }
+            b'=' => (b'$', line, Some(take_bulk(&mut input, length(line)?)?.get(4..)?)),
             _ => (kind, line, None),
         };
         output.push(kind);
@@ -186,20 +200,20 @@ impl<'a> Encoder<'a> {
         } else if let Some((format, text)) = verbatim_parts(lua, table) {
             self.verbatim(format, text);
         } else if let Value::Table(map) = lua.field(table, "map") {
-            self.header('%', lua.pairs(map).count());
+            self.header(b'%', lua.pairs(map).count());
             for (key, value) in lua.pairs(map) {
                 self.value(key, depth);
                 self.value(value, depth);
             }
         } else if let Value::Table(set) = lua.field(table, "set") {
-            self.header('~', lua.pairs(set).count());
+            self.header(b'~', lua.pairs(set).count());
             for (key, _) in lua.pairs(set) {
                 self.value(key, depth);
             }
         } else {
             let count =
                 (1..).take_while(|&position| !lua.element(table, position).is_nil()).count();
-            self.header('*', count);
+            self.header(b'*', count);
             for position in 1..=count {
                 self.value(lua.element(table, position), depth);
             }
@@ -207,7 +221,7 @@ impl<'a> Encoder<'a> {
     }
 
     fn verbatim(&mut self, format: &[u8], text: &[u8]) {
-        self.header('=', text.len() + 4);
+        self.header(b'=', text.len() + 4);
         let format = before_zero(&format[..format.len().min(3)]);
         self.output.extend(format);
         self.output.extend(&b"   :"[format.len()..]);
@@ -215,12 +229,15 @@ impl<'a> Encoder<'a> {
         self.output.extend(b"\r\n");
     }
 
-    fn header(&mut self, kind: char, count: usize) {
-        write!(self.output, "{kind}{count}\r\n");
+    fn header(&mut self, kind: u8, count: usize) {
+        self.lua.spend(10);
+        self.output.push(kind);
+        self.output.extend(itoa::Buffer::new().format(count).as_bytes());
+        self.output.extend(b"\r\n");
     }
 
     fn bulk(&mut self, bytes: &[u8]) {
-        self.header('$', bytes.len());
+        self.header(b'$', bytes.len());
         self.output.extend(bytes);
         self.output.extend(b"\r\n");
     }

@@ -22,8 +22,8 @@ pub use self::guard::{CopyGuard, MemoryGuard};
 const CLIENTS_BYTES_MAX: u64 = 1 << 30;
 /// Memory for the program itself, its threads, and the buffers that every node has.
 const PROGRAM_BYTES: u64 = 32 << 20;
-// A third of it is for the images of scripts, on the data thread and on four background threads.
-const _: () = assert!(5 * store::IMAGES_BYTES_MAX as u64 <= PROGRAM_BYTES / 3);
+// The images of scripts take at most two thirds of it, on the data thread and on four background threads.
+const _: () = assert!(5 * store::IMAGES_BYTES_MAX as u64 <= 2 * PROGRAM_BYTES / 3);
 
 /// The computed `command_bytes_max` is a multiple of this.
 const COMMAND_STEP_BYTES: u64 = 8 << 20;

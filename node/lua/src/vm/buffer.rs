@@ -89,14 +89,14 @@ impl Buffer<'_> {
         write!(self, "{}", resp::DoubleText(number));
     }
 
-    /// Appends a number as `%.*g` of C does. All C libraries round this correctly.
+    /// Appends a number as `%.*g` of C does.
     pub(crate) fn push_number(&mut self, number: f64, digits: u8) {
         let mut text = [0u8; 32];
         let digits = libc::c_int::from(digits.min(17));
-        // SAFETY: The script is running, and `snprintf` knows the size of `text`.
+        // SAFETY: The script is running, and `text` has 32 bytes.
         let length = unsafe {
             ffi::spend(80);
-            libc::snprintf(text.as_mut_ptr().cast(), text.len(), c"%.*g".as_ptr(), digits, number)
+            ffi::sandbox_print_number(text.as_mut_ptr(), number, digits)
         };
         self.extend(&text[..length as usize]);
     }

@@ -1,6 +1,8 @@
 //! The C functions that we call, and the C structures that we read. `c/patches.h` checks the layouts.
 
-use std::ffi::{c_char, c_int, c_void};
+use std::cell::Cell;
+use std::ffi::{c_char, c_int, c_uint, c_void};
+use std::ptr;
 
 use crate::host::Stop;
 
@@ -82,7 +84,7 @@ type Allocator = unsafe extern "C" fn(*mut c_void, *mut u8, usize, usize) -> *mu
 type Writer = unsafe extern "C" fn(*mut State, *const u8, usize, *mut c_void) -> c_int;
 
 unsafe extern "C" {
-    pub(super) safe fn sandbox_limits() -> *mut Limits;
+    safe fn sandbox_limits() -> *mut Limits;
     pub(super) fn sandbox_enter(
         body: unsafe extern "C" fn(*mut c_void),
         data: *mut c_void,
@@ -93,6 +95,7 @@ unsafe extern "C" {
         bytes: *const u8,
         length: usize,
     ) -> *mut RawText;
+    pub(super) fn sandbox_expect_strings(state: *mut State, count: c_uint);
     pub(super) fn sandbox_reserve(
         state: *mut State,
         old: *mut Scratch,
@@ -154,6 +157,51 @@ unsafe extern "C" {
     pub(super) fn luaopen_math(state: *mut State) -> c_int;
 }
 
+thread_local! {
+    /// The result of `sandbox_limits`. Each step needs it, and a call into C cannot be inlined.
+    static LIMITS: Cell<*mut Limits> = const { Cell::new(ptr::null_mut()) };
+}
+
+/// # Safety
+/// No script may be running on this thread.
+pub(super) unsafe fn set_limits(new: Limits) {
+    LIMITS.set(sandbox_limits());
+    // SAFETY: The limits belong to this thread.
+    unsafe { limits().write(new) };
+}
+
+/// Returns the limits of this thread. They are null before the first [`set_limits`].
+#[inline]
+pub(super) fn limits() -> *mut Limits {
+    LIMITS.get()
+}
+
+/// Writes a number as `%.*g` of C does, and returns its length. All C libraries round this correctly, but
+/// they are slow for integers.
+///
+/// # Safety
+/// `text` must have room for 32 bytes, and `digits` must be at most 17.
+#[unsafe(no_mangle)]
+pub(super) unsafe extern "C" fn sandbox_print_number(
+    text: *mut u8,
+    number: f64,
+    digits: c_int,
+) -> c_int {
+    let integer = number as i64;
+    let mut buffer = itoa::Buffer::new();
+    let plain = buffer.format(integer);
+    // SAFETY: Both notations have less than 32 bytes.
+    unsafe {
+        // The bits also differ for -0.
+        if (integer as f64).to_bits() != number.to_bits() || plain.len() as c_int > digits {
+            return libc::snprintf(text.cast(), 32, c"%.*g".as_ptr(), digits, number);
+        }
+        text.copy_from_nonoverlapping(plain.as_ptr(), plain.len());
+        text.add(plain.len()).write(0);
+    }
+    plain.len() as c_int
+}
+
 /// Lua's operator `^`.
 #[unsafe(no_mangle)]
 extern "C" fn sandbox_pow(base: f64, exponent: f64) -> f64 {
@@ -189,13 +237,46 @@ pub(super) unsafe fn stop(reason: Stop) -> ! {
 ///
 /// # Safety
 /// The caller must be inside `sandbox_enter`.
+#[inline]
 pub(super) unsafe fn spend(steps: u64) {
-    let limits = sandbox_limits();
+    let limits = limits();
     // SAFETY: The limits belong to this thread.
     unsafe {
         (*limits).steps_left = (*limits).steps_left.saturating_sub_unsigned(steps);
         if (*limits).steps_left < 0 {
             stop(Stop::OutOfSteps);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_printed_as_in_c() {
+        let powers = (0..21).map(|exponent| 10_u128.pow(exponent) as f64);
+        let sizes = powers.flat_map(|power| [power - 1.0, power, power + 0.5, power + 1.0]);
+        for number in sizes.chain([f64::NAN, f64::INFINITY]).flat_map(|size| [size, -size]) {
+            for digits in 0..=17 {
+                let [mut ours, mut theirs] = [[1_u8; 32]; 2];
+                // SAFETY: Both texts have 32 bytes.
+                unsafe {
+                    assert_eq!(
+                        sandbox_print_number(ours.as_mut_ptr(), number, digits),
+                        libc::snprintf(
+                            theirs.as_mut_ptr().cast(),
+                            32,
+                            c"%.*g".as_ptr(),
+                            digits,
+                            number
+                        )
+                    );
+                }
+                let [ours, theirs] =
+                    [&ours, &theirs].map(|it| std::ffi::CStr::from_bytes_until_nul(it));
+                assert_eq!(ours, theirs, "{number} with {digits} digits");
+            }
         }
     }
 }

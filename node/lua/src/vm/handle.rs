@@ -102,7 +102,7 @@ impl<'a> Lua<'a> {
     }
 
     pub(crate) fn used_steps(self) -> u64 {
-        self.session().steps_max.get().abs_diff(unsafe { (*ffi::sandbox_limits()).steps_left })
+        self.session().steps_max.get().abs_diff(unsafe { (*ffi::limits()).steps_left })
     }
 
     pub(crate) fn stop(self, reason: Stop) -> ! {

@@ -31,6 +31,10 @@ const MOVED_BYTES_PER_STEP: usize = 64;
 /// The price of pages that the kernel must provide, and take back after the script.
 const FRESH_BYTES_PER_STEP: usize = 8;
 
+/// An image has room for one more string for each of its objects, up to this number. Otherwise each call
+/// might have to move all strings into a larger table. A change of this number changes results.
+const SPARE_STRINGS_MAX: i64 = 128;
+
 /// `Limits::steps_min` of a script that nobody can cancel.
 static NO_STEPS: i64 = 0;
 
@@ -132,6 +136,11 @@ impl Machine {
             let lua = unsafe { Lua::new(state) };
             if let Some(value) = load(lua) {
                 lua.give(value);
+                // SAFETY: This runs inside `sandbox_enter`.
+                unsafe {
+                    let count = (*ffi::limits()).object_count.min(SPARE_STRINGS_MAX);
+                    ffi::sandbox_expect_strings(state, count as u32);
+                }
                 is_loaded = true;
             }
         });
@@ -194,8 +203,8 @@ impl Machine {
         SESSION.set(ptr::from_ref(session).cast());
         // SAFETY: The limits belong to this thread, and no other script is running on it.
         let (reason, limits) = unsafe {
-            ffi::sandbox_limits().write(limits);
-            (ffi::sandbox_enter(call, (&raw mut body).cast()), ffi::sandbox_limits().read())
+            ffi::set_limits(limits);
+            (ffi::sandbox_enter(call, (&raw mut body).cast()), ffi::limits().read())
         };
         SESSION.set(ptr::null());
         let stop = match reason {
@@ -269,7 +278,7 @@ unsafe extern "C" fn sandbox_allocate(
 ) -> *mut u8 {
     // SAFETY: A script is running. Lua passes an object with its size, or the null pointer.
     unsafe {
-        let limits = &mut *ffi::sandbox_limits();
+        let limits = &mut *ffi::limits();
         let heap = &mut *limits.heap.cast::<Heap>();
         let paid_bytes = heap.touched_bytes().max(RESIDENT_BYTES);
         let object = if old.is_null() {
@@ -299,7 +308,7 @@ unsafe extern "C" fn sandbox_allocate(
 unsafe extern "C" fn sandbox_plan_collection() {
     // SAFETY: A script is running.
     unsafe {
-        let limits = &mut *ffi::sandbox_limits();
+        let limits = &mut *ffi::limits();
         (*limits.heap.cast::<Heap>()).plan_collection();
         limits.is_collection_due = false;
     }

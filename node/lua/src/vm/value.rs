@@ -43,13 +43,13 @@ impl Table<'_> {
     /// Whether this is a table of the libraries.
     pub(crate) fn is_read_only(self) -> bool {
         // SAFETY: The limits belong to this thread.
-        offset(self.0) < unsafe { (*ffi::sandbox_limits()).sealed_bytes }
+        offset(self.0) < unsafe { (*ffi::limits()).sealed_bytes }
     }
 }
 
 fn offset(object: *mut c_void) -> usize {
     // SAFETY: The limits belong to this thread.
-    object.addr() - unsafe { (*ffi::sandbox_limits()).block.addr() }
+    object.addr() - unsafe { (*ffi::limits()).block.addr() }
 }
 
 impl Value<'_> {

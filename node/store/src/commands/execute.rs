@@ -22,6 +22,17 @@ pub(super) fn run(
     reply: &mut ReplyWriter,
 ) -> Outcome {
     let spec = find(store, command)?;
+    run_found(store, execution, spec, command, reply)
+}
+
+/// Like [`run`], for a command that has passed the checks of [`find`].
+pub(super) fn run_found(
+    store: &mut Store,
+    execution: &Execution,
+    spec: &'static Spec,
+    command: Command<'_>,
+    reply: &mut ReplyWriter,
+) -> Outcome {
     let Handler::Write(write) = spec.handler else {
         return read(View { store, execution }, spec, command, reply);
     };

@@ -14,6 +14,7 @@ use std::rc::Rc;
 
 use self::calls::Target;
 use self::compiled::Compiled;
+pub use self::compiled::forget_compiled_scripts;
 use self::run::{Arguments, Callee, run};
 use super::prelude::*;
 use crate::keyspace::{FUNCTIONS, LIBRARIES, SCRIPTS};

@@ -18,6 +18,8 @@ const DATABASE_STEPS: usize = 10_000;
 const INFO_STEPS: usize = 4_000;
 /// One step pays for this many bytes of a command or its reply.
 const BYTES_PER_STEP: usize = 32;
+/// The buffer for commands begins with this size, so that it rarely has to grow.
+const USUAL_COMMAND_BYTES: usize = 512;
 
 pub(super) enum Target<'a> {
     ReadOnly(&'a Store),
@@ -99,7 +101,7 @@ impl<'a> Calls<'a> {
         if spec.keys.is_empty() && !spec.publishes {
             execution.spend(DATABASE_STEPS)?;
         }
-        execute::run(store, execution, command, reply)?;
+        execute::run_found(store, execution, spec, command, reply)?;
         store.keyspace.compact(&mut self.compaction);
         Ok(())
     }
@@ -158,7 +160,7 @@ impl<'a> Calls<'a> {
         reply.restart(protocol, budget.bytes_left().min(paid_bytes_max));
         let mut command = std::mem::take(&mut self.command);
         command.clear();
-        command.reserve(bytes);
+        command.reserve(bytes.max(USUAL_COMMAND_BYTES));
         for word in words {
             command.push(word);
         }

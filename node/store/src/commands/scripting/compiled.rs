@@ -36,6 +36,11 @@ thread_local! {
     static CACHE: RefCell<Cache> = RefCell::default();
 }
 
+/// For tests: this thread must compile and load each script again, as after a restart.
+pub fn forget_compiled_scripts() {
+    CACHE.take();
+}
+
 pub(super) fn get(
     execution: &Execution,
     kind: Kind,

@@ -55,7 +55,7 @@ pub(super) fn run(
     };
     execution.spend(arguments.words.len())?;
     execution.budget().hold_items::<&[u8]>(arguments.words.len())?;
-    let words = SmallVec::<[_; 8]>::from_iter(arguments.words);
+    let words = SmallVec::<[_; 32]>::from_iter(arguments.words);
     let (keys, arguments) = words.split_at(arguments.key_count);
     let budget = budget(target.store(), execution)?;
     let input = lua::Input {

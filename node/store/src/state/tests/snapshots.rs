@@ -169,3 +169,31 @@ fn snapshot_keeps_no_old_values_of_keys_that_it_has_written() {
     let kept_bytes = store.stats().kept_by_copy_bytes(&at_start);
     assert!((400_000..800_000).contains(&kept_bytes), "{kept_bytes}");
 }
+
+#[test]
+fn scripts_have_equal_results_after_a_restart_and_after_they_were_unloaded() {
+    // Stores and returns what a script can learn about its heap and its steps.
+    let body = "local seen = tostring({}) .. collectgarbage('count') .. ' ' .. os.clock() \
+                redis.call('RPUSH', 'seen', seen) return seen";
+    let library = format!("#!lua name=a\nredis.register_function('f', function() {body} end)");
+    let sha = lua::sha1_hex(body.as_bytes());
+    let calls = [["EVALSHA", str::from_utf8(&sha).unwrap(), "0"], ["FCALL", "f", "0"]];
+    let run = |mut store: Store| {
+        let replies = calls.map(|call| apply(&mut store, 2, &call));
+        assert_eq!(read(&store, 2, &["LLEN", "seen"]), Ok(Reply::Integer(2)));
+        (replies, store.state_hash())
+    };
+    for version in STORE_VERSION_OLDEST..=STORE_VERSION_NEWEST {
+        let mut store = Store::new();
+        store.set_version(version);
+        apply(&mut store, 1, &["SCRIPT", "LOAD", body]);
+        apply(&mut store, 1, &["FUNCTION", "LOAD", &library]);
+        let first = run(store.clone());
+        assert_eq!(run(store.clone()), first, "loaded");
+        crate::commands::forget_compiled_scripts();
+        assert_eq!(run(store.clone()), first, "unloaded");
+        let restarted = reloaded(&store);
+        let restarted = std::thread::scope(|scope| scope.spawn(|| run(restarted)).join().unwrap());
+        assert_eq!(restarted, first, "restarted");
+    }
+}
