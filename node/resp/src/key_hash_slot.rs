@@ -9,12 +9,51 @@ pub fn hash_slot(key: &[u8]) -> u16 {
         let close = tail.iter().position(|byte| *byte == b'}')?;
         (close > 0).then(|| &tail[..close])
     });
-    crc16::State::<crc16::XMODEM>::calculate(tag.unwrap_or(key)) % HASH_SLOTS
+    checksum(tag.unwrap_or(key)) % HASH_SLOTS
+}
+
+/// `CHECKSUMS[n][byte]` is the checksum of this byte with n zero bytes behind it.
+static CHECKSUMS: [[u16; 256]; 8] = {
+    let mut checksums = [[0; 256]; 8];
+    let mut byte = 0;
+    while byte < 256 {
+        let mut sum = (byte as u16) << 8;
+        let mut bit = 0;
+        while bit < 64 {
+            sum = (sum << 1) ^ ((sum >> 15) * 0x1021);
+            checksums[bit / 8][byte] = sum;
+            bit += 1;
+        }
+        byte += 1;
+    }
+    checksums
+};
+
+/// Each access to a key needs this. The crates for CRC16 take one byte of a short key after the other. Here,
+/// the processor can look up eight bytes at once.
+fn checksum(bytes: &[u8]) -> u16 {
+    let of_group = |group: &[u8]| {
+        let parts = group.iter().rev().zip(&CHECKSUMS);
+        parts.fold(0, |sum, (byte, sums)| sum ^ sums[usize::from(*byte)])
+    };
+    let (first, groups) = bytes.as_rchunks();
+    let mut sum: u16 = of_group(first);
+    for group in groups {
+        sum = of_group(&(u64::from_be_bytes(*group) ^ (u64::from(sum) << 48)).to_be_bytes());
+    }
+    sum
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn checksum_is_xmodem(bytes: Vec<u8>) {
+            assert_eq!(checksum(&bytes), crc16::State::<crc16::XMODEM>::calculate(&bytes));
+        }
+    }
 
     #[test]
     fn hash_slots_are_those_of_redis() {

@@ -149,6 +149,7 @@ impl Keyspace {
     /// `key` is the key of the record.
     pub(crate) fn put(&mut self, db: u8, key: &[u8], record: Record) {
         let place = self.secret.place_of_key(key);
+        self.key_versions.prefetch(db, place);
         let change = match self.database_mut(db).put(place, record) {
             Some(old) => Change::Replaced(old),
             None => Change::Inserted(key.into()),

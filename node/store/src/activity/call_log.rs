@@ -238,7 +238,8 @@ impl CallLog {
 
 impl Calls {
     fn count(&mut self, name: &'static str, more: CommandTotals) {
-        match self.totals.iter_mut().find(|(known, _)| *known == name) {
+        // Addresses are quicker to compare than texts, and a second entry for a name would do no harm.
+        match self.totals.iter_mut().find(|(known, _)| std::ptr::eq(*known, name)) {
             Some((_, totals)) => totals.add(more),
             None => self.totals.push((name, more)),
         }

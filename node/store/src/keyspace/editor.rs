@@ -66,7 +66,11 @@ impl<'a> Editor<'a> {
         packed: &[u8],
         budget: &'a Budget,
     ) -> Editor<'a> {
-        Editor { kind, secret, target: Target::Packed(packed.to_vec()), has_changed: false, budget }
+        /// With this much room, most commands need no second allocation.
+        const SPARE_BYTES: usize = 256;
+        let mut copy = Vec::with_capacity(packed.len() + SPARE_BYTES);
+        copy.extend_from_slice(packed);
+        Editor { kind, secret, target: Target::Packed(copy), has_changed: false, budget }
     }
 
     pub(super) fn in_place(

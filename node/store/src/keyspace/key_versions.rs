@@ -13,6 +13,7 @@ use rules::rule;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::DATABASES;
+use super::pointer::prefetch;
 use super::record::Record;
 use super::table::{Place, Table};
 
@@ -66,6 +67,16 @@ impl KeyVersions {
         last(self.bucket_of(db, key)).max(last(self.section_start(db) + ALL_KEYS)).unwrap_or(0)
     }
 
+    /// Begins to load the memory that [`KeyVersions::touch`] needs for this key.
+    pub(super) fn prefetch(&self, db: u8, key: Place) {
+        let bucket = self.bucket_of(db, key);
+        if let Some(Some(page)) = self.pages.get(bucket / PAGE) {
+            prefetch(&raw const page[bucket % PAGE], 1);
+            // The reference counts lie before the page.
+            prefetch(Arc::as_ptr(page).wrapping_byte_sub(1), 1);
+        }
+    }
+
     pub(crate) fn touch(&mut self, db: u8, key: Place) {
         if self.slot != 0 {
             self.set(self.bucket_of(db, key), self.slot);
@@ -91,11 +102,11 @@ impl KeyVersions {
             self.pages.resize(bucket / PAGE + 1, None);
         }
         let page = self.pages[bucket / PAGE].get_or_insert_with(|| Arc::new([0; PAGE]));
-        let last = &mut Arc::make_mut(page)[bucket % PAGE];
-        if *last != slot {
-            let change = weight(bucket, slot).wrapping_sub(weight(bucket, *last));
+        let last = page[bucket % PAGE];
+        if last != slot {
+            let change = weight(bucket, slot).wrapping_sub(weight(bucket, last));
             self.sum = self.sum.wrapping_add(change);
-            *last = slot;
+            Arc::make_mut(page)[bucket % PAGE] = slot;
         }
     }
 

@@ -51,7 +51,8 @@ impl Id {
     }
 
     pub(super) fn write(self, reply: &mut ReplyWriter) {
-        reply.bulk(format!("{}-{}", self.ms(), self.0 as u64));
+        let [mut ms, mut sequence] = [itoa::Buffer::new(); 2];
+        reply.bulk([ms.format(self.ms()), "-", sequence.format(self.sequence())].concat());
     }
 
     /// Parses `ms-sequence`, or `ms` with the sequence number 0.
