@@ -14,8 +14,8 @@ use crate::exactly_once::tracking::caches;
 #[cfg(feature = "mutants")]
 use crate::exactly_once::{
     self, blocks, chunks, delivery, dry_runs, forwarding, full, held, links, long_requests, moves,
-    neighbours, order, pace, resuming, sessions, settings, sick_paths, time, tracking, users,
-    waiting,
+    neighbours, order, pace, resuming, sessions, settings, shared_blocks, sick_paths, time,
+    tracking, users, waiting,
 };
 #[cfg(feature = "mutants")]
 use crate::{
@@ -181,6 +181,7 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     SettleMakesNumberVoid: chunks::late_copy_of_a_settled_chunk_is_not_executed,
     EmptyAttemptKeepsItsNumber: chunks::pop_that_finds_nothing_in_the_log_keeps_its_number,
     ChunkFollowsItsSelect: blocks::select_in_a_chunk_holds_for_its_rest_and_for_its_link,
+    ChunkEndsBeforeEmptyPop: shared_blocks::shared_pop_waits_if_its_neighbour_takes_the_element,
     ChunkEndsBeforeWatchedTransaction: blocks::watch_aborts_only_the_next_transaction_of_a_pipeline,
     UnknownSessionExecutesNothing: chunks::removed_session_executes_nothing_and_has_no_outcome,
     UnknownSessionHasUnknownOutcome: chunks::removed_session_executes_nothing_and_has_no_outcome,
@@ -240,6 +241,8 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     ClosedSharedLinkIsSettled: moves::shared_writes_are_executed_once_wherever_their_link_breaks,
     SettleSkipsRepliesOfOthers: moves::shared_writes_are_executed_once_wherever_their_link_breaks,
     ClientSettlesOnlyItsCommand: neighbours::reply_that_no_node_keeps_costs_its_neighbour_nothing,
+    PartlyAnsweredClientKeepsItsChunk:
+        shared_blocks::shared_pipelines_are_executed_once_wherever_their_link_breaks,
     HangUpVoidsPostponedChunk: neighbours::postponed_write_is_void_if_its_client_has_given_up,
     PauseIsNoTimeout: neighbours::bulk_load_behind_a_long_script_survives_its_half_close,
     HangUpInStallIsInDoubt:

@@ -22,6 +22,7 @@ pub(crate) mod pace;
 pub(crate) mod resuming;
 pub(crate) mod sessions;
 pub(crate) mod settings;
+pub(crate) mod shared_blocks;
 pub(crate) mod sick_paths;
 mod streams;
 pub(crate) mod time;

@@ -8,6 +8,7 @@
 //! sends a write outside a [`Chunk`], and executes nothing from this write on.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 
 use borsh::io::{self, Read, Write};
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -107,7 +108,7 @@ pub enum LinkKind {
     Unstated,
     /// The link of one client, with the address at which the gateway sees it.
     Own(Option<SocketAddr>),
-    /// Each command of a chunk comes from another client.
+    /// The commands of a chunk come from several clients.
     Shared,
 }
 
@@ -173,12 +174,16 @@ pub enum Request {
     /// Subscribes without confirmations. The answer is the missed messages and [`Frame::End`], or
     /// [`Frame::Unknown`] if this node lacks some of them.
     Resume(Resumption),
-    /// Like `Settle`, but the answer has only the reply to the command at `index`. [`Frame::End`] alone
-    /// means that this command was not executed. It needs [`Abilities::RELEASE_0_3`].
-    SettleOne {
+    /// Like `Settle`, but the answer has only the replies to the commands with these indexes.
+    /// [`Frame::End`] alone means that none of them was executed. It needs [`Abilities::RELEASE_0_3`].
+    SettlePart {
         id: ChunkId,
-        index: u32,
+        indexes: Range<u32>,
     },
+    /// A chunk that has only further commands, so that it can begin with `MULTI`. If it ends before its first
+    /// command, the node *declines* it with a [`Frame::Reply`] that answers no command. The gateway then sends
+    /// this command in another way. It needs [`Abilities::BLOCKS`].
+    Blocks(Chunk),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -202,6 +207,10 @@ pub struct Status {
     pub shareable: Vec<String>,
     #[borsh(skip)]
     pub abilities: Abilities,
+    /// The blocking commands that a shared link may send as [`Request::Blocks`]. The chunk ends before such a
+    /// command if it would wait. Empty like `repeatable`.
+    #[borsh(skip)]
+    pub pops: Vec<String>,
 }
 
 /// The requests that a node understands within [`VERSION`]. A higher value includes the lower ones. A new
@@ -212,6 +221,8 @@ pub struct Abilities(u8);
 impl Abilities {
     /// Earlier releases announce nothing, which is the default value.
     pub const RELEASE_0_3: Abilities = Abilities(1);
+    /// Store version 3 is in effect too.
+    pub const BLOCKS: Abilities = Abilities(2);
 }
 
 impl Status {
@@ -219,7 +230,7 @@ impl Status {
     fn encode(&self) -> Vec<u8> {
         let mut bytes = encode(self);
         if self.abilities != Abilities::default() {
-            bytes.extend(encode(&(&self.shareable, self.abilities.0)));
+            bytes.extend(encode(&(&self.shareable, self.abilities.0, &self.pops)));
         } else if !self.shareable.is_empty() {
             bytes.extend(encode(&self.shareable));
         }
@@ -233,6 +244,7 @@ impl Status {
         }
         if !body.is_empty() {
             status.abilities = Abilities(decode(&mut body)?);
+            status.pops = decode(&mut body)?;
         }
         Some(status)
     }
@@ -437,7 +449,8 @@ mod tests {
             Frame::Status(Box::default()),
             Frame::Status(Box::new(Status { shareable: vec!["get".into()], ..Status::default() })),
             Frame::Status(Box::new(Status {
-                abilities: Abilities::RELEASE_0_3,
+                abilities: Abilities::BLOCKS,
+                pops: vec!["brpop".into()],
                 ..Status::default()
             })),
             Frame::Refusal(b"-ERR no\r\n"),

@@ -236,6 +236,7 @@ impl Data {
                 self.reply.truncate(0);
                 self.clients.complete_with_end(id);
             }
+            Applied::DeclinedChunk => self.clients.decline_chunk(id),
             Applied::VoidChunk(first) => {
                 // A void pop has had its turn. So the other nodes need not wait for it.
                 self.note_turn(current, first, usize::MAX);
@@ -332,6 +333,7 @@ impl Data {
                 self.clients.table.update(id.client_id, Client::drop_further_commands);
                 self.clients.restart(id, ClientRequest::Exec(first));
             }
+            Some(RequestKind::Blocks) => self.clients.decline_chunk(id),
             _ if self.clients.table.get(id.client_id).is_some() => {
                 self.clients.statistics.count_refusal(Limit::Disk);
                 self.clients.complete(id, &refusal);
@@ -366,8 +368,9 @@ impl Data {
     }
 
     fn answer_settle(&mut self, id: RequestId, chunk: ChunkId, settled: Settled) {
-        let index = self.clients.table.get_mut(id.client_id).and_then(|it| it.settled_index.take());
-        match (settled, self.reply_cache.get(chunk, index, &self.clients.table.memory)) {
+        let client = self.clients.table.get_mut(id.client_id);
+        let indexes = client.and_then(|it| it.settled_indexes.take()).unwrap_or(0..usize::MAX);
+        match (settled, self.reply_cache.get(chunk, indexes, &self.clients.table.memory)) {
             (Settled::Executed, Some(frames)) => self.clients.table.send_kept(id, &frames),
             (Settled::Void, _) => self.reply_cache.forget(chunk.session),
             (Settled::Executed, None) | (Settled::Unknown, _) => {

@@ -41,6 +41,8 @@ pub(super) enum RequestKind {
     /// A chunk that may add data, although its first command adds none. If the leader refuses the chunk,
     /// this command tries again alone.
     MixedChunk(OwnedCommand),
+    /// A chunk that has only further commands.
+    Blocks,
     /// A read. It is not written to the log: only this node executes it, after earlier writes.
     Read(OwnedCommand),
     /// A transaction. The batch contains it as one command.

@@ -118,7 +118,7 @@ impl Blocking {
         self.forget_answered_waiters(clients);
         let (spec, db) = (call.spec, clients.table.selected_db(client_id));
         let key_count = BlockingCall { spec, db, command: call.command }.keys().count();
-        if key_count > KEYS_MAX || call.command.len() > WORDS_MAX || call.len_bytes() > BYTES_MAX {
+        if is_too_large(key_count, call.command) {
             clients.statistics.count_refusal(store::Limit::Size);
             let error = format!(
                 "ERR a command that waits can have at most {KEYS_MAX} keys, {WORDS_MAX} arguments \
@@ -140,6 +140,16 @@ impl Blocking {
         self.waiters.add(id, (db, call.into_owned()), deadline_us);
         clients.await_alone(id);
         Some(id)
+    }
+
+    /// Whether a new pop needs no waiter: it finds an element, and no older command waits for its keys.
+    pub(super) fn can_pop_at_once(&self, store: &Store, pop: BlockingCall<'_>) -> bool {
+        if !pop.spec.is_blocking_pop() || is_too_large(pop.keys().count(), pop.command) {
+            return false;
+        }
+        let is_awaited = |awaited| self.waiters.has_queue_for(awaited);
+        let has_older = self.has_queues() && store.awaited(pop).into_iter().any(is_awaited);
+        !has_older && !store.would_wait(pop, store.time_ms())
     }
 
     pub(super) fn next_attempt(
@@ -398,6 +408,10 @@ impl Blocking {
             clients.close_after_ready_replies(id);
         }
     }
+}
+
+fn is_too_large(key_count: usize, command: Command<'_>) -> bool {
+    key_count > KEYS_MAX || command.len() > WORDS_MAX || command.encoded().len() > BYTES_MAX
 }
 
 fn op_of(spec: &Spec) -> Op {

@@ -4,9 +4,10 @@
 //! this command again. So no refusal and no reason to wait needs a second form for chunks.
 
 use rules::rule;
-use store::apply::ChunkHead;
+use store::apply::{ChunkHead, ChunkKind};
 use store::commands::{Block, BlockReader, BlockingCall};
-use store::resp::{CommandBuf, put_word};
+use store::resp::gateway::LinkKind;
+use store::resp::{Command, CommandBuf, put_word};
 
 use super::Data;
 use super::batching::{STEPS_MAX, own_steps};
@@ -43,13 +44,51 @@ impl Data {
         let Some(chunk) = client.chunk_of(id.sequence) else {
             return ChunkPlan { head: client.direct_head(id.sequence), ..ChunkPlan::default() };
         };
-        let (mut mode, may_sleep) = (client.mode(id.sequence), client.awaits_alone(id.sequence));
+        let (mode, may_sleep) = (client.mode(id.sequence), client.awaits_alone(id.sequence));
         // The database behind such a transaction depends on whether it is executed.
         let selects = first.transaction.is_some_and(|queue| queue.selected_db.is_some());
         let is_alone = may_sleep
             || self.batches.has_begun(id)
             || client.is_singled_out(id.sequence)
             || rule!(TransactionWithSelectEndsChunk, selects);
+        let offered: &[u8] = if is_alone { &[] } else { &chunk.further };
+        let (logged, further) = self.choose_blocks(client, mode, offered, first.bytes);
+        let kind = client.chunk_kind(id.sequence);
+        let head = ChunkHead { id: chunk.id, kind, is_muted: !client.wants_reply(id.sequence) };
+        let answered = first.transaction.map_or(&[][..], |queue| &queue.answered[..]);
+        let answered = rule!(ChunkCarriesAnsweredReplies, answered);
+        ChunkPlan { head: head.command(answered, mode.protocol, &logged), further }
+    }
+
+    /// Plans a chunk that has only further commands. Returns `None` if none of them can join it.
+    pub(super) fn plan_blocks(&self, id: RequestId, client: &Client) -> Option<ChunkPlan> {
+        let (chunk, mode) = (client.chunk_of(id.sequence)?, client.mode(id.sequence));
+        if self.store.version() < 3 || client.queue.is_some() || !client.wants_reply(id.sequence) {
+            return None;
+        }
+        // The last chunk has ended before this transaction, because it needs a dry run.
+        if client.next_chunk_seed.is_some() && !is_shared(client) {
+            return None;
+        }
+        let (logged, further) = self.choose_blocks(client, mode, &chunk.further, 0);
+        let mut blocks = Command::decode(&logged).words();
+        let first = Command::decode(blocks.next()?);
+        let head = ChunkHead { id: chunk.id, kind: ChunkKind::Blocks, is_muted: false };
+        let mut head = head.command(&[], mode.protocol, blocks.rest().encoded());
+        for word in first.words() {
+            head.push(word);
+        }
+        Some(ChunkPlan { head, further })
+    }
+
+    /// Returns the blocks of the `offered` commands that go into the log, each as one word.
+    fn choose_blocks(
+        &self,
+        client: &Client,
+        mut mode: Mode,
+        offered: &[u8],
+        first_bytes: usize,
+    ) -> (Vec<u8>, Load) {
         let reader = BlockReader {
             connection: &client.connection,
             login: mode.login,
@@ -57,17 +96,16 @@ impl Data {
             users: &self.users,
             store_version: self.store.version(),
         };
-        let offered: &[u8] = if is_alone { &[] } else { &chunk.further };
         let (mut further, mut logged) = (Load::default(), Vec::with_capacity(offered.len()));
         for block in reader.read(offered) {
             let end = logged.len() + size_of::<u32>() + block.logged().encoded().len();
-            let bytes = ChunkHead::OVERHEAD_BYTES + first.bytes + end;
+            let bytes = ChunkHead::OVERHEAD_BYTES + first_bytes + end;
             let is_full = further.steps >= STEPS_MAX
                 || further.reply_bytes >= store::CHUNK_LIMITS.reply_bytes_max;
             if is_full || self.batches.is_long(bytes) || self.batches.holds_back(bytes) {
                 break;
             }
-            let Some(load) = self.load_of(mode, &block) else { break };
+            let Some(load) = self.load_of(mode, &block, is_shared(client)) else { break };
             if let Block::Select(db, _) = block {
                 mode.db = db;
             }
@@ -76,20 +114,21 @@ impl Data {
             further.may_grow |= load.may_grow;
             put_word(&mut logged, block.logged().encoded());
         }
-        let kind = client.chunk_kind(id.sequence);
-        let head = ChunkHead { id: chunk.id, kind, is_muted: !client.wants_reply(id.sequence) };
-        let answered = first.transaction.map_or(&[][..], |queue| &queue.answered[..]);
-        let answered = rule!(ChunkCarriesAnsweredReplies, answered);
-        ChunkPlan { head: head.command(answered, mode.protocol, &logged), further }
+        (logged, further)
     }
 
     /// Returns `None` if the chunk must end before this block.
-    fn load_of(&self, mode: Mode, block: &Block<'_>) -> Option<Load> {
+    fn load_of(&self, mode: Mode, block: &Block<'_>, is_shared: bool) -> Option<Load> {
         let command = block.logged();
         let steps = own_steps(command.len(), command.encoded().len());
         let lacks_memory = self.clients.table.memory.is_reached();
         let disks_are_full = self.consensus_status.disks_are_full;
-        let may_sleep = |spec| BlockingCall::timeout_ms(spec, command).is_some();
+        let may_sleep = |spec| {
+            let pop = BlockingCall { spec, db: mode.db, command };
+            let may_join = is_shared && self.store.version() >= 3;
+            BlockingCall::timeout_ms(spec, command).is_some()
+                && !(may_join && self.blocking.can_pop_at_once(&self.store, pop))
+        };
         let growth = match *block {
             Block::Select(..) => return Some(Load::default()),
             Block::Data(spec, _) if rule!(ChunkEndsBeforeBlockingCommand, may_sleep(spec)) => {
@@ -111,4 +150,8 @@ impl Data {
         let may_grow = self.admit(growth, mode.sender(), &[command.encoded()]).ok()?;
         Some(Load { steps, reply_bytes: 0, may_grow })
     }
+}
+
+fn is_shared(client: &Client) -> bool {
+    client.connection.link_kind == Some(LinkKind::Shared)
 }

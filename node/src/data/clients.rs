@@ -79,8 +79,8 @@ pub struct Client {
     /// The command that waits for a barrier (`data/users.rs`).
     deferred: Option<CommandBuf>,
     chunk: Option<LinkChunk>,
-    /// The only command whose reply the link's current settle asks for.
-    pub(super) settled_index: Option<usize>,
+    /// The commands whose replies the link's current settle asks for.
+    pub(super) settled_indexes: Option<std::ops::Range<usize>>,
     postponement: Option<(Sequence, Postponement)>,
     /// The seed of the long write that has ended the last chunk. The next chunk begins with this write.
     pub(super) next_chunk_seed: Option<u64>,

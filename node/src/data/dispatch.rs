@@ -123,6 +123,12 @@ impl Data {
                 let steps = own_steps(call.command.len(), call.len_bytes()) + further.steps;
                 batches.add_request(id, kind, steps);
             }
+            Route::Blocks(ChunkPlan { head, further }) => {
+                batches.add_command(mode, &[head.as_command().encoded()], further.may_grow);
+                clients.set_stage(id, Stage::InBatch, further.reply_bytes);
+                batches.add_request(id, RequestKind::Blocks, further.steps);
+            }
+            Route::DeclineChunk => clients.decline_chunk(id),
             Route::Session(action) => {
                 batches.add_command(mode, &[action.command().as_command().encoded()], false);
                 clients.set_stage(id, Stage::InBatch, 0);

@@ -10,7 +10,7 @@ use store::resp::gateway::{Abilities, Request, Resumption, Status, VERSION};
 use store::resp::{Command, Reply, longer_than};
 
 use super::Data;
-use super::clients::{ClientId, ClientRequest, Resume};
+use super::clients::{ClientId, ClientRequest, REQUEST_BYTES, Resume};
 use super::name_index::entry_bytes;
 use crate::status::metrics::Op;
 
@@ -64,7 +64,7 @@ impl Data {
             Request::BreakWatch => self.clients.watch_failed(id),
             Request::Open(_)
             | Request::Settle(_)
-            | Request::SettleOne { .. }
+            | Request::SettlePart { .. }
             | Request::Resume(_)
                 if client.connection.is_unauthenticated() =>
             {
@@ -78,9 +78,15 @@ impl Data {
             Request::Link { .. } | Request::Resume(_) => self.refuse(id, &Reply::error(INVALID)),
             Request::Open(session) => self.submit_session_action(id, SessionAction::Open(session)),
             Request::Chunk(chunk) => self.clients.table.announce_chunk(id, chunk),
+            Request::Blocks(chunk) => {
+                self.clients.table.announce_chunk(id, chunk);
+                if let Some(id) = self.clients.add_request(id, Op::Local, REQUEST_BYTES) {
+                    self.begin(id, ClientRequest::Blocks);
+                }
+            }
             Request::Settle(chunk) => self.submit_session_action(id, SessionAction::Settle(chunk)),
-            Request::SettleOne { id: chunk, index } => {
-                client.settled_index = Some(index as usize);
+            Request::SettlePart { id: chunk, indexes } => {
+                client.settled_indexes = Some(indexes.start as usize..indexes.end as usize);
                 self.submit_session_action(id, SessionAction::Settle(chunk));
             }
         }
@@ -123,7 +129,11 @@ impl Data {
             members: self.consensus_status.members.to_vec(),
             repeatable: if with_commands { commands::repeatable_names() } else { Vec::new() },
             shareable: if with_commands { commands::shareable_names() } else { Vec::new() },
-            abilities: Abilities::RELEASE_0_3,
+            abilities: match self.store.version() {
+                3.. => Abilities::BLOCKS,
+                _ => Abilities::RELEASE_0_3,
+            },
+            pops: if with_commands { commands::pop_names() } else { Vec::new() },
         }
     }
 }

@@ -100,7 +100,7 @@ impl Data {
                     self.clients.watch_failed(id.client_id);
                 }
             }
-            ClientRequest::Session(_) | ClientRequest::Resume(_) => {}
+            ClientRequest::Session(_) | ClientRequest::Resume(_) | ClientRequest::Blocks => {}
             ClientRequest::Exec(_) => self.clients.unwatch(id.client_id),
             ClientRequest::Unwatch(own_reply) => {
                 self.clients.unwatch(id.client_id);
@@ -127,6 +127,7 @@ impl Data {
             }
             RequestKind::Users(answer) => answer.send(Err(UsersRefusal::TryAgain(UNKNOWN.into()))),
             RequestKind::Write
+            | RequestKind::Blocks
             | RequestKind::MixedChunk(_)
             | RequestKind::Read(_)
             | RequestKind::Exec(_) => {}

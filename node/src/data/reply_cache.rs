@@ -9,6 +9,7 @@
 //! A chunk ends behind a *long* reply. It is kept and dropped apart, because the others may have other clients.
 
 use std::collections::{BTreeMap, BinaryHeap};
+use std::ops::Range;
 use std::sync::Arc;
 
 use rules::{required, rule};
@@ -59,7 +60,7 @@ impl Kept {
 pub(super) struct ChunkReplies {
     head: ChunkHead,
     short: Vec<u8>,
-    /// Empty if no reply is long, or if it is too long to keep.
+    /// The last frame. Empty if it is not long, or if it is too long to keep.
     long: Vec<u8>,
     reply_count: usize,
     reply_bytes: usize,
@@ -75,8 +76,10 @@ impl ChunkReplies {
     pub(super) fn add(&mut self, reply: &mut ReplyWriter) {
         self.reply_bytes += reply.len_bytes();
         self.reply_count += 1;
+        // The store does not count the replies to `MULTI` and queued commands, so its chunk may go on.
+        self.short.append(&mut self.long);
         if self.reply_bytes > self.bytes_max {
-            return self.long.clear();
+            return;
         }
         let is_long = self.reply_bytes >= CHUNK_LIMITS.reply_bytes_max;
         let frames = if is_long { &mut self.long } else { &mut self.short };
@@ -99,11 +102,11 @@ impl ReplyCache {
         self.unused_bytes.saturating_add(memory.bytes_max() / 3)
     }
 
-    /// Returns the frames of all executed commands, or of the one at `index`. `None` if one of them is dropped.
+    /// Returns the frames of the executed commands with these indexes. `None` if one of them is dropped.
     pub(super) fn get(
         &self,
         id: ChunkId,
-        index: Option<usize>,
+        indexes: Range<usize>,
         memory: &MemoryLimit,
     ) -> Option<Vec<Arc<SharedBytes>>> {
         let is_wanted =
@@ -112,13 +115,16 @@ impl ReplyCache {
             self.by_session.get(&id.session).filter(is_wanted)?;
         let frames = Vec::from_iter(split_frames(short.as_slice()));
         let count = rule!(DroppedReplyIsUnknown, *reply_count, instead_of = frames.len());
-        Some(match index {
-            None if count == frames.len() => vec![Arc::clone(short)],
-            None => vec![Arc::clone(short), long.clone()?],
-            Some(index) if index < frames.len() => vec![memory.share(frames[index].to_vec())],
-            Some(index) if index < count => vec![long.clone()?],
-            Some(_) => Vec::new(),
-        })
+        let mut pieces = Vec::new();
+        match frames.get(indexes.start..indexes.end.min(frames.len())) {
+            None | Some([]) => {}
+            Some(wanted) if wanted.len() == frames.len() => pieces.push(Arc::clone(short)),
+            Some(wanted) => pieces.push(memory.share(wanted.concat())),
+        }
+        if indexes.start.max(frames.len()) < indexes.end.min(count) {
+            pieces.push(long.clone()?);
+        }
+        Some(pieces)
     }
 
     /// Replaces the frames of a session. Call [`ReplyCache::limit`] next.
@@ -212,6 +218,39 @@ mod tests {
     }
 
     #[test]
+    fn range_has_its_own_frames_and_is_unknown_only_with_a_dropped_one() {
+        let long = "x".repeat(CHUNK_LIMITS.reply_bytes_max);
+        let texts = ["a", "b", long.as_str(), "c"];
+        let frames = texts.map(|text| {
+            let mut frame = Vec::new();
+            Frame::Executed(format!("+{text}\r\n").as_bytes()).put(&mut frame);
+            frame
+        });
+        for (count, bytes_max, kept_count) in
+            [(3, usize::MAX, 3), (4, usize::MAX, 4), (3, 100, 2), (4, long.len() + 12, 3)]
+        {
+            let (mut cache, memory) = (ReplyCache::default(), MemoryLimit::default());
+            let mut all = ChunkReplies { reply_count: 0, bytes_max, ..replies(1, 0) };
+            for text in &texts[..count] {
+                let mut reply = ReplyWriter::default();
+                reply.restart(store::resp::Protocol::Resp2, usize::MAX);
+                reply.status(text);
+                all.add(&mut reply);
+            }
+            cache.keep(all, &memory);
+            for indexes in [0..1, 0..2, 1..2, 1..3, 2..3, 2..4, 3..4, 4..6, 0..usize::MAX] {
+                let executed = indexes.start.min(count)..indexes.end.min(count);
+                let is_known = executed.is_empty() || executed.end <= kept_count;
+                let expected = is_known.then(|| frames[executed].concat());
+                let pieces = cache.get(chunk(1), indexes.clone(), &memory);
+                let got =
+                    pieces.map(|all| Vec::from_iter(all.iter().map(|it| it.as_slice())).concat());
+                assert!(got == expected, "{indexes:?} of {count}, with {kept_count} kept");
+            }
+        }
+    }
+
+    #[test]
     fn long_replies_push_out_only_older_long_ones_and_all_end_after_a_minute() {
         let (mut kept, mut memory) = (ReplyCache::default(), MemoryLimit::default());
         memory.limit_bytes(4 << 20);
@@ -219,9 +258,9 @@ mod tests {
         for second in 1..=KEPT_SECONDS {
             kept.keep(replies(second, 1 << 20), &memory);
             kept.tick(second * 1_000_000, &mut memory);
-            let knows = |session, index| kept.get(chunk(session), index, &memory).is_some();
-            assert!(knows(0, None) && knows(second, None) && knows(1, Some(1)));
-            assert_eq!(knows(1, Some(0)), second == 1);
+            let knows = |session, indexes| kept.get(chunk(session), indexes, &memory).is_some();
+            assert!(knows(0, 0..9) && knows(second, 0..9) && knows(1, 1..2));
+            assert_eq!(knows(1, 0..1), second == 1);
             assert_eq!(memory.bytes(), 1_000 + (1 << 20));
         }
         for second in KEPT_SECONDS..=2 * KEPT_SECONDS {

@@ -31,6 +31,9 @@ pub(super) enum Route<'a> {
         head: CommandBuf,
         may_grow: bool,
     },
+    /// The chunk joins the open batch. Its `head` is the whole log command.
+    Blocks(ChunkPlan),
+    DeclineChunk,
     /// The read joins the open batch, so that it sees the earlier writes of its connection.
     ReadInBatch {
         call: Call<'a>,
@@ -78,6 +81,11 @@ impl Data {
                 hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
                 self.check_write(id, client, 0)?;
                 Ok(Route::Session(*action))
+            }
+            ClientRequest::Blocks => {
+                hold_if(!client.is_first(id.sequence), Hold::EarlierRequest)?;
+                self.check_write(id, client, 0)?;
+                Ok(self.plan_blocks(id, client).map_or(Route::DeclineChunk, Route::Blocks))
             }
             ClientRequest::Resume(resume) => {
                 self.check_alone(id, client, resume.bytes)?;

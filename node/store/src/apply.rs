@@ -13,7 +13,7 @@ pub use log_command::{ChunkHead, ChunkKind, DryRun, LogCommand, LoggedChunk, Ses
 use rules::rule;
 
 use crate::activity::CallLog;
-use crate::commands::{self, Answered, ConnectionEffect, Cost, Transaction};
+use crate::commands::{self, Answered, BlockingCall, ConnectionEffect, Cost, Transaction};
 use crate::resp::gateway::ChunkId;
 use crate::resp::{Args, Command, Protocol, ReplyWriter};
 use crate::state::{
@@ -79,6 +79,8 @@ pub enum Applied<'a> {
     Postponed(Command<'a>, u64),
     /// The chunk has ended. Keep its replies, because its gateway may ask for them.
     ChunkEnded,
+    /// The chunk has ended before its first command. Its number is still free.
+    DeclinedChunk,
     /// The chunk with this first command was not executed, because its number is used or void.
     VoidChunk(Command<'a>),
     /// Tell the client that disks are full.
@@ -118,6 +120,12 @@ struct RestOfChunk<'a> {
     reply_bytes: usize,
     write_steps: usize,
     read_steps: usize,
+}
+
+impl<'a> RestOfChunk<'a> {
+    fn new(further: Args<'a>) -> RestOfChunk<'a> {
+        RestOfChunk { further, executed_count: 0, reply_bytes: 0, write_steps: 0, read_steps: 0 }
+    }
 }
 
 /// Returns the status replies to `MULTI`, and to each queued command.
@@ -296,7 +304,16 @@ impl<'a> Run<'a> {
         // Each node must recognise a null reply, however little memory it has.
         let reply_bytes_max = output.reply_bytes_max.max(NULL_BYTES_MAX);
         let mut output = Output { reply_bytes_max, answered: &answered, ..output };
+        let mut rest = RestOfChunk::new(further);
         let cost = match head.kind {
+            ChunkKind::Blocks => {
+                let Some(applied) = self.execute_block(store, first, &mut rest, output) else {
+                    return Applied::DeclinedChunk;
+                };
+                store.note_executed_chunk(head.id, self.origin.sender.login);
+                self.next = Next::Further(rest);
+                return applied;
+            }
             ChunkKind::Untried => self.write_or_postpone(store, first, None, &mut output),
             ChunkKind::Tried(dry_run) => {
                 self.write_or_postpone(store, first, Some(dry_run), &mut output)
@@ -317,13 +334,7 @@ impl<'a> Run<'a> {
             return Applied::EmptyAttempt(first);
         }
         use_number();
-        self.next = Next::Further(RestOfChunk {
-            further,
-            executed_count: 0,
-            reply_bytes,
-            write_steps: cost.steps,
-            read_steps: 0,
-        });
+        self.next = Next::Further(RestOfChunk { reply_bytes, write_steps: cost.steps, ..rest });
         Applied::Write(first, cost)
     }
 
@@ -344,8 +355,28 @@ impl<'a> Run<'a> {
             store.prefetch(ahead.map(|it| (self.origin.sender.db, Command::decode(it))));
         }
         let command = Command::decode(rest.further.next()?);
+        rest.executed_count += 1;
+        self.execute_block(store, command, rest, output)
+    }
+
+    /// Returns `None` if the chunk ends before this [`Block`](commands::Block).
+    #[inline]
+    fn execute_block(
+        &mut self,
+        store: &mut Store,
+        command: Command<'a>,
+        rest: &mut RestOfChunk<'a>,
+        output: Output<'_>,
+    ) -> Option<Applied<'a>> {
         let spec = commands::check(command).ok().filter(|spec| spec.since <= store.version());
         let has_blocks = store.version() >= 3;
+        // Another client may have taken the element since the chunk was planned.
+        if has_blocks && let Some(spec) = spec.filter(|spec| spec.is_blocking_pop()) {
+            let pop = BlockingCall { spec, db: self.origin.sender.db, command };
+            if rule!(ChunkEndsBeforeEmptyPop, store.would_wait(pop, store.time_ms())) {
+                return None;
+            }
+        }
         let Output { reply, reply_bytes_max, log, .. } = output;
         let mut output = Output { reply: &mut *reply, reply_bytes_max, answered: &[], log };
         let applied = if spec.is_some_and(|spec| spec.is_write()) {
@@ -376,7 +407,6 @@ impl<'a> Run<'a> {
         } else {
             return None;
         };
-        rest.executed_count += 1;
         rest.reply_bytes += reply.len_bytes();
         Some(applied)
     }

@@ -60,6 +60,7 @@ pub use blocks::{Block, BlockReader};
 pub use cluster::{moved, split_address};
 pub use entry_points::Cost;
 pub use pubsub::SubscriberUpdate;
+pub use scripting::forget_compiled_scripts;
 pub use sentinel::switch_master_texts;
 pub use transaction::{Answered, Transaction, Watch};
 
@@ -143,6 +144,11 @@ pub fn repeatable_names() -> Vec<String> {
 /// See [`Status::shareable`](crate::resp::gateway::Status::shareable).
 pub fn shareable_names() -> Vec<String> {
     COMMANDS.iter().filter(|spec| spec.is_shareable()).map(|spec| spec.name.to_owned()).collect()
+}
+
+/// See [`Status::pops`](crate::resp::gateway::Status::pops).
+pub fn pop_names() -> Vec<String> {
+    COMMANDS.iter().filter(|spec| spec.is_blocking_pop()).map(|spec| spec.name.to_owned()).collect()
 }
 
 /// Returns the place at which [`lookup`] begins to search. It is the same for upper and lower case.

@@ -8,6 +8,7 @@ rules::names! {
     SettleMakesNumberVoid,
     EmptyAttemptKeepsItsNumber,
     ChunkFollowsItsSelect,
+    ChunkEndsBeforeEmptyPop,
     ChunkEndsBeforeWatchedTransaction,
     UnknownSessionExecutesNothing,
     UnknownSessionHasUnknownOutcome,

@@ -190,6 +190,11 @@ impl Spec {
             && self.variant.is_none_or(|variant| variant.spec.is_shareable())
     }
 
+    /// Whether the command waits for an element of a list or a sorted set.
+    pub fn is_blocking_pop(&self) -> bool {
+        matches!(self.blocks, Some(Blocks::TimeoutLast(_) | Blocks::TimeoutFirst(_)))
+    }
+
     /// Returns a cursor behind the name of the command, and behind that of a subcommand.
     pub fn arguments<'a>(&self, command: Command<'a>) -> Args<'a> {
         command.words_after(1 + usize::from(self.name.bytes().any(|byte| byte == b'|')))

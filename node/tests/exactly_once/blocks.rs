@@ -1,14 +1,31 @@
-//! Transactions and `SELECT` behind the first command of a chunk.
+//! Transactions and `SELECT` in a chunk.
 
-use store::resp::gateway::Request;
+use store::resp::gateway::{Frame, LinkKind, Request};
 
-use super::chunks::link::{SESSION, settle};
+use super::chunks::link::{SESSION, chunk, settle};
 use super::chunks::linked;
-use super::cluster::as_text;
-use super::links::Link;
+use super::cluster::{Cluster, as_text};
+use super::links::{Link, parse};
 use super::moves::rig::{Rig, Way};
 use super::users::{ALL, with_user};
-use super::waiting::blocked;
+use super::waiting::{blocked, tell};
+
+#[track_caller]
+fn assert_declined(cluster: &mut Cluster, link: Link, number: u64, lines: &str) {
+    link.request(cluster, &Request::Blocks(chunk(number, lines)));
+    assert_eq!(parse(&link.bytes(cluster)), [Frame::Reply(b"")], "{lines}");
+}
+
+#[test]
+fn pipeline_of_50_transactions_takes_one_trip_and_one_entry() {
+    let mut rig = Rig::new();
+    let slot = rig.cluster.nodes[rig.leader].first_unapplied();
+    rig.send(&["MULTI; INCR n; EXEC"; 50].join("; "));
+    rig.step();
+    let expected = Vec::from_iter((1..=50).map(|n| format!("+OK +QUEUED *1 :{n}")));
+    assert_eq!(as_text(std::mem::take(&mut rig.received)), expected.join(" "));
+    assert_eq!(rig.cluster.nodes[rig.leader].first_unapplied(), slot.next());
+}
 
 #[test]
 fn pipeline_of_200_blocks_takes_few_entries_and_gets_the_replies_of_a_direct_client() {
@@ -35,8 +52,8 @@ fn pipeline_of_200_blocks_takes_few_entries_and_gets_the_replies_of_a_direct_cli
 fn blocks_are_executed_once_whenever_the_leader_is_lost() {
     let lines = "MULTI; INCR n; EXEC; SELECT 1; MULTI; INCRBY n 5; EXEC; INCR n";
     let expected = "+OK +QUEUED *1 :1 +OK +OK +QUEUED *1 :5 :6";
-    // The link also breaks: before the chunk is answered, behind the `SELECT`, or inside the next block.
-    for after_bytes in [24, 47, 57, 71] {
+    // The link also breaks: before the chunk is answered, behind the `SELECT`, or inside a block.
+    for after_bytes in [0, 24, 47, 57, 71] {
         for step_count in 0..8 {
             let mut rig = Rig::new();
             rig.break_after(Way::FromNode, after_bytes);
@@ -94,6 +111,7 @@ fn chunk_ends_before_the_multi_of_an_unusual_transaction() {
         "EVAL while\ttrue\tdo\tend 0; EXEC",
     ];
     for (ending, number) in endings.into_iter().zip(1..) {
+        assert_declined(&mut cluster, link, number, &format!("MULTI; INCR n; {ending}"));
         let lines = format!("SET k v; MULTI; INCR n; {ending}; INCR n");
         assert_eq!(link.ask_chunk(&mut cluster, number, &lines), "[+OK] end", "{ending}");
         assert_eq!(settle(&mut cluster, leader, number), "[+OK] end", "{ending}");
@@ -111,6 +129,7 @@ pub(crate) fn watch_aborts_only_the_next_transaction_of_a_pipeline() {
     let (mut cluster, _, link) = linked();
     link.request(&mut cluster, &Request::BreakWatch);
     assert_eq!(link.ask_chunk(&mut cluster, 1, "INCR n; MULTI; INCR n; EXEC"), "[:1] end");
+    assert_declined(&mut cluster, link, 2, "MULTI; INCR n; EXEC");
 }
 
 #[test]
@@ -128,6 +147,7 @@ fn chunk_ends_before_a_block_without_rights() {
         link.answer(&mut cluster);
         let frames = link.ask_chunk(&mut cluster, 1, &format!("SET k v; {block}"));
         assert_eq!(frames, "[+OK] end", "{name}");
+        assert_declined(&mut cluster, link, 2, block);
     }
 }
 
@@ -140,6 +160,7 @@ fn store_version_2_ends_a_chunk_before_multi_and_select() {
     }
     assert_eq!(link.ask_chunk(&mut cluster, 1, "INCR n; SELECT 1; INCR n"), "[:1] end");
     assert_eq!(link.ask_chunk(&mut cluster, 2, "INCR n; MULTI; INCR n; EXEC"), "[:2] end");
+    assert_declined(&mut cluster, link, 3, "INCR n");
 }
 
 #[test]
@@ -166,4 +187,19 @@ pub(crate) fn full_leader_executes_a_deleting_transaction_with_a_producer_behind
     cluster.wait(100);
     cluster.lose(|_| false);
     assert_eq!(link.answer(&mut cluster), "[*1 :0] end");
+}
+
+#[test]
+fn shared_pop_is_declined_with_too_many_keys_or_behind_an_older_waiter() {
+    let (mut cluster, leader, link) = linked();
+    let table = &mut cluster.nodes[link.place].data.clients.table;
+    table.update(link.id, |client| client.connection.become_link(LinkKind::Shared));
+    tell(&mut cluster, leader, "RPUSH q a");
+    blocked(&mut cluster, link.place, "BLPOP awaited 0");
+    cluster.wait(200);
+    let pop = |empty_count| format!("BLPOP {}q 0", "empty ".repeat(empty_count));
+    assert_declined(&mut cluster, link, 1, &pop(1_000));
+    assert_declined(&mut cluster, link, 2, "BLPOP awaited q 0");
+    link.request(&mut cluster, &Request::Blocks(chunk(3, &pop(999))));
+    assert_eq!(link.answer(&mut cluster), "[*2 q a] end");
 }

@@ -293,12 +293,13 @@ fn requests_in_any_order_keep_the_invariants() {
         let some = Vec::from_iter(lines.choose_multiple(&mut random, 3).copied());
         let chunk = chunk(number, some[0]);
         let has_room = cluster.nodes[link.place].data.clients.table.has_room(link.id);
-        match random.random_range(0..9) {
+        match random.random_range(0..10) {
             0 if has_room => link.request(&mut cluster, &Request::Open(chunk.id.session)),
             1 if has_room => link.request(&mut cluster, &Request::Settle(chunk.id)),
             2 if has_room => link.request(&mut cluster, &Request::Chunk(chunk)),
             3 | 4 if has_room => link.send_chunk(&mut cluster, number, &some.join("; ")),
             5 | 6 if has_room => cluster.send(link.place, link.id, some[0]),
+            7 if has_room => link.request(&mut cluster, &Request::Blocks(chunk)),
             _ => executed_count += link.answer(&mut cluster).matches('[').count(),
         }
         if cluster.is_closing(link.place, link.id) || random.random_ratio(1, 20) {

@@ -95,14 +95,16 @@ pub(crate) fn each_limit_refuses_a_postponed_write_without_a_log_entry() {
             assert_eq!(rig.tell(&format!("FUNCTION LOAD {}", as_word(&library))), "$l");
             let of_log = rig.tell(&format!("{request}; PING"));
             assert!(of_log.contains(error), "{of_log}");
-            for ask in [Rig::tell, Rig::ask] {
+            // The stores first decline the whole transaction of a gateway.
+            let entry_counts = [1, if request.starts_with("MULTI") { 2 } else { 1 }];
+            for (ask, entry_count) in [Rig::tell, Rig::ask].into_iter().zip(entry_counts) {
                 let slot = rig.cluster.nodes[rig.leader].first_unapplied();
                 let dry_run_count = held_count(&rig);
                 assert_eq!(format!("{} +PONG", ask(&mut rig, &request)), of_log);
                 assert_eq!(held_count(&rig), dry_run_count + 1, "{request}");
                 assert_eq!(
-                    rig.cluster.nodes[rig.leader].first_unapplied(),
-                    slot.next(),
+                    rig.cluster.nodes[rig.leader].first_unapplied().0,
+                    slot.0 + entry_count,
                     "{request}"
                 );
             }

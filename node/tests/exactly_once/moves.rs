@@ -37,6 +37,7 @@ const BLOCKS: &[Line] = &[
     Own("MULTI; INCR n; EXEC; MULTI; INCR n; EXEC; SELECT 2; MULTI; INCR n"),
     Own("EXEC; GET n; SELECT 0"),
     Own("GET n"),
+    Own("MULTI; INCR n; PING; EXEC"),
 ];
 
 const WAITS: &[Line] = &[
@@ -323,11 +324,14 @@ pub(crate) fn read_of_a_client_with_a_cache_is_tracked_beside_a_neighbour() {
 
 #[test]
 pub(crate) fn transaction_is_executed_although_its_session_was_removed() {
-    let mut rig = Rig::new();
-    for node in &mut rig.cluster.nodes {
-        node.data.store.clear_sessions();
+    for pieces in [&["MULTI; INCR n; EXEC"][..], &["MULTI; INCR n", "EXEC"]] {
+        let mut rig = Rig::new();
+        for node in &mut rig.cluster.nodes {
+            node.data.store.clear_sessions();
+        }
+        let replies = Vec::from_iter(pieces.iter().map(|piece| rig.ask(piece)));
+        assert_eq!(replies.join(" "), "+OK +QUEUED *1 :1");
     }
-    assert_eq!(rig.ask("MULTI; INCR n; EXEC"), "+OK +QUEUED *1 :1");
 }
 
 #[test]

@@ -6,14 +6,14 @@ use store::commands::shareable_names;
 use super::moves::rig::{Rig, Way};
 
 /// It needs more steps than its first attempt in the log gets.
-const LONG: &str = "EVAL for\ti=1,1e6\tdo\tend\treturn(redis.call('INCR','n')) 0";
+pub(super) const LONG: &str = "EVAL for\ti=1,1e6\tdo\tend\treturn(redis.call('INCR','n')) 0";
 
-fn few_steps() -> Behaviour {
+pub(super) fn few_steps() -> Behaviour {
     Behaviour { steps_max: 1_000_000, ..Behaviour::default() }
 }
 
 /// Returns a rig whose two clients have a shared link for writes.
-fn sharing(behaviour: Behaviour) -> Rig {
+pub(super) fn sharing(behaviour: Behaviour) -> Rig {
     let mut rig = Rig::with(behaviour);
     for _ in 0..3 {
         rig.ask_both("DEL nothing", "DEL nothing");

@@ -47,6 +47,7 @@ fn gateway_protocol_keeps_its_format() {
         repeatable: vec!["get".to_owned()],
         shareable: Vec::new(),
         abilities: Abilities::default(),
+        pops: Vec::new(),
     };
     let pop = CommandBuf::of(["BLPOP", "k", "0"]);
     let mut today = Vec::new();
@@ -95,18 +96,26 @@ fn additions_of_release_0_3_keep_their_format() {
         (link(LinkKind::Own("10.0.0.9:7".parse().ok())), "01010001000000630101000a0000090700"),
         (link(LinkKind::Shared), "010100010000006302"),
         (
-            Request::SettleOne { id, index: 4 },
-            "0702000000000000000000000000000000030000000000000004000000",
+            Request::SettlePart { id, indexes: 4..6 },
+            "070200000000000000000000000000000003000000000000000400000006000000",
+        ),
+        (
+            Request::Blocks(Chunk { id, waited_ms: 4, further: vec![9] }),
+            "0802000000000000000000000000000000030000000000000004000000000000000100000009",
         ),
     ] {
         let bytes = borsh::to_vec(&request).unwrap();
         assert_eq!(golden::hex(&bytes), hex);
         assert_eq!(Request::read(CommandBuf::of([NAME, &bytes]).as_command()), Some(request));
     }
-    let status = Status { abilities: Abilities::RELEASE_0_3, ..Status::default() };
+    let status =
+        Status { abilities: Abilities::BLOCKS, pops: vec!["p".into()], ..Status::default() };
     for (frame, hex) in [
         (Frame::Postponed, "4c00000000".to_owned()),
-        (Frame::Status(Box::new(status)), format!("4124000000{}01", "00".repeat(35))),
+        (
+            Frame::Status(Box::new(status)),
+            format!("412d000000{}02010000000100000070", "00".repeat(35)),
+        ),
     ] {
         let mut bytes = Vec::new();
         frame.put(&mut bytes);

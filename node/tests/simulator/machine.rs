@@ -297,6 +297,9 @@ impl Machine {
         initial: Configuration,
         broken: Option<Broken>,
     ) -> anyhow::Result<Loaded> {
+        // All nodes of a run share the cache of one thread. So the next node that calls a script loads it,
+        // and the other nodes find it loaded.
+        store::commands::forget_compiled_scripts();
         let mut former = [0; identity::FORMER_COUNT];
         former[0] = self.started.nonce;
         former[1..].copy_from_slice(&self.started.former[..identity::FORMER_COUNT - 1]);

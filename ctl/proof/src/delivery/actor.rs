@@ -52,7 +52,12 @@ enum Step {
     CreateGroup {
         round: usize,
     },
-    /// A read that follows a pop in the same pipeline.
+    /// A push between `MULTI` and `EXEC`.
+    Transaction {
+        round: usize,
+        queue: Queue,
+    },
+    /// A read that follows a write in the same pipeline.
     Read,
     Publish(&'static str),
     Subscribe(Subscription),
@@ -69,6 +74,8 @@ enum Asked {
         round: usize,
         index: usize,
     },
+    /// `MULTI`, or a command behind it.
+    Queueing,
     CreateGroup,
     Read,
     Publish(usize),
@@ -99,6 +106,9 @@ impl Record {
     pub fn begin_round(&mut self, below: Below<'_>) -> Vec<Actor> {
         let (round, kinds_of_pops) = (self.rounds.len(), pick(below, &ROUNDS));
         self.rounds.push(Round::default());
+        if kinds_of_pops[0] != [Queue::Stream] && below(6) == 0 {
+            return (0..4).map(|_| Actor::busy_worker(round, kinds_of_pops[0])).collect();
+        }
         let mut actors = Vec::new();
         for _ in 0..2 + below(3) {
             actors.push(Actor::worker(round, pick(below, kinds_of_pops), below));
@@ -206,6 +216,15 @@ impl Actor {
         Actor::new(pipelines, below(20), stay_ms)
     }
 
+    /// Pushes and pops without a pause. Several such workers keep in step, so they share the links of a gateway.
+    fn busy_worker(round: usize, queues: &'static [Queue]) -> Actor {
+        let push = vec![Step::Transaction { round, queue: queues[0] }, Step::Read];
+        let pop = vec![Step::Pop { round, queues, timeout_ms: 30 }];
+        // Each worker pops once more than it pushes.
+        let pipelines = [&push, &pop, &push, &pop, &push, &pop, &pop].map(Vec::clone);
+        Actor::new(pipelines.into(), 0, LONG_STAY_MS)
+    }
+
     fn producer(round: usize, queues: &[Queue], below: Below<'_>) -> Actor {
         let mut pipelines = Vec::new();
         for _ in 0..1 + below(2) {
@@ -275,8 +294,13 @@ impl Actor {
         let mut commands = Vec::new();
         for step in self.pipelines.pop_front()? {
             let (asked, text) = record.begin(step, node, now_ns);
-            self.asked.push_back(asked);
-            commands.push(words(&text));
+            if let Step::Transaction { .. } = step {
+                self.asked.extend([Asked::Queueing, Asked::Queueing, asked]);
+                commands.extend(["MULTI", text.as_str(), "EXEC"].map(words));
+            } else {
+                self.asked.push_back(asked);
+                commands.push(words(&text));
+            }
         }
         Some(commands)
     }
@@ -286,7 +310,7 @@ impl Actor {
             record.strange.get_or_insert(format!("a client got {reply:?} without a request"));
             return;
         };
-        if word_of(reply).is_some_and(may_pass) {
+        if refusal(reply).is_some() {
             self.has_failed = true;
             record.fail(asked, now_ns, true);
         } else if record.answer(asked, now_ns, reply).is_none() {
@@ -319,7 +343,7 @@ impl Record {
     /// Records a request, and returns its command.
     fn begin(&mut self, step: Step, node: usize, now_ns: u64) -> (Asked, String) {
         match step {
-            Step::Push { round, queue } => {
+            Step::Push { round, queue } | Step::Transaction { round, queue } => {
                 let pushes = &mut self.rounds[round].pushes;
                 let (key, index) = (queue.key(round), pushes.len());
                 pushes.push(Push { queue, request: Attempt::new(node, now_ns) });
@@ -373,7 +397,7 @@ impl Record {
                 self.subscribers[index].request.fail(now_ns, is_refused);
                 self.subscribers[index].is_connected = false;
             }
-            Asked::CreateGroup | Asked::Read => {}
+            Asked::Queueing | Asked::CreateGroup | Asked::Read => {}
         }
     }
 
@@ -382,6 +406,9 @@ impl Record {
         match (asked, reply) {
             (Asked::Push { round, index }, Reply::Integer(1..) | Reply::Bulk(_)) => {
                 self.rounds[round].pushes[index].request.end(now_ns, Outcome::Done(()));
+            }
+            (Asked::Push { .. }, Reply::Array(replies)) if replies.len() == 1 => {
+                self.answer(asked, now_ns, &replies[0])?;
             }
             (Asked::Pop { round, index }, reply) => {
                 let pop = &mut self.rounds[round].pops[index];
@@ -395,7 +422,8 @@ impl Record {
                 self.publishes[index].request.end(now_ns, Outcome::Done(*count as usize));
             }
             (Asked::Subscribe(index), Reply::Array(items)) => self.hear(index, now_ns, items)?,
-            (Asked::CreateGroup, Reply::Simple(_)) | (Asked::Read, Reply::Integer(0)) => {}
+            (Asked::Queueing | Asked::CreateGroup, Reply::Simple(_))
+            | (Asked::Read, Reply::Integer(0)) => {}
             (Asked::CreateGroup, _) if reply.error_word() == Some("BUSYGROUP") => {}
             _ => return None,
         }
@@ -422,6 +450,11 @@ impl Record {
         }
         Some(())
     }
+}
+
+/// Returns the first word of an error that a fault can cause.
+pub(super) fn refusal(reply: &Reply) -> Option<&str> {
+    word_of(reply).filter(|word| may_pass(word) || *word == "EXECABORT")
 }
 
 fn pop_text(round: usize, queues: &[Queue], timeout_ms: u64) -> String {

@@ -6,11 +6,12 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use redis_client::resp::Reply;
-use redis_client::{Client, CommandResult, Connection, Lost, Target, may_pass, word_of};
+use redis_client::{Client, CommandResult, Connection, Lost, Target};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::actor::refusal;
 use super::{Actor, Finding, GATEWAY, Record, route_to};
 use crate::check::Verdict;
 use crate::routes::{Route, Routes, Trouble};
@@ -148,7 +149,7 @@ impl Shared {
                 match timeout_at(leaves_at, connection.receive()).await {
                     Ok(Ok(reply)) => {
                         actor.receive(&mut self.record(), self.routes.now_ns(), &reply);
-                        match word_of(&reply).filter(|word| may_pass(word)) {
+                        match refusal(&reply) {
                             Some(word) => {
                                 self.routes.note_trouble(route, Trouble::Error, word, *since_ns)
                             }

@@ -1,14 +1,16 @@
 //! One client and its link. [`Client::advance`] decides what to send, and [`Client::on_frame`] handles the
 //! answers. `lib.rs` lists the rules.
 
+mod sending;
 mod sharing;
 
-use resp::gateway::{Abilities, Chunk, ChunkId, FURTHER_COUNT_MAX, Frame, Request};
+use resp::gateway::{ChunkId, FURTHER_COUNT_MAX, Frame};
 use rules::{required, rule};
 
 use self::sharing::Sharing;
 use crate::events::{Event, Reason};
 use crate::link::{Awaited, Link};
+use crate::new_chunk::Form;
 use crate::nodes::{NodeKey, Nodes};
 use crate::offers::Key;
 use crate::patience::{Patience, Stall};
@@ -22,8 +24,6 @@ use crate::state::{Effect, State, is_error};
 /// The gateway stops reading from a client with this many bytes of unanswered commands. It stops
 /// reading from the link if the client has this many bytes of unread replies.
 const PAUSE_BYTES: usize = 1 << 20;
-/// Maximum number of unanswered commands on a link that are *plain*: sent outside a chunk.
-const PLAIN_MAX: usize = 1_024;
 /// Maximum length of a command, until the first node has reported the limit of the cluster.
 const FIRST_COMMAND_BYTES_MAX: u64 = 512 << 20;
 
@@ -62,6 +62,10 @@ pub(crate) struct Client {
     sharing: Sharing,
     /// The client offers no command before this time.
     shares_from_us: u64,
+    /// Whether the last blocking pop has waited. The next one is not offered, because it will probably wait too.
+    has_waited: bool,
+    /// Whether a node has declined the oldest transaction. Its commands are then queued one by one.
+    is_declined: bool,
     search: Search,
     patience: Patience,
     /// The error reply to invalid bytes from the client. It is sent after the replies to all
@@ -94,6 +98,8 @@ impl Client {
             further_count_max: FURTHER_COUNT_MAX,
             sharing: Sharing::No,
             shares_from_us: 0,
+            has_waited: false,
+            is_declined: false,
             search: Search::default(),
             patience: Patience::default(),
             protocol_error: Vec::new(),
@@ -234,99 +240,6 @@ impl Client {
         self.link = Some(link);
     }
 
-    fn send(&mut self, shared: &mut Shared) {
-        let is_sharing = self.is_sharing();
-        let Some(link) = self.link.as_mut().filter(|_| !is_sharing) else { return };
-        if let Some(chunk) = &mut self.chunk {
-            // The chunk was sent on another link.
-            if !matches!(link.awaited.back(), Some(Awaited::Chunk | Awaited::Settle)) {
-                let request =
-                    chunk.begin_settle(shared.nodes.has(link.node, Abilities::RELEASE_0_3));
-                link.ask(&request, Some(Awaited::Settle), &mut shared.sockets);
-            }
-            return;
-        }
-        // A new link gets the state only after the chunk is settled, because an `EXEC` in the chunk
-        // changes the state.
-        if !link.has_state {
-            link.restore(&self.state, &mut shared.sockets);
-        }
-        if shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES {
-            return;
-        }
-        match link.awaited.back() {
-            None if self.requests.is_empty() => self.search.end(),
-            None => link.queues = self.state.is_in_transaction(),
-            Some(Awaited::Plain) => {}
-            Some(_) => return,
-        }
-        // A busy node would execute a write even after its client has given up, and has repeated it.
-        if !self.requests.is_empty()
-            && rule!(SilentNodeGetsNoWrite, shared.nodes.is_silent(link.node))
-        {
-            self.search.begin(&shared.nodes);
-            return;
-        }
-        if link.awaited.is_empty() {
-            self.offer(shared);
-        }
-        if !self.is_sharing() {
-            self.send_on_own_link(shared);
-        }
-    }
-
-    fn send_on_own_link(&mut self, shared: &mut Shared) {
-        let link = self.link.as_mut().expect("the caller has a link");
-        while link.awaited.len() < PLAIN_MAX
-            && let Some(command) = self.requests.get(link.awaited.len())
-        {
-            let effect = Effect::of(command);
-            let may_write = match effect {
-                Effect::None => !link.queues && !shared.nodes.is_repeatable(command),
-                _ => effect == Effect::Exec,
-            };
-            if may_write {
-                if !required!(ChunkWaitsForEarlierReplies, link.awaited.is_empty()) {
-                    return;
-                }
-                // A client without a login needs no chunk, because the node will refuse its
-                // command.
-                let is_open = shared.nodes.cluster().is_some_and(|cluster| cluster.is_open);
-                if is_open || self.state.login().is_some() {
-                    return self.send_chunk(shared);
-                }
-            }
-            match effect {
-                Effect::Multi => link.queues = true,
-                Effect::Discard | Effect::Reset => link.queues = false,
-                _ => {}
-            }
-            link.send(command, Awaited::Plain, &mut shared.sockets);
-        }
-    }
-
-    /// Sends the first unsent command and the commands behind it as a chunk. If no session is free,
-    /// only asks the node to open one.
-    fn send_chunk(&mut self, shared: &mut Shared) {
-        assert!(self.chunk.is_none(), "a chunk is sent while the last one has no known outcome");
-        let link = self.link.as_mut().expect("the caller has a link");
-        let Some(id) = shared.sessions.take() else {
-            let id = shared.sessions.new_id();
-            return link.ask(&Request::Open(id), Some(Awaited::Open(id)), &mut shared.sockets);
-        };
-        assert!(id.number > 0, "a chunk has the number 0, which the store never executes");
-        let waited_us = shared.now_us - *self.first_sent_us.get_or_insert(shared.now_us);
-        let mut chunk = Chunk { id, waited_ms: waited_us / 1_000, further: Vec::new() };
-        let mut unsent = (link.awaited.len()..).map_while(|index| self.requests.get(index));
-        let first = unsent.next().expect("the caller has a command");
-        let bytes_max = shared.nodes.further_bytes_max().saturating_sub(first.encoded().len());
-        let unsent = unsent.take(self.further_count_max);
-        let command_count = 1 + crate::further::fill(&mut chunk, unsent, bytes_max);
-        link.ask(&Request::Chunk(chunk), None, &mut shared.sockets);
-        link.send(first, Awaited::Chunk, &mut shared.sockets);
-        self.chunk = Some(SentChunk::own(id, command_count));
-    }
-
     pub(crate) fn on_frame(&mut self, frame: Frame<'_>, shared: &mut Shared) {
         let Some(link) = &mut self.link else { return };
         let awaited = match frame {
@@ -341,21 +254,28 @@ impl Client {
                 );
                 self.answer(reply, shared);
             }
-            (Some(Awaited::Chunk), Frame::Reply(reply)) => {
+            (Some(Awaited::Chunk(Form::Blocks)), Frame::Reply(_)) => {
+                shared.sessions.put_back(self.chunk.take().expect("a chunk is awaited").id);
+                self.is_declined = true;
+                // On a shared link, such a transaction would end the chunk of other clients.
+                self.stop_sharing(shared);
+            }
+            (Some(Awaited::Chunk(Form::Command)), Frame::Reply(reply)) => {
                 self.on_executed(reply, shared);
                 self.end_chunk(false, shared);
             }
-            (Some(Awaited::Chunk | Awaited::Settle), Frame::Executed(reply)) => {
+            (Some(Awaited::Chunk(_) | Awaited::Settle), Frame::Executed(reply)) => {
                 self.on_executed(reply, shared);
             }
-            (Some(Awaited::Chunk), Frame::End) => self.end_chunk(false, shared),
+            (Some(Awaited::Chunk(_)), Frame::End) => self.end_chunk(false, shared),
             (Some(Awaited::Settle), Frame::End) => self.end_chunk(true, shared),
-            (Some(Awaited::Chunk), Frame::Blocked(command)) => {
+            (Some(Awaited::Chunk(_)), Frame::Blocked(command)) => {
                 rule!(BlockedCommandKeepsItsIds, self.requests.replace_first(command.to_buf()));
                 self.note_delay(Delay::Blocked);
+                self.has_waited = true;
                 self.search.end();
             }
-            (Some(Awaited::Chunk), Frame::Postponed) => self.note_delay(Delay::Postponed),
+            (Some(Awaited::Chunk(_)), Frame::Postponed) => self.note_delay(Delay::Postponed),
             (Some(Awaited::Open(session)), Frame::End) => {
                 shared.sessions.put_back(ChunkId { session, number: 0 });
             }
@@ -403,6 +323,7 @@ impl Client {
         self.patience.begin_wait(shared.now_us);
         self.first_sent_us = None;
         self.sharing = Sharing::No;
+        self.is_declined = false;
         self.search.end();
         if self.state.note(command, reply) == Effect::Quit {
             self.leave(shared);

@@ -7,6 +7,7 @@
 //!    again.
 //! 2. Any other command begins a *chunk*, which has a session and a number. A chunk waits for all earlier
 //!    replies, because a repeated read must not see a later write. The commands behind it join the chunk.
+//!    A transaction that has arrived as a whole begins a chunk too.
 //! 3. After a move, the gateway *settles* the chunk: it asks through the log whether the chunk was
 //!    executed. If so, it gets the replies. Otherwise the number becomes void, and the gateway
 //!    sends the commands again with a new number.
@@ -23,10 +24,10 @@
 mod client;
 mod clients;
 mod events;
-mod further;
 mod gateway;
 mod link;
 mod losses;
+mod new_chunk;
 mod nodes;
 mod offers;
 mod patience;

@@ -6,6 +6,7 @@ use resp::Command;
 use resp::gateway::{Request, SessionId, put_command};
 use rules::rule;
 
+use crate::new_chunk::Form;
 use crate::nodes::{NodeKey, Nodes};
 use crate::sockets::{Socket, Sockets};
 use crate::state::State;
@@ -30,7 +31,7 @@ pub(crate) struct Link {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Awaited {
     Plain,
-    Chunk,
+    Chunk(Form),
     Settle,
     Open(SessionId),
     /// The reply to a command that restores the [`State`]. The client does not get this reply

@@ -69,6 +69,7 @@ pub(crate) struct Nodes {
     cluster: Option<Status>,
     repeatable: FxHashSet<Vec<u8>>,
     shareable: FxHashSet<Vec<u8>>,
+    pops: FxHashSet<Vec<u8>>,
     leader: Option<NodeKey>,
     tick: u64,
     served_at_tick: u64,
@@ -83,6 +84,7 @@ impl Nodes {
             cluster: None,
             repeatable: FxHashSet::default(),
             shareable: FxHashSet::default(),
+            pops: FxHashSet::default(),
             leader: None,
             tick: 0,
             served_at_tick: 0,
@@ -205,6 +207,9 @@ impl Nodes {
         node.abilities = status.abilities;
         if !status.repeatable.is_empty() {
             self.repeatable = status.repeatable.drain(..).map(String::into_bytes).collect();
+        }
+        if !status.pops.is_empty() {
+            self.pops = status.pops.drain(..).map(String::into_bytes).collect();
         }
         if !status.shareable.is_empty() {
             self.shareable = status.shareable.drain(..).map(String::into_bytes).collect();
@@ -399,6 +404,11 @@ impl Nodes {
     /// [`Status::repeatable`].
     pub(crate) fn is_repeatable(&self, command: Command<'_>) -> bool {
         is_named(command, &self.repeatable)
+    }
+
+    /// See [`Status::pops`].
+    pub(crate) fn is_pop(&self, command: Command<'_>) -> bool {
+        is_named(command, &self.pops)
     }
 
     /// See [`Status::shareable`].

@@ -52,6 +52,11 @@ impl Requests {
         self.unanswered.get(index).map(CommandBuf::as_command)
     }
 
+    /// Returns the commands, oldest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Command<'_>> {
+        self.unanswered.iter().map(CommandBuf::as_command)
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.unanswered.len()
     }

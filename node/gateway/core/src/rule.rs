@@ -22,6 +22,7 @@ rules::names! {
     ClosedSharedLinkIsSettled,
     SettleSkipsRepliesOfOthers,
     ClientSettlesOnlyItsCommand,
+    PartlyAnsweredClientKeepsItsChunk,
     HangUpVoidsPostponedChunk,
     LateInputHidesNoHangUp,
     PauseIsNoTimeout,

@@ -1,5 +1,7 @@
 //! A client's chunk whose outcome is not known yet. It decides which replies the client gets.
 
+use std::ops::Range;
+
 use resp::gateway::{ChunkId, FURTHER_COUNT_MAX, Request};
 use rules::rule;
 
@@ -49,16 +51,23 @@ impl SentChunk {
         }
     }
 
-    /// The client has one command in this chunk, behind `index` commands of others.
-    pub(crate) fn shared(id: ChunkId, index: usize) -> SentChunk {
-        SentChunk { answered_count: index, is_shared: true, ..SentChunk::own(id, index + 1) }
+    /// The commands of the client have these indexes in a chunk of several clients.
+    pub(crate) fn shared(id: ChunkId, indexes: Range<usize>) -> SentChunk {
+        let Range { start, end } = indexes;
+        SentChunk {
+            answered_count: start,
+            next_index: start,
+            is_shared: true,
+            ..SentChunk::own(id, end)
+        }
     }
 
     /// Returns the request that asks a node for the outcome.
-    pub(crate) fn begin_settle(&mut self, node_settles_one: bool) -> Request {
-        if rule!(ClientSettlesOnlyItsCommand, self.is_shared && node_settles_one) {
-            self.next_index = self.command_count - 1;
-            return Request::SettleOne { id: self.id, index: self.next_index as u32 };
+    pub(crate) fn begin_settle(&mut self, node_settles_part: bool) -> Request {
+        if rule!(ClientSettlesOnlyItsCommand, self.is_shared && node_settles_part) {
+            self.next_index = self.answered_count;
+            let indexes = self.answered_count as u32..self.command_count as u32;
+            return Request::SettlePart { id: self.id, indexes };
         }
         self.next_index = 0;
         Request::Settle(self.id)
@@ -84,7 +93,12 @@ impl SentChunk {
 
     /// Whether the next reply belongs to another client. A node of release 0.2 sends such replies.
     pub(crate) fn skips_next_reply(&self) -> bool {
-        self.is_shared && self.next_index + 1 != self.command_count
+        self.is_shared && !(self.answered_count..self.command_count).contains(&self.next_index)
+    }
+
+    /// Whether the client has the replies to all its commands.
+    pub(crate) fn is_answered(&self) -> bool {
+        self.answered_count == self.command_count
     }
 
     /// Whether any reply has arrived.

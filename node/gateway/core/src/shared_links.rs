@@ -1,13 +1,13 @@
 //! Links that clients share. A node needs much less time for one message with many commands than for
 //! many messages with one.
 //!
-//! 1. A client *offers* a short command if it has no other unanswered one. It sends nothing else until the
-//!    reply, so its order holds.
+//! 1. A client *offers* its unanswered commands if they are few and short (`offers.rs`). It sends nothing else
+//!    until their replies, so its order holds.
 //! 2. [`SharedLinks::flush`] sends all offers with the same [`Key`] as one *batch*: writes as one chunk,
 //!    and reads plainly. A shared link has at most one batch in flight.
 //! 3. **A shared link never repeats a command, and never moves.** If anything is unusual, each command without
 //!    a reply goes back to its client. If it may have been executed, the client first settles the chunk on its
-//!    own link, and takes only its own reply.
+//!    own link, and takes only its own replies.
 //! 4. A postponed write keeps its link for itself, so that it need not begin again. The other commands go back
 //!    to their clients, and no offer waits for this link.
 //!
@@ -20,18 +20,22 @@ use rules::rule;
 
 use crate::client::Shared;
 use crate::clients::Clients;
-use crate::offers::{Key, Mode, REPLY_BYTES_MAX};
+use crate::new_chunk::{self, Form};
+use crate::offers::{Key, Kind, REPLY_BYTES_MAX};
 use crate::sent_chunk::Delay;
 use crate::sockets::{Role, Socket};
-use crate::state::is_error;
+use crate::state::{Mode, is_error};
 
 /// Maximum number of links with the same key. If all are busy, offers wait for the next free one.
 const LINKS_OF_KEY_MAX: usize = 4;
 /// Maximum number of all shared links of a gateway.
 pub const SHARED_LINKS_MAX: usize = 64;
-/// The limits of a batch. They are far below those at which a node ends a chunk.
-const BATCH_COUNT_MAX: usize = 128;
+/// The limits of a batch. They are below those at which a node ends a chunk.
+const BATCH_COUNT_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 48 << 10;
+/// While this many reads are in flight, chunks follow each other at a distance of [`GATHER_US`].
+const BUSY_READS: usize = 8;
+const GATHER_US: u64 = 3_000;
 /// A link is closed after this many ticks without input, if it waits for some.
 const STALLED_TICKS: u64 = 3;
 /// A link is closed after this many ticks without work.
@@ -46,6 +50,8 @@ pub(crate) struct SharedLinks {
     offers: BTreeMap<Key, VecDeque<Socket>>,
     /// The keys whose link has failed, each with the tick at which its pause ends.
     paused: BTreeMap<Key, u64>,
+    /// [`GATHER_US`] after a chunk. The chunks before this time do not extend it, so no write waits longer.
+    gathers_until_us: u64,
     memory_bytes: usize,
 }
 
@@ -53,12 +59,19 @@ pub(crate) struct SharedLinks {
 struct SharedLink {
     key: Key,
     work: Work,
-    /// The clients of the batch that have no reply yet, in the order of their commands.
-    clients: VecDeque<Socket>,
+    /// The clients of the batch that still lack a reply, in the order of their commands.
+    clients: VecDeque<Lender>,
     /// When the link has last received bytes, or has begun its work.
     active_at_tick: u64,
     /// The part of [`SharedLinks::memory_bytes`] that its buffers take.
     bytes: usize,
+}
+
+/// A client with commands in a batch.
+#[derive(Clone, Copy, Debug)]
+struct Lender {
+    client: Socket,
+    unanswered_count: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +83,7 @@ enum Work {
     Reads,
     Chunk {
         id: ChunkId,
+        form: Form,
         was_executed: bool,
         /// Whether a client settles this chunk by itself. The session must then stay at this number.
         is_settled: bool,
@@ -91,8 +105,10 @@ impl SharedLinks {
         for (key, client) in shared.offers.drain(..) {
             self.offers.entry(key).or_default().push_back(client);
         }
+        let may_gather = shared.now_us < self.gathers_until_us;
         for (key, mut offers) in std::mem::take(&mut self.offers) {
-            let must_wait = self.send_offers(&key, &mut offers, clients, shared);
+            let must_wait = (may_gather && self.gathers(&key, offers.len()))
+                || self.send_offers(&key, &mut offers, clients, shared);
             if must_wait {
                 self.offers.insert(key, offers);
                 continue;
@@ -101,6 +117,15 @@ impl SharedLinks {
                 clients.change(socket, shared, |client, _| client.decline_offer(&key));
             }
         }
+    }
+
+    /// Whether a few writes among many reads wait for more writes. A round of consensus costs the leader as much
+    /// as dozens of reads. No timer is needed, because the replies to the reads cause the next flush.
+    fn gathers(&self, key: &Key, offer_count: usize) -> bool {
+        let reading =
+            self.links.values().filter(|it| it.work == Work::Reads && it.key.node == key.node);
+        let read_count: usize = reading.map(|link| link.clients.len()).sum();
+        key.kind != Kind::Read && read_count >= BUSY_READS.max(offer_count)
     }
 
     /// Returns true if the remaining offers must wait. Otherwise they go back to their clients.
@@ -128,6 +153,9 @@ impl SharedLinks {
             };
             let link = self.links.get_mut(&socket).expect("it was just found");
             link.send_batch(socket, offers, clients, shared);
+            if key.kind != Kind::Read && shared.now_us >= self.gathers_until_us {
+                self.gathers_until_us = shared.now_us + GATHER_US;
+            }
         }
         false
     }
@@ -203,7 +231,7 @@ impl SharedLinks {
         }
         // The long reply to a write is read to its end, because it may be too long for nodes to keep. So its
         // clients must stay at this node meanwhile.
-        for client in &link.clients {
+        for Lender { client, .. } in &link.clients {
             if let Some(client) = clients.get_mut(*client).filter(|it| it.has_lent_to(socket)) {
                 client.note_link_input(shared);
             }
@@ -241,10 +269,10 @@ impl SharedLinks {
         self.memory_bytes -= link.bytes;
         // The first command may have caused this, for example with a long reply.
         if let Some(first) = link.clients.front() {
-            clients.change(*first, shared, |client, shared| client.stop_sharing(shared));
+            clients.change(first.client, shared, |client, shared| client.stop_sharing(shared));
         }
         let may_be_executed = rule!(ClosedSharedLinkIsSettled, true);
-        for client in link.clients {
+        for Lender { client, .. } in link.clients {
             clients.change(client, shared, |client, _| client.take_back(socket, may_be_executed));
         }
     }
@@ -274,7 +302,8 @@ impl SharedLink {
 
     /// Whether no client waits for a reply on this link.
     fn is_abandoned(&self, socket: Socket, clients: &Clients) -> bool {
-        let waits = |client: &Socket| clients.get(*client).is_some_and(|it| it.has_lent_to(socket));
+        let waits =
+            |lender: &Lender| clients.get(lender.client).is_some_and(|it| it.has_lent_to(socket));
         !self.clients.iter().any(waits)
     }
 
@@ -290,55 +319,56 @@ impl SharedLink {
             self.clients.is_empty(),
             "a shared link gets a batch before its last one has ended"
         );
-        offers.retain(|socket| clients.get(*socket).is_some_and(|it| it.has_offered(&self.key)));
+        offers.retain(|socket| {
+            clients.get(*socket).is_some_and(|it| it.offer_for(&self.key).is_some())
+        });
         if offers.is_empty() {
             return;
         }
         self.active_at_tick = shared.nodes.current_tick();
-        let mut chunk = None;
-        if self.key.writes {
+        let mut chunk_id = None;
+        if self.key.kind != Kind::Read {
             let Some(id) = shared.sessions.take() else {
                 let session = shared.sessions.new_id();
                 self.work = Work::Open(session);
                 return shared.sockets.write(socket, |out| Request::Open(session).put(out));
             };
-            chunk = Some(Chunk { id, waited_ms: 0, further: Vec::new() });
+            chunk_id = Some(id);
         }
-        let (chunk_id, mut bytes) = (chunk.as_ref().map(|chunk| chunk.id), 0);
+        let (mut form, mut count, mut bytes) = (Form::Command, 0, 0);
         let bytes_max = BATCH_BYTES_MAX.min(shared.nodes.further_bytes_max());
-        while self.clients.len() < BATCH_COUNT_MAX
-            && let Some(client) = offers.front().and_then(|socket| clients.get_mut(*socket))
-        {
+        while let Some(client) = offers.front().and_then(|socket| clients.get_mut(*socket)) {
             // A client is in the list twice if it has withdrawn an offer, and has made another.
-            if client.has_offered(&self.key) {
-                bytes += size_of::<u32>() + client.oldest_command().encoded().len();
-                if bytes > bytes_max && !self.clients.is_empty() {
+            if let Some(offer) = client.offer_for(&self.key) {
+                if count == 0 {
+                    form = offer.form;
+                } else if count + offer.count > BATCH_COUNT_MAX || bytes + offer.bytes > bytes_max {
                     break;
                 }
-                client.lend(socket, chunk_id, self.clients.len());
-                let command = client.oldest_command();
-                match &mut chunk {
-                    Some(_) if self.clients.is_empty() => {}
-                    Some(chunk) => chunk.push(command),
-                    None => shared.sockets.write(socket, |out| put_command(out, command.words())),
-                }
-                self.clients.push_back(offers[0]);
+                client.lend(socket, chunk_id, count..count + offer.count, shared.now_us);
+                self.clients.push_back(Lender { client: offers[0], unanswered_count: offer.count });
+                count += offer.count;
+                bytes += offer.bytes;
             }
             offers.pop_front();
         }
-        shared.shared_count += self.clients.len() as u64;
-        let Some(chunk) = chunk else { return self.work = Work::Reads };
-        self.work = Work::Chunk {
-            id: chunk.id,
-            was_executed: false,
-            is_settled: false,
-            is_postponed: false,
-        };
-        let first = clients.get(self.clients[0]).expect("it has just lent its command");
-        shared.sockets.write(socket, |out| {
-            Request::Chunk(chunk).put(out);
-            put_command(out, first.oldest_command().words());
+        shared.shared_count += count as u64;
+        let commands = self.clients.iter().flat_map(|lender| {
+            let client = clients.get(lender.client).expect("it has just lent its commands");
+            client.unanswered().take(lender.unanswered_count)
         });
+        let Some(id) = chunk_id else {
+            self.work = Work::Reads;
+            return shared.sockets.write(socket, |out| {
+                for command in commands {
+                    put_command(out, command.words());
+                }
+            });
+        };
+        self.work =
+            Work::Chunk { id, form, was_executed: false, is_settled: false, is_postponed: false };
+        let chunk = Chunk { id, waited_ms: 0, further: Vec::with_capacity(bytes) };
+        shared.sockets.write(socket, |out| new_chunk::put(out, form, chunk, commands));
     }
 
     /// Returns false if the link must be closed.
@@ -366,21 +396,29 @@ impl SharedLink {
             (Work::Chunk { .. }, Frame::Executed(reply)) if !self.clients.is_empty() => {
                 self.pass_on(socket, Some(reply), clients, shared);
             }
-            // The node has refused the first command, and has not looked at the others.
-            (Work::Chunk { was_executed: false, .. }, Frame::Reply(reply)) => {
-                self.pass_on(socket, Some(reply), clients, shared);
-                self.end_chunk(socket, clients, shared);
+            // The node has refused or declined the first command, and has not looked at the others.
+            (Work::Chunk { was_executed: false, form, .. }, Frame::Reply(reply)) => {
+                if form == Form::Command {
+                    self.pass_on(socket, Some(reply), clients, shared);
+                }
+                self.end_chunk(socket, true, clients, shared);
             }
             (Work::Chunk { was_executed: false, .. }, Frame::Postponed) => {
                 self.postpone(socket, clients, shared);
             }
-            (Work::Chunk { .. }, Frame::End) => self.end_chunk(socket, clients, shared),
+            (Work::Chunk { was_executed, .. }, Frame::End) => {
+                if let Some(next) = self.clients.front().and_then(|it| clients.get_mut(it.client)) {
+                    next.note_cut(shared);
+                }
+                // A chunk without a reply may have lost its session.
+                self.end_chunk(socket, was_executed, clients, shared);
+            }
             _ => return false,
         }
         true
     }
 
-    /// Gives the next client its reply. Without a reply, its command was not executed, and goes back.
+    /// Gives the next client a reply. Without a reply, its remaining commands were not executed, and go back.
     fn pass_on(
         &mut self,
         socket: Socket,
@@ -388,21 +426,27 @@ impl SharedLink {
         clients: &mut Clients,
         shared: &mut Shared,
     ) {
-        let client = self.clients.pop_front().expect("each reply has a client");
-        let has_left = !clients.get(client).is_some_and(|client| client.has_lent_to(socket));
+        let lender = self.clients.front_mut().expect("each reply has a client");
+        lender.unanswered_count -= 1;
+        let (client_socket, is_last) =
+            (lender.client, reply.is_none() || lender.unanswered_count == 0);
+        let client = clients.get_mut(client_socket).filter(|client| client.has_lent_to(socket));
         if let Work::Chunk { was_executed, is_settled, .. } = &mut self.work {
             *was_executed |= reply.is_some();
-            *is_settled |= rule!(SettledSessionIsNotUsedAgain, has_left);
+            *is_settled |= rule!(SettledSessionIsNotUsedAgain, client.is_none());
         }
-        if !has_left {
-            clients.change(client, shared, |client, shared| match reply {
-                Some(reply) => client.on_shared_reply(reply, shared),
-                None => client.take_back(socket, false),
-            });
+        match (client, reply) {
+            (Some(client), Some(reply)) => client.on_shared_reply(socket, reply, shared),
+            (Some(client), None) => client.take_back(socket, false),
+            (None, _) => {}
+        }
+        if is_last {
+            self.clients.pop_front();
+            clients.change(client_socket, shared, |_, _| {});
         }
     }
 
-    /// Leaves only the first command on this link.
+    /// Leaves only the first client on this link.
     fn postpone(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
         let first = self.clients.pop_front().expect("a chunk without a reply has a client");
         while !self.clients.is_empty() {
@@ -412,7 +456,7 @@ impl SharedLink {
         if let Work::Chunk { is_postponed, .. } = &mut self.work {
             *is_postponed = true;
         }
-        clients.change(first, shared, |client, shared| {
+        clients.change(first.client, shared, |client, shared| {
             client.stop_sharing(shared);
             if client.has_lent_to(socket) {
                 client.note_delay(Delay::Postponed);
@@ -420,12 +464,17 @@ impl SharedLink {
         });
     }
 
-    fn end_chunk(&mut self, socket: Socket, clients: &mut Clients, shared: &mut Shared) {
+    fn end_chunk(
+        &mut self,
+        socket: Socket,
+        keeps_session: bool,
+        clients: &mut Clients,
+        shared: &mut Shared,
+    ) {
         while !self.clients.is_empty() {
             self.pass_on(socket, None, clients, shared);
         }
-        // A chunk without a reply may have lost its session.
-        if let Work::Chunk { id, was_executed: true, is_settled: false, .. } = self.work {
+        if keeps_session && let Work::Chunk { id, is_settled: false, .. } = self.work {
             shared.sessions.put_back(id);
         }
         self.work = Work::Idle;

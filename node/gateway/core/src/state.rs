@@ -9,7 +9,6 @@ use resp::gateway::{Position, Resumption};
 use resp::{Args, Command, CommandBuf};
 use rules::rule;
 
-use crate::offers::Mode;
 use crate::requests::command_bytes;
 
 /// The channel for the invalidations of `CLIENT TRACKING … REDIRECT`. Its messages have no position
@@ -79,6 +78,15 @@ enum Setting {
     Database,
     NoEvict,
     NoTouch,
+}
+
+/// The settings of a connection on which the replies to commands on data depend.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Mode {
+    /// The arguments of `AUTH`. Empty without a login.
+    pub(crate) login: Vec<Vec<u8>>,
+    pub(crate) db: i64,
+    pub(crate) is_resp3: bool,
 }
 
 /// A command that a new link gets again.
@@ -169,7 +177,7 @@ impl State {
             Effect::Unsubscribe(topic) => self.unsubscribe(topic, args),
             Effect::None | Effect::Quit | Effect::Reset | Effect::Exec | Effect::Discard => {}
         }
-        if matches!(effect, Effect::Auth | Effect::Hello | Effect::Select | Effect::Exec) {
+        if matches!(effect, Effect::Auth | Effect::Hello | Effect::Select) {
             self.update_mode();
         }
         if effect != Effect::Client && !self.is_in_transaction() {
@@ -223,6 +231,7 @@ impl State {
         for Repeated { command, .. } in std::mem::take(&mut self.transaction).list {
             if was_executed && selects_database(command.as_command()) {
                 self.set(Setting::Database, command);
+                self.update_mode();
             }
         }
         self.is_watching = false;

@@ -89,6 +89,10 @@ impl Waiters {
         !self.queues.is_empty()
     }
 
+    pub(super) fn has_queue_for(&self, awaited: Awaited) -> bool {
+        self.queues.range((awaited, 0)..=(awaited, u64::MAX)).next().is_some()
+    }
+
     pub(super) fn sleeping_count(&self) -> usize {
         self.deadlines.len()
     }

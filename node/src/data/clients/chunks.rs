@@ -108,6 +108,14 @@ impl Clients {
         });
     }
 
+    /// Answers a chunk that has ended before its first command.
+    pub(in crate::data) fn decline_chunk(&mut self, id: RequestId) {
+        let frame = header(kind::REPLY, 0).to_vec();
+        self.finish_uncounted(id, |client| {
+            client.complete_verbatim(id.sequence, vec![frame]);
+        });
+    }
+
     /// Answers a request with [`Frame::End`]. The metrics count only the commands of a chunk.
     pub(in crate::data) fn complete_with_end(&mut self, id: RequestId) {
         self.finish_uncounted(id, |client| {

@@ -29,6 +29,8 @@ pub enum ClientRequest {
     Barrier,
     /// A gateway opens a session, or settles a chunk.
     Session(SessionAction),
+    /// The chunk of a link that has only further commands.
+    Blocks,
 }
 
 impl Clients {

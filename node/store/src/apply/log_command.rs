@@ -73,6 +73,8 @@ pub enum ChunkKind {
     MaySleep,
     /// The command has ended on a copy of the store, so it gets more steps. It needs store version 2.
     Tried(DryRun),
+    /// Like a further command, so the chunk may end before it. It needs store version 3.
+    Blocks,
 }
 
 /// How a write has run on a copy of the store.

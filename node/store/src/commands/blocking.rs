@@ -110,6 +110,13 @@ impl Store {
 
     /// Whether the command would have a null reply now.
     pub fn would_wait(&self, call: BlockingCall<'_>, now_ms: u64) -> bool {
+        // One pass over the keys, because all nodes do this for each pop in a chunk.
+        if let Some(Blocks::TimeoutLast(kind) | Blocks::TimeoutFirst(kind)) = call.spec.blocks {
+            return self.look(call.db, |view| {
+                call.keys()
+                    .all(|key| view.collection(key, kind).is_ok_and(|it| item_count(it) == 0))
+            });
+        }
         (0..call.keys().count()).all(|position| {
             matches!(self.readiness(call, position, now_ms), Readiness::For(0) | Readiness::At(_))
         })

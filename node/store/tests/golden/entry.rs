@@ -222,6 +222,7 @@ impl Node {
             (b"@chunk", [id, at, kind, commands @ ..]) => {
                 let id = ChunkId { session: SessionId(number(id)), number: number(at) };
                 let kind = match &kind[..] {
+                    b"blocks" => ChunkKind::Blocks,
                     b"attempt" => ChunkKind::MaySleep,
                     b"tried" => ChunkKind::Tried(DryRun { steps: 1 << 24, seed: 1 }),
                     _ => ChunkKind::Untried,
@@ -305,6 +306,7 @@ impl Node {
         }
         let origin = self.origin(1);
         match &steps(&mut self.store, origin, chunk.as_command())[..] {
+            [(Applied::DeclinedChunk, _)] => "declined".to_owned(),
             [(Applied::VoidChunk(_), _)] => "void".to_owned(),
             [(Applied::Postponed(..), _)] => "postponed".to_owned(),
             [(Applied::EmptyAttempt(_), _)] => "sleeps".to_owned(),

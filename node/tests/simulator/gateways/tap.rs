@@ -12,6 +12,8 @@ pub struct Tap {
     request: Option<Request>,
     /// The number of replies that the gateway has got for `request`.
     executed_count: usize,
+    /// Whether the last of these replies was `QUEUED`.
+    is_in_transaction: bool,
     is_blocked: bool,
     is_shared: bool,
     unread: BytesMut,
@@ -39,7 +41,14 @@ impl Tap {
         let (mut rest, mut blocked) = (&self.unread[..], None);
         while let Some(frame) = Frame::take(&mut rest).expect("a node sends frames") {
             match (frame, &self.request) {
-                (Frame::Executed(_), _) => self.executed_count += 1,
+                (Frame::Executed(reply), _) => {
+                    let is_queued = reply == b"+QUEUED\r\n";
+                    let is_exec = self.is_in_transaction && !is_queued;
+                    coverage.add(Rare::SharedTransaction, (self.is_shared && is_exec).into());
+                    coverage.add(Rare::SharedPop, self.has_shared_pops().into());
+                    self.is_in_transaction = is_queued;
+                    self.executed_count += 1;
+                }
                 (Frame::Blocked(command), _) => blocked = Some(command.to_buf()),
                 (Frame::End, Some(Request::Chunk(chunk))) => {
                     let further_count = Command::decode(&chunk.further).len();
@@ -50,13 +59,21 @@ impl Tap {
                         .add(Rare::SharedChunk, (self.is_shared && self.executed_count > 1).into());
                     self.request = None;
                 }
+                (Frame::End, Some(Request::SettlePart { .. })) => {
+                    coverage.add(Rare::SettledSharedPipeline, (self.executed_count > 1).into());
+                    self.request = None;
+                }
+                (Frame::Reply(_), Some(Request::Blocks(_))) => {
+                    coverage.count(Rare::ChunkDeclined);
+                    self.request = None;
+                }
                 (Frame::Reply(reply), Some(Request::Link { .. }))
                     if self.is_shared && reply.starts_with(b"$") =>
                 {
                     coverage.count(Rare::SharedRead);
                 }
                 (Frame::End, _) | (Frame::Reply(_), Some(Request::Chunk(_))) => self.request = None,
-                (Frame::Unknown, Some(Request::Settle(_) | Request::SettleOne { .. })) => {
+                (Frame::Unknown, Some(Request::Settle(_) | Request::SettlePart { .. })) => {
                     coverage.count(Rare::SettledUnknown)
                 }
                 (Frame::Message(..), Some(Request::Resume(resumption))) => {
@@ -73,9 +90,16 @@ impl Tap {
         blocked
     }
 
+    /// A chunk of blocks begins either with `MULTI` or with a pop.
+    fn has_shared_pops(&self) -> bool {
+        let Some(Request::Blocks(chunk)) = &self.request else { return false };
+        let first = Command::decode(&chunk.further).words().next();
+        first.is_some_and(|first| Command::decode(first).len() > 1)
+    }
+
     /// Call this with the bytes that the node writes after the gateway has left.
     pub fn node_writes_late(&self, mut bytes: &[u8], coverage: &mut Coverage) {
-        if let Some(Request::Chunk(_)) = self.request {
+        if let Some(Request::Chunk(_) | Request::Blocks(_)) = self.request {
             coverage
                 .add(Rare::LateCopyVoid, (Frame::take(&mut bytes) == Ok(Some(Frame::End))).into());
         }
@@ -83,11 +107,17 @@ impl Tap {
 
     pub fn gateway_leaves(&self, coverage: &mut Coverage) {
         coverage.add(Rare::LeftInFrame, (!self.unread.is_empty()).into());
+        coverage
+            .add(Rare::LeftInSharedTransaction, (self.is_shared && self.is_in_transaction).into());
         match self.request {
-            Some(Request::Chunk(_)) if self.is_shared => coverage.count(Rare::LeftSharedChunk),
-            Some(Request::Chunk(_)) if self.executed_count > 0 => coverage.count(Rare::LeftInChunk),
+            Some(Request::Chunk(_) | Request::Blocks(_)) if self.is_shared => {
+                coverage.count(Rare::LeftSharedChunk)
+            }
+            Some(Request::Chunk(_) | Request::Blocks(_)) if self.executed_count > 0 => {
+                coverage.count(Rare::LeftInChunk)
+            }
             Some(Request::Chunk(_)) if self.is_blocked => coverage.count(Rare::LeftBlocked),
-            Some(Request::Settle(_) | Request::SettleOne { .. }) => {
+            Some(Request::Settle(_) | Request::SettlePart { .. }) => {
                 coverage.count(Rare::LeftInSettle)
             }
             _ => {}

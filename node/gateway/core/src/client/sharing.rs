@@ -1,11 +1,13 @@
 //! A client's side of the shared links. `shared_links.rs` has the rules.
 
+use std::ops::Range;
+
 use resp::Command;
 use resp::gateway::ChunkId;
 use rules::{required, rule};
 
 use super::{Client, Phase, Shared};
-use crate::offers::{COMMAND_BYTES_MAX, Key, REPLY_BYTES_MAX};
+use crate::offers::{Key, Kind, Offer, REPLY_BYTES_MAX};
 use crate::sent_chunk::SentChunk;
 use crate::sockets::Socket;
 
@@ -18,7 +20,7 @@ pub(super) enum Sharing {
     /// The client has not offered it.
     #[default]
     No,
-    Offered(Key),
+    Offered(Key, Offer),
     /// It is in a batch of the shared link with this socket.
     Lent(Socket),
     /// It has come back, and needs the client's own link.
@@ -26,68 +28,93 @@ pub(super) enum Sharing {
 }
 
 impl Client {
-    /// Offers the oldest command, if it can share a link. Call this while the own link has nothing to do.
+    /// Offers the unanswered commands, if they can share a link. Call this while the own link has nothing to do.
     pub(super) fn offer(&mut self, shared: &mut Shared) {
         let Some(link) = self.link.as_ref().filter(|_| self.sharing == Sharing::No) else { return };
-        let is_open = shared.nodes.cluster().is_some_and(|cluster| cluster.is_open);
         // Only an answer shows that the node knows this client.
         if link.input_tick.is_none()
-            || self.requests.count() != 1
+            || self.requests.is_empty()
             || !required!(OnlyPlainClientShares, self.state.moves_freely())
-            || !(is_open || self.state.login().is_some())
+            || !self.has_access(shared)
             || self.phase > Phase::Draining
             || shared.now_us < self.shares_from_us
         {
             return;
         }
-        let command = self.oldest_command();
-        if command.encoded().len() <= COMMAND_BYTES_MAX && shared.nodes.is_shareable(command) {
-            let mode = rule!(SharedLinkHasModeOfItsClients, self.state.mode());
-            let key = Key { node: link.node, writes: !shared.nodes.is_repeatable(command), mode };
-            shared.offers.push((key.clone(), self.socket));
-            self.sharing = Sharing::Offered(key);
+        let Some(offer) = Offer::of(&self.requests, link.node, &shared.nodes) else { return };
+        if offer.kind == Kind::Pop && std::mem::take(&mut self.has_waited) {
+            self.sharing = Sharing::Returned;
+            return;
         }
+        let mode = rule!(SharedLinkHasModeOfItsClients, self.state.mode());
+        let key = Key { node: link.node, kind: offer.kind, mode };
+        shared.offers.push((key.clone(), self.socket));
+        self.sharing = Sharing::Offered(key, offer);
     }
 
     /// Whether the oldest command waits for a shared link, or is on one.
     pub(super) fn is_sharing(&self) -> bool {
-        matches!(self.sharing, Sharing::Offered(_) | Sharing::Lent(_))
+        matches!(self.sharing, Sharing::Offered(..) | Sharing::Lent(_))
     }
 
-    pub(crate) fn has_offered(&self, key: &Key) -> bool {
-        matches!(&self.sharing, Sharing::Offered(offered) if offered == key)
+    pub(crate) fn offer_for(&self, key: &Key) -> Option<Offer> {
+        match &self.sharing {
+            Sharing::Offered(offered, offer) if offered == key => Some(*offer),
+            _ => None,
+        }
     }
 
     pub(crate) fn has_lent_to(&self, link: Socket) -> bool {
         self.sharing == Sharing::Lent(link)
     }
 
-    pub(crate) fn oldest_command(&self) -> Command<'_> {
-        self.requests.get(0).expect("a command is kept until its reply")
+    pub(crate) fn unanswered(&self) -> impl Iterator<Item = Command<'_>> {
+        self.requests.iter()
     }
 
     pub(crate) fn decline_offer(&mut self, key: &Key) {
-        if self.has_offered(key) {
+        if self.offer_for(key).is_some() {
             self.sharing = Sharing::Returned;
         }
     }
 
-    /// Call this when the offered command is sent. A write has a `chunk`, with `index` commands before it.
-    pub(crate) fn lend(&mut self, link: Socket, chunk: Option<ChunkId>, index: usize) {
+    /// Call this when the offered commands are sent. Writes have a `chunk`, and these `indexes` in it.
+    pub(crate) fn lend(
+        &mut self,
+        link: Socket,
+        chunk: Option<ChunkId>,
+        indexes: Range<usize>,
+        now_us: u64,
+    ) {
         assert!(self.chunk.is_none(), "a write is lent while the last one has no known outcome");
         self.sharing = Sharing::Lent(link);
-        let index = rule!(SettleSkipsRepliesOfOthers, index);
-        self.chunk = chunk.map(|id| SentChunk::shared(id, index));
+        self.first_sent_us.get_or_insert(now_us);
+        let indexes = rule!(SettleSkipsRepliesOfOthers, indexes, instead_of = 0..indexes.len());
+        self.chunk = chunk.map(|id| SentChunk::shared(id, indexes));
     }
 
-    pub(crate) fn on_shared_reply(&mut self, reply: &[u8], shared: &mut Shared) {
+    pub(crate) fn on_shared_reply(&mut self, link: Socket, reply: &[u8], shared: &mut Shared) {
         if reply.len() > REPLY_BYTES_MAX {
             self.stop_sharing(shared);
         }
-        if self.chunk.take().is_some() {
-            self.patience.note_write(shared.now_us, &mut shared.sockets);
+        if self.chunk.is_none() {
+            return self.answer(reply, shared);
         }
-        self.answer(reply, shared);
+        self.on_executed(reply, shared);
+        self.chunk
+            .take_if(|chunk| required!(PartlyAnsweredClientKeepsItsChunk, chunk.is_answered()));
+        if self.chunk.is_some() {
+            self.sharing = Sharing::Lent(link);
+        }
+    }
+
+    /// Call this if a shared chunk has ended before the oldest command. A long read would end each chunk.
+    pub(crate) fn note_cut(&mut self, shared: &Shared) {
+        let is_read =
+            |command| shared.nodes.is_shareable(command) && shared.nodes.is_repeatable(command);
+        if self.requests.get(0).is_some_and(is_read) {
+            self.stop_sharing(shared);
+        }
     }
 
     /// Ends the wait for a shared link. A write that may be executed keeps its chunk, which is settled next.

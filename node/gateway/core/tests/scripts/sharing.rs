@@ -1,9 +1,13 @@
 //! What a shared link carries, and what becomes of its commands if something is unusual.
 
 use gateway_core::{Reason, Socket};
-use resp::gateway::Frame::{Close, End, Executed, Postponed, Reply, Unknown};
+use resp::CommandBuf;
+use resp::gateway::Abilities;
+use resp::gateway::Frame::{Blocked, Close, End, Executed, Postponed, Reply, Unknown};
 
 use crate::stage::{MEMORY_BYTES_MAX, OK, Stage};
+
+const TRANSACTION: &str = "MULTI; INCR n; EXEC";
 
 /// Three clients with their own links, and a shared link on which `command` can go.
 struct Crowd {
@@ -14,8 +18,21 @@ struct Crowd {
 }
 
 impl Crowd {
+    /// The nodes have release 0.2.
     fn new(command: &str) -> Crowd {
+        Crowd::on(Stage::sharing(), command)
+    }
+
+    fn with_blocks(command: &str) -> Crowd {
         let mut stage = Stage::sharing();
+        for status in stage.nodes.values_mut() {
+            status.abilities = Abilities::BLOCKS;
+        }
+        stage.pass(1);
+        Crowd::on(stage, command)
+    }
+
+    fn on(mut stage: Stage, command: &str) -> Crowd {
         let clients = [(); 3].map(|()| stage.gateway.accept());
         let own = clients.map(|client| {
             stage.send(client, "AUTH app secret; SELECT 2");
@@ -194,6 +211,30 @@ fn refused_link_pauses_the_sharing_of_its_user_only() {
     }
 }
 
+#[test]
+fn write_among_many_reads_waits_only_shortly_after_a_shared_chunk() {
+    for (pair_count, ticks, must_wait) in [(4, 0, true), (4, 1, false), (3, 0, false)] {
+        let mut crowd = Crowd::writing();
+        let stage = &mut crowd.stage;
+        stage.answer(crowd.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
+        let mut reading = Vec::new();
+        for user in &["ann", "bob", "cat", "dan"][..pair_count] {
+            read_in_pair(stage, user);
+            let (link, _) = stage.link();
+            stage.answer(link, &[Reply(OK), Reply(OK)]);
+            read_in_pair(stage, user);
+            reading.push(link);
+        }
+        stage.pass(ticks);
+        stage.send(crowd.clients[0], "INCR n");
+        if must_wait {
+            assert_eq!(stage.sent_on(crowd.own[0]), "");
+            stage.answer(reading[0], &[Reply(OK), Reply(OK)]);
+        }
+        assert_eq!(stage.sent_on(crowd.own[0]), "chunk 3.3+0; INCR n", "{pair_count} {ticks}");
+    }
+}
+
 /// Two new clients log in, and then read at the same moment.
 fn read_in_pair(stage: &mut Stage, user: &str) {
     let clients = [(); 2].map(|()| stage.gateway.accept());
@@ -264,4 +305,85 @@ fn only_its_own_client_collects_a_long_reply_of_a_broken_chunk() {
     }
     assert_eq!(crowd.stage.reasons(), []);
     assert_eq!(crowd.replies().map(|reply| reply.len()), [1, job.len(), 0]);
+}
+
+#[test]
+fn only_short_and_whole_pipelines_that_begin_with_a_write_are_shared() {
+    let long = ["INCR n"; 33].join("; ");
+    for (commands, at_old_node, at_new_node) in [
+        ("INCR n; GET n", "chunk 3.2+5; INCR n", "chunk 3.2+5; INCR n"),
+        (TRANSACTION, "", "blocks 3.2+9"),
+        ("INCR n; MULTI; INCR n; EXEC", "", "chunk 3.2+11; INCR n"),
+        ("MULTI; INCR n", "", ""),
+        ("MULTI; PING; EXEC", "", ""),
+        ("GET n; INCR n", "", ""),
+        ("INCR n; SELECT 1", "", ""),
+        ("INCR n; BLPOP q 0", "", ""),
+        (long.as_str(), "", ""),
+    ] {
+        let sent = [Crowd::new("INCR n"), Crowd::with_blocks("INCR n")].map(|mut crowd| {
+            crowd.send_all(commands);
+            crowd.sent_on_shared()
+        });
+        assert_eq!(sent, [at_old_node, at_new_node], "{commands}");
+    }
+}
+
+#[test]
+fn declined_transaction_is_queued_and_the_next_one_takes_one_trip_again() {
+    let Crowd { mut stage, clients: [client, ..], own: [link, ..], .. } =
+        Crowd::with_blocks("INCR n");
+    stage.send(client, TRANSACTION);
+    for (sent, answers) in [
+        ("blocks 3.2+3", vec![Reply(b"")]),
+        ("MULTI; INCR n", vec![Reply(OK), Reply(b"+QUEUED\r\n")]),
+        ("chunk 3.3+0; EXEC", vec![Executed(b"*0\r\n"), End]),
+    ] {
+        assert_eq!(stage.sent_on(link), sent);
+        stage.answer(link, &answers);
+    }
+    assert_eq!(stage.replies(client), "+OK\r\n+QUEUED\r\n*0\r\n");
+    stage.send(client, TRANSACTION);
+    assert_eq!(stage.sent_on(link), "blocks 3.4+3");
+}
+
+#[test]
+fn partly_answered_client_settles_only_its_missing_replies() {
+    let mut crowd = Crowd::with_blocks("INCR n");
+    crowd.send_all(TRANSACTION);
+    crowd.sent_on_shared();
+    crowd.stage.answer(crowd.shared, &vec![Executed(OK); 4]);
+    crowd.stage.end(crowd.shared);
+    assert_eq!(crowd.sent_on_own(), ["", "settle 3.2 4..6", "settle 3.2 6..9"]);
+}
+
+#[test]
+fn partly_answered_client_skips_the_other_replies_of_an_old_node() {
+    let mut crowd = Crowd::new("INCR n");
+    crowd.send_all("INCR n; INCR n");
+    crowd.sent_on_shared();
+    let frames =
+        [Executed(b"a"), Executed(b"b"), Executed(b"c"), Executed(b"d"), Executed(b"e"), End];
+    crowd.stage.answer(crowd.shared, &frames[..1]);
+    crowd.stage.end(crowd.shared);
+    assert_eq!(crowd.sent_on_own(), ["settle 3.2"; 3]);
+    for link in crowd.own {
+        crowd.stage.answer(link, &frames);
+    }
+    assert_eq!(crowd.replies(), ["ab", "cd", "e"]);
+    assert_eq!(crowd.sent_on_own(), ["", "", "chunk 2.2+0; INCR n"]);
+}
+
+#[test]
+fn pop_waits_on_its_own_link_and_the_next_one_is_not_shared() {
+    let mut crowd = Crowd::with_blocks("BLPOP q 0");
+    crowd.send_all("BLPOP q 0");
+    assert_eq!(crowd.sent_on_shared(), "blocks 3.2+3");
+    crowd.stage.answer(crowd.shared, &[Executed(b"a"), Executed(b"b"), End]);
+    assert_eq!(crowd.sent_on_own(), ["", "", "chunk 2.2+0; BLPOP q 0"]);
+    let pop = CommandBuf::of(["BLPOP", "q", "0"]);
+    crowd.stage.answer(crowd.own[2], &[Blocked(pop.as_command()), Executed(b"c"), End]);
+    assert_eq!(crowd.replies(), ["a", "b", "c"]);
+    crowd.send_all("BLPOP q 0");
+    assert_eq!(crowd.sent_on_shared(), "blocks 3.3+2");
 }

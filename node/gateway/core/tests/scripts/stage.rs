@@ -36,6 +36,7 @@ pub(crate) fn status(node: u32, members: &[u32]) -> Status {
         repeatable: vec!["get".into(), "object|encoding".into()],
         shareable: Vec::new(),
         abilities: Abilities::default(),
+        pops: vec!["blpop".into()],
     }
 }
 
@@ -209,6 +210,13 @@ fn show_command(command: Command<'_>) -> String {
         Some(Request::Chunk(chunk)) => {
             let further_count = Command::decode(&chunk.further).len();
             format!("chunk {}.{}+{further_count}", chunk.id.session.0, chunk.id.number)
+        }
+        Some(Request::Blocks(chunk)) => {
+            let count = Command::decode(&chunk.further).len();
+            format!("blocks {}.{}+{count}", chunk.id.session.0, chunk.id.number)
+        }
+        Some(Request::SettlePart { id, indexes }) => {
+            format!("settle {}.{} {indexes:?}", id.session.0, id.number)
         }
         Some(Request::Settle(id)) => format!("settle {}.{}", id.session.0, id.number),
         Some(other) => format!("{other:?}"),

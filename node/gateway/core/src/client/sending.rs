@@ -1,0 +1,125 @@
+//! Decides how the next commands of a client travel: plainly, as a chunk, or on a shared link.
+
+use resp::gateway::{Abilities, Chunk, Request};
+use rules::{required, rule};
+
+use super::{Client, PAUSE_BYTES, Shared};
+use crate::link::Awaited;
+use crate::new_chunk::{self, Form};
+use crate::sent_chunk::SentChunk;
+use crate::state::Effect;
+
+/// Maximum number of unanswered commands on a link that are *plain*: sent outside a chunk.
+const PLAIN_MAX: usize = 1_024;
+
+impl Client {
+    pub(super) fn send(&mut self, shared: &mut Shared) {
+        let is_sharing = self.is_sharing();
+        let Some(link) = self.link.as_mut().filter(|_| !is_sharing) else { return };
+        if let Some(chunk) = &mut self.chunk {
+            // The chunk was sent on another link.
+            if !matches!(link.awaited.back(), Some(Awaited::Chunk(_) | Awaited::Settle)) {
+                let request =
+                    chunk.begin_settle(shared.nodes.has(link.node, Abilities::RELEASE_0_3));
+                link.ask(&request, Some(Awaited::Settle), &mut shared.sockets);
+            }
+            return;
+        }
+        // A new link gets the state only after the chunk is settled, because an `EXEC` in the chunk
+        // changes the state.
+        if !link.has_state {
+            link.restore(&self.state, &mut shared.sockets);
+        }
+        if shared.sockets.unsent(self.socket).len() >= PAUSE_BYTES {
+            return;
+        }
+        match link.awaited.back() {
+            None if self.requests.is_empty() => self.search.end(),
+            None => link.queues = self.state.is_in_transaction(),
+            Some(Awaited::Plain) => {}
+            Some(_) => return,
+        }
+        // A busy node would execute a write even after its client has given up, and has repeated it.
+        if !self.requests.is_empty()
+            && rule!(SilentNodeGetsNoWrite, shared.nodes.is_silent(link.node))
+        {
+            self.search.begin(&shared.nodes);
+            return;
+        }
+        if link.awaited.is_empty() {
+            self.offer(shared);
+        }
+        if !self.is_sharing() {
+            self.send_on_own_link(shared);
+        }
+    }
+
+    /// Whether the nodes take commands of this client. Otherwise its writes need no chunk.
+    pub(super) fn has_access(&self, shared: &Shared) -> bool {
+        shared.nodes.cluster().is_some_and(|cluster| cluster.is_open)
+            || self.state.login().is_some()
+    }
+
+    fn send_on_own_link(&mut self, shared: &mut Shared) {
+        let has_access = self.has_access(shared);
+        let link = self.link.as_mut().expect("the caller has a link");
+        while link.awaited.len() < PLAIN_MAX
+            && let Some(command) = self.requests.get(link.awaited.len())
+        {
+            let effect = Effect::of(command);
+            if effect == Effect::Multi
+                && link.awaited.is_empty()
+                && has_access
+                && !self.is_declined
+                && self.state.moves_freely()
+                && shared.nodes.has(link.node, Abilities::BLOCKS)
+            {
+                let unsent = self.requests.iter().take(self.further_count_max);
+                let count = new_chunk::further_count(unsent, shared.nodes.further_bytes_max());
+                if count > 0 {
+                    return self.send_chunk(Form::Blocks, count, shared);
+                }
+            }
+            let may_write = match effect {
+                Effect::None => !link.queues && !shared.nodes.is_repeatable(command),
+                _ => effect == Effect::Exec,
+            };
+            if may_write {
+                if !required!(ChunkWaitsForEarlierReplies, link.awaited.is_empty()) {
+                    return;
+                }
+                if has_access {
+                    let bytes_max =
+                        shared.nodes.further_bytes_max().saturating_sub(command.encoded().len());
+                    let behind = self.requests.iter().skip(link.awaited.len() + 1);
+                    let count =
+                        new_chunk::further_count(behind.take(self.further_count_max), bytes_max);
+                    return self.send_chunk(Form::Command, 1 + count, shared);
+                }
+            }
+            match effect {
+                Effect::Multi => link.queues = true,
+                Effect::Discard | Effect::Reset => link.queues = false,
+                _ => {}
+            }
+            link.send(command, Awaited::Plain, &mut shared.sockets);
+        }
+    }
+
+    /// Sends the next `count` commands as a chunk. If no session is free, only asks the node to open one.
+    fn send_chunk(&mut self, form: Form, count: usize, shared: &mut Shared) {
+        assert!(self.chunk.is_none(), "a chunk is sent while the last one has no known outcome");
+        let link = self.link.as_mut().expect("the caller has a link");
+        let Some(id) = shared.sessions.take() else {
+            let id = shared.sessions.new_id();
+            return link.ask(&Request::Open(id), Some(Awaited::Open(id)), &mut shared.sockets);
+        };
+        assert!(id.number > 0, "a chunk has the number 0, which the store never executes");
+        let waited_us = shared.now_us - *self.first_sent_us.get_or_insert(shared.now_us);
+        let chunk = Chunk { id, waited_ms: waited_us / 1_000, further: Vec::new() };
+        let commands = self.requests.iter().skip(link.awaited.len()).take(count);
+        shared.sockets.write(link.socket, |out| new_chunk::put(out, form, chunk, commands));
+        link.awaited.push_back(Awaited::Chunk(form));
+        self.chunk = Some(SentChunk::own(id, count));
+    }
+}

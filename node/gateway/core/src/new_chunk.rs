@@ -1,0 +1,63 @@
+//! Chooses and writes the commands of a chunk, for own and shared links. The node may still end it earlier.
+
+use bytes::BytesMut;
+use resp::Command;
+use resp::gateway::{Chunk, Request, put_command};
+
+use crate::state::Effect;
+
+/// The request that carries a chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Form {
+    /// [`Request::Chunk`]: the first command may wait at the node, or be refused.
+    Command,
+    /// [`Request::Blocks`]: the node may decline the chunk.
+    Blocks,
+}
+
+/// The length of a command in [`Chunk::further`].
+pub(crate) fn further_bytes(command: Command<'_>) -> usize {
+    size_of::<u32>() + command.encoded().len()
+}
+
+/// Returns how many of the `unsent` commands can be further commands. A transaction joins as a whole or not
+/// at all. Of the other commands that change the connection, only `SELECT` joins.
+pub(crate) fn further_count<'a>(
+    unsent: impl Iterator<Item = Command<'a>>,
+    bytes_max: usize,
+) -> usize {
+    let mut is_in_transaction = false;
+    let (mut whole_count, mut bytes) = (0, 0);
+    for (index, command) in unsent.enumerate() {
+        bytes += further_bytes(command);
+        if bytes > bytes_max {
+            break;
+        }
+        match (Effect::of(command), is_in_transaction) {
+            (Effect::None, _) | (Effect::Select, false) => {}
+            (Effect::Multi, false) => is_in_transaction = true,
+            (Effect::Exec, true) => is_in_transaction = false,
+            _ => break,
+        }
+        if !is_in_transaction {
+            whole_count = index + 1;
+        }
+    }
+    whole_count
+}
+
+/// Writes the empty `chunk` with these commands.
+pub(crate) fn put<'a>(
+    out: &mut BytesMut,
+    form: Form,
+    mut chunk: Chunk,
+    mut commands: impl Iterator<Item = Command<'a>>,
+) {
+    let first = if form == Form::Command { commands.next() } else { None };
+    for command in commands {
+        chunk.push(command);
+    }
+    let Some(first) = first else { return Request::Blocks(chunk).put(out) };
+    Request::Chunk(chunk).put(out);
+    put_command(out, first.words());
+}

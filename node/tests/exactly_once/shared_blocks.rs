@@ -1,0 +1,184 @@
+//! Transactions, short pipelines and blocking pops of several clients in one chunk.
+
+use config::Behaviour;
+
+use super::cluster::as_text;
+use super::moves::rig::{Rig, Way};
+use super::neighbours::{LONG, few_steps, sharing};
+use super::users::{ALL, addition, change, password};
+
+const POP: &str = "BLPOP q 0";
+
+/// Returns a break before the chunk, and one behind each frame of an answer with this length.
+fn breaks(answer_bytes: usize) -> impl Iterator<Item = (Way, usize)> {
+    const FRAME_BYTES_MIN: usize = 9;
+    let places = (0..answer_bytes + FRAME_BYTES_MIN).step_by(FRAME_BYTES_MIN);
+    places.map(|bytes| (Way::FromNode, bytes)).chain([(Way::ToNode, 0)])
+}
+
+#[test]
+pub(crate) fn shared_pipelines_are_executed_once_wherever_their_link_breaks() {
+    let one = ("MULTI; INCR a; INCR a; EXEC; GET a", "+OK +QUEUED +QUEUED *2 :1 :2 $2");
+    let other = ("INCRBY b 4; MULTI; INCR b; EXEC", ":4 +OK +QUEUED *1 :5");
+    for [(first, of_first), (second, of_second)] in [[one, other], [other, one]] {
+        for (way, bytes) in breaks(113) {
+            let mut rig = sharing(Behaviour::default());
+            let shared_count = rig.shared_count();
+            rig.break_after(way, bytes);
+            assert_eq!(rig.ask_both(first, second), [of_first, of_second], "{bytes} {way:?}");
+            assert_eq!(rig.shared_count(), shared_count + 9);
+            assert_eq!(rig.tell("GET a; GET b"), "$2 $5");
+        }
+    }
+}
+
+/// The state of a cluster in which a transaction cannot take one trip.
+#[derive(Clone, Copy, Debug)]
+enum Setting {
+    Usual,
+    Forbidden(&'static str),
+    FullMemory,
+    FullDisks,
+    StoreVersion2,
+}
+
+impl Setting {
+    /// Returns a rig, and the first command of each client.
+    fn prepare(self) -> (Rig, String) {
+        let mut rig = Rig::with(match self {
+            // An empty store counts as 1 MiB.
+            Setting::FullMemory => Behaviour { store_bytes_max: 1 << 20, ..few_steps() },
+            _ => few_steps(),
+        });
+        rig.tell("RPUSH q a b c");
+        rig.replies();
+        match self {
+            Setting::Usual | Setting::FullMemory => {}
+            Setting::Forbidden(name) => {
+                change(&mut rig.cluster, rig.leader, addition(1, &format!("{ALL} -{name}")));
+                return (rig, format!("AUTH app {}", password(1)));
+            }
+            Setting::FullDisks => {
+                for place in 0..3 {
+                    rig.cluster.set_full(place, true);
+                }
+                rig.replies();
+            }
+            Setting::StoreVersion2 => {
+                for node in &mut rig.cluster.nodes {
+                    node.data.store.set_version(2);
+                }
+            }
+        }
+        (rig, "PING".to_owned())
+    }
+}
+
+#[test]
+fn unusual_transaction_and_its_neighbour_get_the_replies_of_direct_clients() {
+    const USUAL: &str = "MULTI; INCR n; EXEC";
+    const NEIGHBOUR: &str = "LPOP q; LLEN q";
+    const LOOK: &str = "GET n; LLEN q";
+    let long = format!("MULTI; INCR n; {LONG}; EXEC");
+    for (setting, lines) in [
+        (Setting::Forbidden("multi"), USUAL),
+        (Setting::Forbidden("incr"), USUAL),
+        (Setting::Usual, "MULTI; INCR n; NOSUCH; EXEC"),
+        (Setting::Usual, "MULTI; INCR n; GET; EXEC"),
+        (Setting::Usual, "MULTI; INCR n; PING; EXEC"),
+        (Setting::Usual, long.as_str()),
+        (Setting::Usual, "WATCH n; INCR n; MULTI; INCR n; EXEC"),
+        (Setting::FullMemory, USUAL),
+        (Setting::FullDisks, USUAL),
+        (Setting::FullDisks, "MULTI; DEL n; EXEC"),
+        (Setting::StoreVersion2, USUAL),
+    ] {
+        let (Rig { mut cluster, .. }, greeting) = setting.prepare();
+        let (leader, client) = cluster.client_of_leader();
+        cluster.ask(leader, client, &greeting);
+        let direct = [lines, NEIGHBOUR, LOOK].map(|lines| {
+            let replies = lines.split("; ").map(|line| cluster.ask(leader, client, line));
+            Vec::from_iter(replies).join(" ")
+        });
+        for is_first in [true, false] {
+            let (mut rig, _) = setting.prepare();
+            for command in [greeting.as_str(), "DEL nothing", "DEL nothing"] {
+                rig.ask_both(command, command);
+            }
+            assert!(rig.shared_count() > 0, "{setting:?}");
+            let [own, of_neighbour] = if is_first {
+                rig.ask_both(lines, NEIGHBOUR)
+            } else {
+                let [of_neighbour, own] = rig.ask_both(NEIGHBOUR, lines);
+                [own, of_neighbour]
+            };
+            // The error about an unknown command ends with a space.
+            let replies = [own.replace("  ", " "), of_neighbour, rig.ask(LOOK)];
+            assert_eq!(replies, direct, "{setting:?}, {lines}, is_first: {is_first}");
+        }
+    }
+}
+
+/// Returns a rig whose two clients have a shared link for pops, and need not open a session.
+fn popping() -> Rig {
+    let mut rig = Rig::new();
+    for _ in 0..4 {
+        rig.add_worker("DEL nothing");
+    }
+    for _ in 0..3 {
+        rig.tell("RPUSH q x x");
+        rig.ask_both(POP, POP);
+    }
+    assert!(rig.shared_count() > 0);
+    rig
+}
+
+#[test]
+fn shared_pops_take_one_element_each_wherever_their_link_breaks() {
+    for (way, bytes) in breaks(46) {
+        let mut rig = popping();
+        let shared_count = rig.shared_count();
+        rig.tell("RPUSH q a b c");
+        rig.break_after(way, bytes);
+        let mut replies = rig.ask_both(POP, POP);
+        replies.sort();
+        assert_eq!(replies, ["*2 $q $a", "*2 $q $b"], "{bytes} {way:?}");
+        assert_eq!(rig.shared_count(), shared_count + 2);
+        assert_eq!(rig.tell("LLEN q"), ":1");
+    }
+}
+
+#[test]
+pub(crate) fn shared_pop_waits_if_its_neighbour_takes_the_element() {
+    let mut rig = popping();
+    rig.tell("RPUSH q a");
+    assert_eq!(rig.ask_both(POP, POP), ["*2 $q $a", ""]);
+    rig.tell("RPUSH q b");
+    assert_eq!(rig.replies(), "*2 $q $b");
+    rig.cluster.assert_equal();
+}
+
+#[test]
+fn shared_pops_of_an_empty_key_cost_no_log_entry() {
+    let mut rig = popping();
+    let shared_count = rig.shared_count();
+    let slot = rig.cluster.nodes[rig.leader].first_unapplied();
+    assert_eq!(rig.ask_both(POP, POP), ["", ""]);
+    assert_eq!(rig.shared_count(), shared_count + 2);
+    assert_eq!(rig.cluster.nodes[rig.leader].first_unapplied(), slot);
+}
+
+#[test]
+fn shared_pop_does_not_overtake_an_older_sleeper() {
+    let mut rig = popping();
+    rig.add_worker(POP);
+    for _ in 0..10 {
+        rig.step();
+    }
+    // The push arrives just before the shared pops, so they could follow it in its log entry.
+    let producer = rig.cluster.client(rig.leader);
+    rig.cluster.send(rig.leader, producer, "RPUSH q a");
+    assert_eq!(rig.ask_both(POP, POP), ["", ""]);
+    let (_, of_sleeper) = rig.workers.pop_last().unwrap();
+    assert_eq!(as_text(of_sleeper), "*2 $q $a");
+}
