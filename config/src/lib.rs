@@ -34,5 +34,7 @@ pub use problem::{NOWHERE, Problem, Problems, Severity, Span};
 pub use store_versions::{Marker, StoreVersions};
 pub use tls::{ClientTls, hide_private_keys};
 
+/// The Unix socket for clients, in the data folder of a gateway.
+pub const GATEWAY_SOCKET: &str = "redis.sock";
 /// The environment variable that tells `paxos-node get /status` which process of a gateway must answer.
 pub const ASKED_PID_VARIABLE: &str = "PAXOS_ASKED_PID";

@@ -79,8 +79,9 @@ fn tls(inventory: &Inventory) -> Result<Option<Tls>> {
 pub fn gateway_hint(inventory: &Inventory) -> String {
     if let Some(gateway) = inventory.gateways().next() {
         let address = monitoring::monitor::local((gateway.listen, gateway.client_port).into());
+        let socket = gateway.socket().map(|it| format!(" or {}", it.display())).unwrap_or_default();
         return format!(
-            "connect your programs to the gateway of their machine, such as {address} on {}",
+            "connect your programs to the gateway of their machine, such as {address}{socket} on {}",
             gateway.address
         );
     }

@@ -12,6 +12,9 @@ use config::{PeerSecurity, Problem, Span, VOTERS_MAX};
 use crate::model::{ConfigChoice, Host, is_same_address};
 use crate::read::Draft;
 
+/// The limit of Linux.
+const SOCKET_PATH_BYTES_MAX: usize = 107;
+
 /// A host, and the tables of the inventory that contain its settings. Messages about a setting use
 /// the tables to show its position in the file.
 struct PlacedHost<'a> {
@@ -52,6 +55,7 @@ pub(crate) fn check(draft: &Draft<'_>, findings: &Findings) {
     check_names_and_ids(&hosts, findings);
     check_ports(&hosts, findings);
     check_folders(&hosts, findings);
+    check_sockets(&hosts, findings);
     let nodes = &hosts[..draft.inventory.hosts.len()];
     check_loopback(draft, nodes, findings);
     check_scrape_interval(draft, findings);
@@ -91,6 +95,20 @@ fn check_names_and_ids(hosts: &[PlacedHost<'_>], findings: &Findings) {
                 .label(format!("{} has it too", host.name))
                 .conflict(first.place("id"), format!("{} has it", first.host.name))
                 .hint(format!("id {free_id} is free; never use the id of a removed host again"));
+            findings.add(problem);
+        }
+    }
+}
+
+fn check_sockets(hosts: &[PlacedHost<'_>], findings: &Findings) {
+    for this in hosts {
+        let Some(path) = this.host.socket() else { continue };
+        let bytes = path.as_os_str().len();
+        if bytes > SOCKET_PATH_BYTES_MAX {
+            let message = format!("the path of the socket {} is too long", path.display());
+            let problem = Problem::error(this.place("socket"), message)
+                .label(format!("it has {bytes} bytes, but Linux allows {SOCKET_PATH_BYTES_MAX}"))
+                .hint("choose a shorter data_dir for this gateway");
             findings.add(problem);
         }
     }

@@ -106,7 +106,7 @@ words!(Role { Node = "node", Gateway = "gateway", Monitor = "monitor" });
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleSettings {
     Node,
-    Gateway { hold: Duration, memory_bytes: u64 },
+    Gateway { hold: Duration, memory_bytes: u64, has_socket: bool },
     Monitor(Monitor),
 }
 
@@ -324,6 +324,13 @@ impl Host {
             RoleSettings::Monitor(monitor) => Some(monitor),
             _ => None,
         }
+    }
+
+    /// Returns the path of a gateway's Unix socket. It is in the data folder, because the gateway can
+    /// write there under each supervisor, also after a boot.
+    pub fn socket(&self) -> Option<PathBuf> {
+        matches!(self.role_settings, RoleSettings::Gateway { has_socket: true, .. })
+            .then(|| self.data_dir.join(config::GATEWAY_SOCKET))
     }
 
     /// Returns the ports on which this host listens, each with its key in the inventory.

@@ -114,6 +114,7 @@ pub(crate) fn read<'a>(root: &Section<'a>, folder: &Path) -> Draft<'a> {
         role_settings: RoleSettings::Gateway {
             hold: Duration::from_secs(15),
             memory_bytes: 1 << 30,
+            has_socket: false,
         },
         ..default_service(&defaults, &inventory.cluster.name, "gateway")
     };
@@ -261,13 +262,14 @@ fn read_gateway_or_monitor(table: &Section<'_>, mut host: Host, folder: &Path) -
 fn read_gateway(table: &Section<'_>, defaults: &Host, folder: &Path) -> Option<Host> {
     let mut host = defaults.clone();
     set(&mut host.client_port, table.integer("client_port", PORT));
-    if let RoleSettings::Gateway { hold, memory_bytes } = &mut host.role_settings {
+    if let RoleSettings::Gateway { hold, memory_bytes, has_socket } = &mut host.role_settings {
         let parse_memory = |text: &str| match size(text)? {
             bytes if bytes < 4 << 20 => Err("write at least 4M".to_owned()),
             bytes => Ok(bytes),
         };
         set(hold, table.parsed("hold", duration));
         set(memory_bytes, table.parsed("memory", parse_memory));
+        set(has_socket, table.boolean("socket"));
     }
     let mut host = read_gateway_or_monitor(table, host, folder)?;
     if host.name.is_empty() {

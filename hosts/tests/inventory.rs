@@ -56,6 +56,18 @@ fn change(from: &str, to: &str) -> String {
 }
 
 #[test]
+fn socket_of_a_gateway_is_in_its_data_folder_and_must_fit_an_address() {
+    let with = |lines: &str| format!("{THREE_HOSTS}[[gateway]]\naddress = '10.0.0.21'\n{lines}\n");
+    let socket = |lines: &str| read(&with(lines)).unwrap().services[0].socket();
+    assert_eq!(socket(""), None);
+    assert_eq!(socket("socket = true"), Some("/var/lib/paxos-demo-gateway/redis.sock".into()));
+    let long = |bytes: usize| format!("socket = true\ndata_dir = '/srv/{}'", "a".repeat(bytes));
+    assert_eq!(socket(&long(91)).unwrap().as_os_str().len(), 107);
+    assert!(complaints(&with(&long(92))).contains("choose a shorter data_dir"));
+    assert!(complaints(&with("socket = '/run/redis.sock'")).contains("true or false"));
+}
+
+#[test]
 fn every_inventory_in_the_checkout_loads() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("inventories");
     let mut loaded = 0;

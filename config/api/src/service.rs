@@ -37,6 +37,9 @@ pub enum Kind {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct GatewaySettings {
     pub listen: SocketAddr,
+    /// The path of a Unix socket for clients, besides `listen`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub socket: Option<PathBuf>,
     pub hold: Duration,
     pub memory_bytes: u64,
 }

@@ -14,7 +14,7 @@ use redis::Commands;
 use serde_json::Value;
 use wait::blocking::until;
 
-use self::system::System;
+use self::system::{AS_NOBODY, System};
 use super::monitor::exchange;
 use crate::lab_site::{Said, Site, read_until};
 use crate::skipped;
@@ -44,7 +44,8 @@ fn whole_system_runs(system: &System) {
         "[monitoring]\nscrape_interval = '2s'\n[monitoring.host]\naddress = '{}'\n",
         site.address("n5")
     );
-    let services = system.gateway("near", "n1") + &system.gateway("far", "n4") + &monitor;
+    let far = system.gateway("far", "n4") + "socket = true\n";
+    let services = system.gateway("near", "n1") + &far + &monitor;
     system.write_inventory(&[1, 2, 3], &services);
     system
         .ctl("check -n monitor,far")
@@ -82,6 +83,7 @@ fn whole_system_runs(system: &System) {
     until("the retired process has ended", || site.running_release("n4").is_some());
     site.crash_node("n4");
     system.connect("n4");
+    assert!(system.socket_answers("n4"));
     failures_reach_alertmanager(system);
 
     for host in site.lab.host_names() {
@@ -93,6 +95,7 @@ fn whole_system_runs(system: &System) {
     system.await_status(&["monitor: ready", "reads all 5 targets"]);
     system.connect("n1");
     system.connect("n4");
+    assert!(system.socket_answers("n4"));
 
     system.ctl("stop --all --yes").expect(0);
     for (host, program) in [("n1", "paxos-node"), ("n4", "paxos-node"), ("n5", "prometheus")] {
@@ -121,6 +124,12 @@ fn services_have_few_rights(system: &System) {
         .says("paxos-gateway")
         .says("paxos-monitor");
     system.ctl("exec -n near --as-node -- cat /var/lib/paxos/identity").expect(4).says("denied");
+    let files = format!("{0}/process-* {0}/trace", system.gateway_data_dir());
+    let usable = format!("{AS_NOBODY} sh -c 'test -r $0 -o -w $0' $file");
+    assert_eq!(
+        system.sh("n4", &format!("for file in {files}; do ! {usable} || echo $file; done")),
+        ""
+    );
     for port in 7384..=7387 {
         assert!(TcpStream::connect((system.site().address("n5"), port)).is_err(), "{port} is open");
     }
@@ -239,8 +248,12 @@ fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
 
     let mut at_retired = system.connect("n3");
     let gateway = gateway.replace("60s", "59s");
+    system.write_inventory(&[2], &format!("{gateway}socket = true\n"));
+    system.ctl("up -n gw --yes").expect(0).says("redis.sock");
+    assert!(system.socket_answers("n3"));
     system.write_inventory(&[2], &gateway);
-    system.ctl("up -n gw --yes").expect(0);
+    system.ctl("up -n gw --yes").expect(0).says("without closing a connection");
+    until("the socket is closed", || !system.socket_answers("n3"));
 
     system.head = system.head.replace("first.", "second.");
     system.write_inventory(&[2], &gateway);

@@ -93,6 +93,8 @@ pub(crate) fn bootstrap(site: &Site, Bootstrap { account: name, keys }: &Bootstr
         account.run(|| {
             let dir = Dir::at(path);
             dir.create("", mode)?;
+            // Other accounts must still reach the socket of a running gateway.
+            let mode = if dir.has(config::GATEWAY_SOCKET) { mode | 0o011 } else { mode };
             fs::set_permissions(path, Permissions::from_mode(mode)).cannot(dir.doing("use", ""))
         })?;
     }

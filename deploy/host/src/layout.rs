@@ -17,6 +17,7 @@
 //! data_dir/
 //!   trace/node.out              what the node and its watcher have printed
 //!   process-PID                 the socket of each process of a gateway
+//!   redis.sock                  the socket for the clients of a gateway, if the inventory asks for it
 //! ```
 
 use crate::digest;

@@ -24,9 +24,9 @@ pub fn mark(inventory: &Inventory, host: &Host) -> String {
 pub(crate) fn settings_toml(inventory: &Inventory, host: &Host) -> Result<String> {
     let service = match &host.role_settings {
         RoleSettings::Node => panic!("{} is a node, and needs a node.toml", host.name),
-        &RoleSettings::Gateway { hold, memory_bytes } => {
+        &RoleSettings::Gateway { hold, memory_bytes, .. } => {
             let listen = SocketAddr::new(host.listen, host.client_port);
-            Kind::Gateway(GatewaySettings { listen, hold, memory_bytes })
+            Kind::Gateway(GatewaySettings { listen, socket: host.socket(), hold, memory_bytes })
         }
         RoleSettings::Monitor(monitor) => Kind::Monitor(monitor_settings(inventory, host, monitor)),
     };
@@ -111,6 +111,7 @@ pub(crate) fn named_values(text: &str) -> Option<Vec<(&'static str, String)>> {
         Kind::Gateway(own) => values.extend([
             ("role", Role::Gateway.to_string()),
             ("listen.client", own.listen.to_string()),
+            ("socket", own.socket.unwrap_or_default().display().to_string()),
             ("hold", duration(own.hold.as_millis() as u64)),
             ("memory", mebibytes(own.memory_bytes)),
         ]),

@@ -16,9 +16,10 @@ mod pages;
 mod report;
 mod running;
 
+pub use listener::listen_at_path;
 pub use metrics::Health;
 pub use mistakes::Mistake;
 pub use options::{Options, Update};
-pub use os::{listen, return_free_memory};
+pub use os::listen;
 pub use pages::Pages;
 pub use running::{Running, StartError, start, start_at};

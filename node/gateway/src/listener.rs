@@ -4,14 +4,16 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::FileTypeExt;
+use std::os::unix::net;
 use std::path::{Path, PathBuf};
 
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 pub(crate) enum Listener {
     Tcp(TcpListener),
-    /// The file is removed when the listener is dropped.
-    Unix(UnixListener, PathBuf),
+    /// The file with this path is removed when the listener is dropped. A socket that other processes
+    /// may share has no path here.
+    Unix(UnixListener, Option<PathBuf>),
 }
 
 pub(crate) enum Stream {
@@ -19,15 +21,22 @@ pub(crate) enum Stream {
     Unix(UnixStream),
 }
 
+/// Opens a Unix socket that does not block. Replaces a socket file at which no process listens, but no
+/// other file.
+pub fn listen_at_path(path: &Path) -> io::Result<net::UnixListener> {
+    let is_socket = path.symlink_metadata().is_ok_and(|file| file.file_type().is_socket());
+    let is_refused = |error: io::Error| error.kind() == ErrorKind::ConnectionRefused;
+    if is_socket && UnixStream::connect(path).is_err_and(is_refused) {
+        std::fs::remove_file(path)?;
+    }
+    let listener = net::UnixListener::bind(path)?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
+}
+
 impl Listener {
-    /// Replaces the socket file of a gateway that has crashed, but no other file.
     pub(crate) fn at_path(path: &Path) -> io::Result<Listener> {
-        let is_socket = path.symlink_metadata().is_ok_and(|file| file.file_type().is_socket());
-        let is_refused = |error: io::Error| error.kind() == ErrorKind::ConnectionRefused;
-        if is_socket && UnixStream::connect(path).is_err_and(is_refused) {
-            std::fs::remove_file(path)?;
-        }
-        Ok(Listener::Unix(UnixListener::bind(path)?, path.to_owned()))
+        Ok(Listener::Unix(UnixListener::from_std(listen_at_path(path)?), Some(path.to_owned())))
     }
 
     pub(crate) fn accept(&self) -> io::Result<Stream> {
@@ -40,7 +49,7 @@ impl Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        if let Listener::Unix(_, path) = self {
+        if let Listener::Unix(_, Some(path)) = self {
             let _ = std::fs::remove_file(path);
         }
     }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -45,16 +46,21 @@ pub struct Running {
 pub fn start(options: Options) -> Result<Running, StartError> {
     let listener =
         os::listen(options.listen).map_err(|error| StartError::Listen(options.listen, error))?;
-    let running = start_at(options, listener)?;
+    let running = start_at(options, listener, None)?;
     running.accept_clients();
     Ok(running)
 }
 
-/// Like [`start`], at a port from [`os::listen`] that another process may share. The gateway takes no
-/// client before [`Running::accept_clients`].
-pub fn start_at(options: Options, listener: TcpListener) -> Result<Running, StartError> {
+/// Like [`start`], at a port from [`os::listen`] and a socket from [`crate::listen_at_path`], which another
+/// process may share. The gateway takes no client before [`Running::accept_clients`].
+pub fn start_at(
+    options: Options,
+    listener: TcpListener,
+    socket: Option<UnixListener>,
+) -> Result<Running, StartError> {
     let address = listener.local_addr()?;
     let mut listeners = vec![Listener::Tcp(mio::net::TcpListener::from_std(listener))];
+    listeners.extend(socket.map(|it| Listener::Unix(mio::net::UnixListener::from_std(it), None)));
     if let Some(path) = &options.socket {
         listeners.push(Listener::at_path(path).map_err(|it| StartError::Socket(path.clone(), it))?);
     }

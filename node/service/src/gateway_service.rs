@@ -10,13 +10,20 @@
 //!
 //! Only these processes hold the port, so a crash closes it. Otherwise requests would wait in the
 //! kernel while their libraries repeat them.
+//!
+//! A Unix socket is passed on with the ports. Its file stays when a process ends, because another process
+//! may still listen there. Without a listener, the file refuses clients like a closed port.
 
 pub(crate) mod siblings;
 mod totals;
 
 use std::collections::BTreeMap;
-use std::io;
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixListener;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
@@ -54,7 +61,24 @@ fn open_ports(clients: SocketAddr, http: SocketAddr) -> Result<Ports> {
     Ok(Ports {
         clients: gateway::listen(clients).map_err(|error| StartError::Listen(clients, error))?,
         http: listen_for_http(http)?,
+        socket: None,
     })
+}
+
+/// Returns a socket at `path` to which all accounts can connect. `shared` is that of the predecessor.
+fn open_socket(
+    path: &Path,
+    data_dir: &Path,
+    shared: Option<UnixListener>,
+) -> io::Result<UnixListener> {
+    let socket = match shared {
+        Some(shared) if path.exists() && shared.local_addr()?.as_pathname() == Some(path) => shared,
+        _ => gateway::listen_at_path(path)?,
+    };
+    fs::set_permissions(path, Permissions::from_mode(0o666))?;
+    // The umask of the watcher keeps the logs and the sockets of the siblings private.
+    fs::set_permissions(data_dir, Permissions::from_mode(0o711))?;
+    Ok(socket)
 }
 
 impl GatewayService {
@@ -65,7 +89,7 @@ impl GatewayService {
     ) -> Result<GatewayService> {
         let Update { seeds, tls } = update_for(access)?;
         let folder = Folder::open(&settings.data_dir)?;
-        let (ports, predecessor) = match open_ports(own.listen, settings.http) {
+        let (mut ports, predecessor) = match open_ports(own.listen, settings.http) {
             Ok(ports) => (ports, None),
             Err(error) => {
                 let (ports, pid) =
@@ -74,13 +98,26 @@ impl GatewayService {
                 (ports, Some(pid))
             }
         };
+        let shared = ports.socket.take();
+        if let Some(path) = &own.socket {
+            match open_socket(path, &settings.data_dir, shared) {
+                Ok(socket) => ports.socket = Some(socket),
+                // The clients of the port need a gateway on a full disk too.
+                Err(error) if error.kind() == ErrorKind::StorageFull && predecessor.is_none() => {
+                    let path = path.display();
+                    tracing::warn!("cannot create {path}: {error}; free some space, and restart");
+                }
+                Err(error) => return Err(StartError::Socket(path.clone(), error).into()),
+            }
+        }
         let options = Options {
             tls,
             hold: own.hold,
             memory_bytes_max: own.memory_bytes.try_into()?,
             ..Options::new(seeds, own.listen)
         };
-        let running = gateway::start_at(options, ports.clients.try_clone()?)?;
+        let socket = ports.socket.as_ref().map(UnixListener::try_clone).transpose()?;
+        let running = gateway::start_at(options, ports.clients.try_clone()?, socket)?;
         if predecessor.is_none() {
             running.accept_clients();
         }

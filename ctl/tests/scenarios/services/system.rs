@@ -12,6 +12,8 @@ use wait::blocking::{eventually, until};
 
 use crate::lab_site::{Releases, Said, Site};
 
+pub(crate) const AS_NOBODY: &str = "setpriv --reuid 65534 --regid 65534 --clear-groups";
+
 pub(crate) struct System {
     pub(crate) releases: Releases,
     /// The inventory without its hosts.
@@ -82,6 +84,16 @@ impl System {
             let mut connection = client.get_connection().ok()?;
             connection.exists::<_, bool>("k").ok().map(|_| connection)
         })
+    }
+
+    pub(crate) fn gateway_data_dir(&self) -> String {
+        format!("/var/lib/paxos-{}-gateway", self.site().lab.name())
+    }
+
+    /// Returns whether the gateway of `host` answers another account at its Unix socket.
+    pub(crate) fn socket_answers(&self, host: &str) -> bool {
+        let ping = format!("redis-cli -s {}/redis.sock PING", self.gateway_data_dir());
+        self.sh(host, &format!("{AS_NOBODY} {ping} || true")).contains("PONG")
     }
 
     /// Runs `work` while jobs go from the gateway of one host to that of another. Any error fails the test.

@@ -1,5 +1,7 @@
 //! Updates a gateway while its programs run.
 
+use std::fs::File;
+use std::os::fd::AsRawFd;
 use std::sync::mpsc::{self, TryRecvError};
 use std::time::Duration;
 
@@ -27,11 +29,11 @@ fn programs_notice_no_update_of_their_gateway_with_cron() {
 
 fn update_and_end(system: &System, last_command: &str) {
     let processes = || system.site().lab.processes(HOST, "paxos-node").unwrap();
-    system.write_inventory(&[1], &system.gateway("gw", HOST));
-    system.ctl("up --yes").expect(0);
+    system.write_inventory(&[1], &(system.gateway("gw", HOST) + "socket = true\n"));
+    system.ctl("up --yes").expect(0).says("redis.sock");
     let first_pid = processes()[0];
     let mut at_first = system.connect(HOST);
-    with_programs(system, || {
+    with_programs(system, first_pid, || {
         system.releases.build("second");
         system.ctl("up -n gw --yes").expect(0).says("without closing a connection");
         await_siblings(system, "retired", 1);
@@ -62,6 +64,7 @@ fn update_and_end(system: &System, last_command: &str) {
         exchange(&http, "/metrics").1.contains("\npaxos_gateway_clients 1\n")
     });
     assert_eq!(at_first.get::<_, String>("k").unwrap(), "v");
+    assert!(system.socket_answers(HOST));
     kill_process(Pid::from_raw(first_pid).unwrap(), Signal::STOP).unwrap();
     await_siblings(system, "silent", 1);
     system.ctl(last_command).expect(0);
@@ -77,14 +80,21 @@ fn await_siblings(system: &System, state: &str, count: usize) {
 }
 
 /// Runs `work` beside a queue, and beside a program that connects for each write and never retries.
-fn with_programs(system: &System, work: impl FnOnce()) {
-    let mut client = redis::Client::open((system.site().address(HOST), 7382)).unwrap();
+/// This program uses the port and the Unix socket in turn.
+fn with_programs(system: &System, gateway_pid: i32, work: impl FnOnce()) {
+    let folder =
+        File::open(format!("/proc/{gateway_pid}/root{}", system.gateway_data_dir())).unwrap();
+    let socket = format!("unix:///proc/self/fd/{}/redis.sock", folder.as_raw_fd());
+    let mut clients = [
+        redis::Client::open((system.site().address(HOST), 7382)).unwrap(),
+        redis::Client::open(socket).unwrap(),
+    ];
     let (works, has_ended) = mpsc::channel::<()>();
     let writer = std::thread::spawn(move || {
-        let mut count = 0;
+        let mut count: usize = 0;
         while has_ended.try_recv() == Err(TryRecvError::Empty) {
             count += 1;
-            assert_eq!(client.incr::<_, _, u32>("count", 1).unwrap(), count);
+            assert_eq!(clients[count % 2].incr::<_, _, usize>("count", 1).unwrap(), count);
             std::thread::sleep(Duration::from_millis(5));
         }
         count

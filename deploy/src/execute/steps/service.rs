@@ -17,6 +17,10 @@ use crate::role::report::{self, Report};
 const BETWEEN_READINGS: Duration = Duration::from_millis(250);
 
 pub(crate) async fn claim(run: &Run<'_>, member: &Member, _: &HostPlan) -> Result<()> {
+    // For an installed gateway, the plan shows the path as a changed setting.
+    if let Some(path) = member.host.socket() {
+        run.progress.step(&member.host.name, format!("gets the Unix socket {}", path.display()));
+    }
     let mark = role::settings::mark(run.inventory, &member.host);
     member.write_file(TextFile::Companion, Some(mark)).await
 }

@@ -1,5 +1,5 @@
 //! How the processes of one gateway reach each other. Each listens at `process-PID` in the data folder,
-//! which only their account can enter. A connection has one request of one byte, and one answer.
+//! and only their account can connect. A connection has one request of one byte, and one answer.
 //!
 //! The processes belong to different releases. So only add requests, and fields with a default.
 
@@ -8,6 +8,8 @@ use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::{AsFd, AsRawFd};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -34,6 +36,8 @@ const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(10);
 pub(super) struct Ports {
     pub(super) clients: TcpListener,
     pub(super) http: TcpListener,
+    /// The Unix socket for clients.
+    pub(super) socket: Option<net::UnixListener>,
 }
 
 /// What this process gives to the others.
@@ -101,7 +105,9 @@ impl Folder {
             }
         }
         self.remove_socket(std::process::id());
-        let listener = UnixListener::bind(self.socket(std::process::id()))?;
+        let path = self.socket(std::process::id());
+        let listener = UnixListener::bind(&path)?;
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(0o600))?;
         tokio::spawn(async move {
             loop {
                 match listener.accept().await {
@@ -172,8 +178,9 @@ async fn answer(
 }
 
 fn send_ports(stream: &UnixStream, ports: &Ports) -> io::Result<()> {
-    let descriptors = [ports.clients.as_fd(), ports.http.as_fd()];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut descriptors = vec![ports.clients.as_fd(), ports.http.as_fd()];
+    descriptors.extend(ports.socket.as_ref().map(AsFd::as_fd));
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(&descriptors));
     sendmsg(stream, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL)?;
@@ -181,12 +188,13 @@ fn send_ports(stream: &UnixStream, ports: &Ports) -> io::Result<()> {
 }
 
 fn receive_ports(stream: &UnixStream) -> io::Result<Option<Ports>> {
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     recvmsg(stream, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;
     let Some(RecvAncillaryMessage::ScmRights(mut descriptors)) = control.drain().next() else {
         return Ok(None);
     };
     let both = descriptors.next().zip(descriptors.next());
-    Ok(both.map(|(clients, http)| Ports { clients: clients.into(), http: http.into() }))
+    let socket = descriptors.next().map(net::UnixListener::from);
+    Ok(both.map(|(clients, http)| Ports { clients: clients.into(), http: http.into(), socket }))
 }
