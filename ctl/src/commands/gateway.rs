@@ -15,7 +15,13 @@ use crate::ui;
 
 const NODE_PORT: u16 = 6379;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-const RETURN_MEMORY_EVERY: Duration = Duration::from_secs(5);
+const RETURN_MEMORY_EVERY: Duration = Duration::from_secs(2);
+
+// SAFETY: this function may be called at any time, on any thread.
+unsafe extern "C" {
+    /// Returns freed memory to the kernel. The allocator of an idle process would keep it.
+    safe fn mi_collect(force: bool);
+}
 
 /// Hide failures of nodes from Redis programs.
 ///
@@ -91,7 +97,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     while !running.has_ended() {
         tokio::select! {
             () = context.interrupt.requested() => break,
-            _ = memory_timer.tick() => gateway::return_free_memory(),
+            _ = memory_timer.tick() => mi_collect(true),
             () = tokio::time::sleep(LOOK_EVERY) => {}
         }
     }

@@ -1,4 +1,4 @@
-//! Options of sockets, the limit of open files, and the allocator.
+//! Options of sockets, and the limit of open files.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -106,17 +106,4 @@ pub(crate) fn raise_file_limit() -> usize {
     limit.current = limit.maximum;
     let _ = setrlimit(Resource::Nofile, limit);
     getrlimit(Resource::Nofile).current.unwrap_or(1 << 30) as usize
-}
-
-/// Gives the free memory of the whole process back to the system. Call it every few seconds. By itself,
-/// glibc returns only the end of a heap, and keeps up to 64 MiB of it.
-#[expect(unsafe_code, reason = "the standard library cannot tune the allocator")]
-pub fn return_free_memory() {
-    // SAFETY: these functions take no pointers, and take the locks of the allocator.
-    #[cfg(target_env = "gnu")]
-    unsafe {
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 4 << 20);
-        libc::mallopt(libc::M_TRIM_THRESHOLD, 8 << 20);
-        libc::malloc_trim(0);
-    }
 }
