@@ -38,7 +38,8 @@ help: ## list all targets
 # Each program is one static file, because it is copied to hosts and into an empty container image.
 # `--target` keeps the flag away from procedural macros, which cannot be static.
 CROSS :=
-CARGO_BUILD = RUSTFLAGS='$(STATIC)' $(CROSS) cargo build --locked --target $(TARGET)
+# With huge pages, the compiler needs a tenth less time. Some systems give them only on request.
+CARGO_BUILD = MALLOC_CONF=thp:always RUSTFLAGS='$(STATIC)' $(CROSS) cargo build --locked --target $(TARGET)
 # Cargo chooses the features of the dependencies for all named packages. So all builds of a profile name the same ones.
 BUILD = $(CARGO_BUILD) -p node -p ctl -p paxos-host -p paxos-dev
 # The node that is shipped and measured. It is optimised as a whole, which takes too long for `make run`.
@@ -157,10 +158,11 @@ monitor_down: compile ## stop Prometheus and Grafana
 	@$(CTL) -i '$(or $(HOSTS),.run/ssh/inventory.toml)' monitor down $(MONITOR)
 
 # NODE=target/release/paxos-node measures the node of `make run` instead, and saves a long build.
-bench: compile-dev $(NODE) ## compare the speed with Redis, Valkey and etcd, and write a report with curves; ONLY='clients|curve: latency' selects, BASELINE=another paxos-node
+bench: compile-dev $(NODE) ## compare the speed with Redis, Valkey and etcd, and write a report with curves; ONLY='main|curve: latency' selects loads, ON=paxos-gateway servers, BASELINE=another paxos-node
 	@$(SCRIPTS)/servers redis-8.8 valkey-9 || echo 'looking for the missing servers on the PATH instead'
+	@$(SCRIPTS)/servers bullmq || echo 'continuing without BullMQ'
 	@$(DEV) bench --binary '$(NODE)' --config '$(CONFIG)' $(if $(DURATION),--duration '$(DURATION)') $(if $(ONLY),--only '$(ONLY)') \
-	  $(if $(ROUNDS),--rounds '$(ROUNDS)') $(if $(BASELINE),--baseline '$(BASELINE)') \
+	  $(if $(ROUNDS),--rounds '$(ROUNDS)') $(if $(ON),--servers '$(ON)') $(if $(BASELINE),--baseline '$(BASELINE)') \
 	  $(if $(BASE_PORT),--base-port '$(BASE_PORT)' --dir '.run/bench-$(BASE_PORT)')
 
 greedy: compile-dev ## measure how each kind of greedy client affects a normal client; GATEWAY=1 puts both behind a gateway, ONLY=limits lets scripts reach each limit, BASELINE=another paxos-node
@@ -197,7 +199,7 @@ mutants: ## break each rule of the protocol, journal, node, disks and clients, a
 nemesis: compile-dev ## inject all faults into real nodes for SECONDS (needs root); SEED=n repeats a schedule, BROKEN=ReportedValuesAreAdopted tests nodes that break this rule
 	@$(if $(SEED),NEMESIS_SEED='$(SEED)') $(SCRIPTS)/nemesis '$(or $(SECONDS),75)' '$(BROKEN)'
 
-upgrade: ## update a cluster of the git revision FROM=v0.1.0 to this work tree, roll back and finish, under checked load (needs root)
+upgrade: ## update a cluster of the git revision FROM=v0.2.0 to this work tree, roll back and finish, under checked load (needs root)
 	@$(SCRIPTS)/upgrade '$(FROM)' '$(TARGET)'
 
 fuzz: ## fuzz TARGET=resp, wire, journal, restore, inventory, … for SECONDS (needs cargo-fuzz)

@@ -19,11 +19,12 @@ mod curves;
 mod gateway;
 mod large;
 mod plot;
+pub(crate) mod processes;
 mod queues;
 mod report;
 mod rows;
 mod scrub;
-pub(crate) mod servers;
+mod servers;
 mod session;
 mod summary;
 mod tables;
@@ -44,7 +45,7 @@ pub struct Args {
     #[arg(value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
     /// Run only the measurements whose name contains this text, or one of several texts with `|`
-    /// between them.
+    /// between them. `main` selects the main loads.
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
     /// Measure only the servers with these names, such as `paxos,redis-replicated` [default: all].
@@ -53,7 +54,7 @@ pub struct Args {
     /// Another `paxos-node` program to compare with, for example that of the last release.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
-    /// Folder with the current Redis and Valkey, from `ctl/dev/scripts/servers`. The `PATH` is searched
+    /// Folder with the current Redis, Valkey and BullMQ, from `ctl/dev/scripts/servers`. The `PATH` is searched
     /// for a server that is not there.
     #[arg(long, value_name = "DIR", default_value = "target/servers")]
     installed: PathBuf,
@@ -71,8 +72,24 @@ pub struct Args {
     program: NodeProgram,
 }
 
+impl Args {
+    fn bullmq_scripts(&self) -> PathBuf {
+        self.installed.join("bullmq/bullmq/commands")
+    }
+}
+
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let mut sessions = choose(&args)?;
+    let needs_bullmq = sessions.iter().flat_map(|it| &it.steps).any(|it| it.name == tables::BULLMQ);
+    if needs_bullmq && !args.bullmq_scripts().exists() {
+        context
+            .ui
+            .warn("skipped BullMQ: its package is missing; run `ctl/dev/scripts/servers bullmq`");
+        for session in &mut sessions {
+            session.steps.retain(|step| step.name != tables::BULLMQ);
+        }
+        sessions.retain(|session| !session.steps.is_empty());
+    }
     if cfg!(debug_assertions) {
         context.ui.warn("this is a debug build, so the results mean nothing; use `make bench`");
     }
@@ -106,13 +123,7 @@ fn choose(args: &Args) -> Result<Vec<Session>> {
     }
     sessions.retain(|Session { server, steps }| {
         let is_named = args.servers.is_empty() || args.servers.iter().any(|it| it == server.name);
-        let is_installed = match &args.baseline {
-            None => !server.is_baseline(),
-            Some(node) if server.name == servers::BASELINE_GATEWAY.name => {
-                node.with_file_name("paxosctl").exists()
-            }
-            Some(_) => true,
-        };
+        let is_installed = args.baseline.is_some() || !server.is_baseline();
         is_named && !steps.is_empty() && is_installed
     });
     if sessions.is_empty() {

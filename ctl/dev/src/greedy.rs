@@ -18,7 +18,7 @@ use ctl::local::{self, ChildProcess, LocalCluster, Spec};
 use ctl::local_setup::{self, NodeProgram};
 use ctl::ui::{Cell, Style};
 
-use crate::bench::servers::{Layout, start_proxy};
+use crate::bench::processes::{paxosctl_gateway, start_proxy};
 use crate::bench::usage::peak_bytes;
 
 /// Measure how much greedy clients slow down other clients, with a cluster on this machine.
@@ -78,8 +78,9 @@ impl Args {
     async fn start_gateway(&self, leader: &str, dir: &Path) -> Result<ChildProcess> {
         let beside = std::env::current_exe().unwrap_or_default().with_file_name("paxosctl");
         let paxosctl = self.paxosctl.as_ref().unwrap_or(&beside);
-        let http = Some(self.gateway_http());
-        start_proxy(Layout::Gateway, paxosctl, self.gateway_address(), http, leader, dir).await
+        let mut command = paxosctl_gateway(paxosctl, self.gateway_address(), leader);
+        command.arg(format!("--http={}", self.gateway_http()));
+        start_proxy(command, self.gateway_address(), dir).await
     }
 }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-pub use self::clients::{Server, Wait, succeeded};
+pub use self::clients::{Server, Wait, exchange, succeeded};
 pub use self::requests::SCRIPTS;
 pub use self::stopwatch::Stopwatch;
 use crate::latencies::Latencies;
@@ -101,6 +101,9 @@ pub struct Measured {
     pub each_second: Vec<u64>,
     /// Latencies of the requests that were due in the measured phase.
     pub latencies: Latencies,
+    /// Only for an open loop: the latencies of the answered round trips without a write, and with one.
+    pub read_latencies: Latencies,
+    pub write_latencies: Latencies,
 }
 
 /// The error says why a measurement has no results.

@@ -104,7 +104,28 @@ fn paxos_is_compared_with_a_baseline_without_other_servers() {
     assert!(said.contains("skipped redis: redis-server is not installed (Debian"), "{said}");
     let report = json(&output);
     let servers = report["comparison"].as_array().unwrap().iter().map(|row| &row["server"]);
-    assert_eq!(Vec::from_iter(servers), ["baseline", "paxos", "paxos-gateway", "paxos-spread"]);
+    assert_eq!(Vec::from_iter(servers), ["baseline", "paxos", "paxos-spread"]);
+}
+
+/// A wrong reply fails a measurement, so this also shows that the jobs are finished.
+#[test]
+fn jobs_pass_installed_gateways_and_all_get_the_same_random_arrivals() {
+    let dir = tempfile::tempdir().unwrap();
+    let baseline = format!("--baseline={}", node_binary().display());
+    let more = ["--duration=300ms", "--rounds=1", &baseline, CURRENT_SERVERS];
+    let output = bench(&path(), dir.path(), "BullMQ|Sidekiq|transactions|half load, writes", &more);
+    let (report, said) = (json(&output), String::from_utf8_lossy(&output.stderr));
+    let half = |server| row(&report["half_load"], "main: half load, writes", server).unwrap();
+    for server in ["paxos-gateway", "paxos-socket"] {
+        for name in ["main: jobs like Sidekiq", "main: 50 transactions"] {
+            let numbers = row(&report["comparison"], name, server).unwrap();
+            assert!(number(&numbers["of_baseline"]["median"]) > 0.0, "{numbers}");
+        }
+        let bullmq = row(&report["comparison"], "main: BullMQ jobs", server);
+        assert_eq!(bullmq.is_none(), said.contains("skipped BullMQ"), "{said}");
+        assert_eq!(half(server)["rate"], half("baseline-gateway")["rate"]);
+    }
+    assert_eq!(left_behind(dir.path()), [""; 0]);
 }
 
 #[test]

@@ -8,11 +8,11 @@ use proof::speed::{Workload, Write};
 use serde_json::json;
 
 use super::rows::{Row, Table, or_dash};
-use super::servers::{BASELINE_GATEWAY, GATEWAY, HAPROXY, PAXOS, Server};
+use super::servers::{BASELINE_GATEWAY, GATEWAY, HAPROXY, PAXOS, PAXOSCTL, Server};
 use super::session::{Load, Results, Session, Step, Work};
 use super::summary::{Summary, ratio};
 
-const SERVERS: [Server; 4] = [PAXOS, HAPROXY, BASELINE_GATEWAY, GATEWAY];
+const SERVERS: [Server; 5] = [PAXOS, HAPROXY, BASELINE_GATEWAY, GATEWAY, PAXOSCTL];
 const WORKLOADS: [(&str, Workload); 10] = [
     ("gateway: 1 writer", Workload::ONE_CLIENT),
     ("gateway: 64 writers", Workload::MANY_CLIENTS),
@@ -97,9 +97,10 @@ pub(super) fn table(results: &Results) -> Table {
             "leader µs",
         ],
         legend: &[
-            "paxos: clients at the leader of three nodes. -gateway: through `paxosctl gateway`.",
+            "paxos: clients at the leader of three nodes. -gateway: through an installed gateway.",
+            "paxosctl-gateway: through `paxosctl gateway`.",
             "-haproxy: through HAProxy in TCP mode, with one thread as the gateway. It hides no failure.",
-            "baseline-gateway: the nodes of BASELINE, with the paxosctl in the same folder.",
+            "baseline-gateway: the nodes and the gateway of BASELINE.",
             "on one socket: the writers share a connection, as in ioredis or Lettuce.",
             "CPU µs: of the nodes and the proxy, for one command.",
         ],

@@ -8,15 +8,15 @@ use ::bench::floor::Floor;
 use api::format::grouped;
 use maud::{Markup, html};
 use monitoring::date::rfc3339;
-use proof::speed::Workload;
 
 use super::Args;
 use super::curves::{CURVES, Curve};
 use super::plot::{Line, Plot, Point, Scale, short};
 use super::rows::{Table, or_dash};
-use super::servers::{PAXOS, REPLICATED};
+use super::servers::{GATEWAY, PAXOS, REPLICATED};
 use super::session::{Load, Results, distinct};
 use super::summary;
+use super::tables::MAIN;
 use ctl::common::write_atomically;
 use ctl::error::Result;
 
@@ -62,13 +62,19 @@ impl Report<'_> {
 
     pub(super) fn servers(&self) -> String {
         let versions = self.versions.iter().map(|(name, version)| format!("{name} {version}"));
-        format!("The servers were {}.", Vec::from_iter(versions).join(", "))
+        let mut text = format!("The servers were {}.", Vec::from_iter(versions).join(", "));
+        if let Ok(node) = self.args.program.path() {
+            text += &format!(" Our nodes and their gateway were the build {}.", node.display());
+        }
+        if let Some(node) = &self.args.baseline {
+            text += &format!(" Those of the baseline were {}.", node.display());
+        }
+        text
     }
 
     fn head(&self) -> Markup {
-        let ratio = |name| summary::ratio(&self.results.loads, name, PAXOS.name, REPLICATED.name);
-        let ratios =
-            Vec::from_iter(Workload::STANDARD.iter().filter_map(|(it, _)| Some((it, ratio(it)?))));
+        let ratio = |name| summary::ratio(&self.results.loads, name, GATEWAY.name, REPLICATED.name);
+        let ratios = Vec::from_iter(MAIN.iter().filter_map(|(it, _)| Some((it, ratio(it)?))));
         html! {
             header {
                 p.mark { time { (rfc3339(self.began).replace('T', " ").replace('Z', " UTC")) } }
@@ -77,7 +83,7 @@ impl Report<'_> {
                     "This cluster answers a write when a majority of its nodes has it on disk. The same \
                     clients have measured it and other servers, one after the other. " (self.machine())
                     @if !ratios.is_empty() {
-                        " The numbers below compare the throughput of three nodes with that of three \
+                        " The numbers below compare the throughput of three nodes and a gateway with that of three \
                         Redis processes that sync every write."
                     }
                 }
@@ -182,7 +188,7 @@ fn table(table: &Table) -> Markup {
         div.table { table {
             tr { @for title in table.head { th { (title) } } }
             @for row in &table.rows {
-                tr.first[!row.cells[0].is_empty()].ours[row.cells[1] == PAXOS.name] {
+                tr.first[!row.cells[0].is_empty()].ours[row.cells[1] == PAXOS.name || row.cells[1] == GATEWAY.name] {
                     @for cell in &row.cells { td { (cell) } }
                 }
             }

@@ -11,22 +11,20 @@ use std::time::Duration;
 
 use bench::relay::Relay;
 use config::{Members, PeerSecurity};
-use deploy::poll::Poll;
 use monitoring::metrics::{JOURNAL_SYNC_DURATION, SNAPSHOT_SLOT};
 use proof::speed::{self, Wait, succeeded};
 use redis_client::resp::Reply;
 use redis_client::{Connection, Target};
 
 use super::Args;
+use super::processes::{self, PATIENCE, START_WITHIN, haproxy, start_process, until_ready};
 use ctl::common::{self, Context, file_error, internal};
-use ctl::error::{Error, Kind, Result};
-use ctl::local::{self, ChildProcess, LocalCluster, Spec, last_lines, spawn_child};
+use ctl::error::{Error, Result};
+use ctl::local::{self, ChildProcess, LocalCluster, Spec};
 use ctl::local_setup::{self, check_ports};
 
 /// The only user of Redis that may load scripts.
 const OWNER: &str = "owner";
-const START_WITHIN: Duration = Duration::from_secs(60);
-const PATIENCE: Duration = Duration::from_secs(30);
 /// The round trips from the leader of a distant cluster to its nearest and to its farthest followers.
 pub(super) const NEAR: Duration = Duration::from_millis(20);
 pub(super) const FAR: Duration = Duration::from_millis(150);
@@ -41,7 +39,7 @@ pub(super) struct Server {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Product {
     Paxos(Layout),
-    /// The program of the option `--baseline`. Its gateway is the `paxosctl` beside it.
+    /// The program of the option `--baseline`.
     Baseline(Layout),
     /// Syncs every write. A client also waits for replicas: see [`Running::waits`].
     RedisWithDisk,
@@ -54,21 +52,28 @@ pub(super) enum Product {
 
 /// Unless the variant says otherwise, the clients are at the leader, and the nodes use no TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Layout {
+pub(super) enum Layout {
     Plain,
     /// The clients are spread over all nodes.
     Spread,
     Tls,
     /// Five nodes with the preset `wan`: see [`Running::set_distance`].
     Distant,
-    /// The clients use `paxosctl gateway`.
+    /// The clients use the gateway that `paxosctl up` installs, which is the program of the nodes.
     Gateway,
+    /// The clients use the Unix socket of that gateway.
+    Socket,
+    /// The clients use `paxosctl gateway`.
+    Paxosctl,
     /// The clients reach the leader through HAProxy in TCP mode.
     Haproxy,
 }
 
 pub(super) const PAXOS: Server = Server::new("paxos", Product::Paxos(Layout::Plain), 3);
 pub(super) const GATEWAY: Server = Server::new("paxos-gateway", Product::Paxos(Layout::Gateway), 3);
+pub(super) const SOCKET: Server = Server::new("paxos-socket", Product::Paxos(Layout::Socket), 3);
+pub(super) const PAXOSCTL: Server =
+    Server::new("paxosctl-gateway", Product::Paxos(Layout::Paxosctl), 3);
 pub(super) const BASELINE_GATEWAY: Server =
     Server::new("baseline-gateway", Product::Baseline(Layout::Gateway), 3);
 pub(super) const HAPROXY: Server = Server::new("paxos-haproxy", Product::Paxos(Layout::Haproxy), 3);
@@ -302,15 +307,34 @@ impl Server {
             relays.swap(0, index);
         }
         let mut proxies = Vec::new();
-        if matches!(layout, Layout::Gateway | Layout::Haproxy) {
-            let listen = SocketAddr::from(([127, 0, 0, 1], args.base_port + 99));
-            let beside = match self.is_baseline() {
-                true => self.program(args)?,
-                false => std::env::current_exe().map_err(internal("find this program"))?,
-            };
-            let paxosctl = beside.with_file_name("paxosctl");
-            let proxy = start_proxy(layout, &paxosctl, listen, None, &addresses[0], dir).await?;
-            addresses = vec![listen.to_string()];
+        let listen = SocketAddr::from(([127, 0, 0, 1], args.base_port + 99));
+        let path = std::path::absolute(dir.join("socket")).map_err(file_error("find", dir))?;
+        let socket = (layout == Layout::Socket).then(|| path.display().to_string());
+        let command = match layout {
+            Layout::Gateway | Layout::Socket => {
+                let node = self.program(args)?;
+                Some(processes::installed_gateway(
+                    &node,
+                    listen,
+                    socket.as_deref(),
+                    &addresses[0],
+                    dir,
+                )?)
+            }
+            Layout::Paxosctl => {
+                let own = std::env::current_exe().map_err(internal("find this program"))?;
+                Some(processes::paxosctl_gateway(
+                    &own.with_file_name("paxosctl"),
+                    listen,
+                    &addresses[0],
+                ))
+            }
+            Layout::Haproxy => Some(processes::haproxy_for(listen, &addresses[0], dir)?),
+            Layout::Plain | Layout::Spread | Layout::Tls | Layout::Distant => None,
+        };
+        if let Some(command) = command {
+            let proxy = processes::start_proxy(command, listen, dir).await?;
+            addresses = vec![socket.unwrap_or_else(|| listen.to_string())];
             pids.push(proxy.0.id());
             proxies.push(proxy);
         }
@@ -395,46 +419,6 @@ fn running(addresses: Vec<String>, processes: Vec<ChildProcess>) -> Running {
     Running { addresses, pids, _processes: processes, ..Running::default() }
 }
 
-/// Debian installs it in a folder that only root has in its `PATH`.
-fn haproxy() -> PathBuf {
-    let of_debian = PathBuf::from("/usr/sbin/haproxy");
-    if of_debian.exists() { of_debian } else { "haproxy".into() }
-}
-
-pub(crate) async fn start_proxy(
-    layout: Layout,
-    paxosctl: &Path,
-    listen: SocketAddr,
-    gateway_http: Option<SocketAddr>,
-    leader: &str,
-    dir: &Path,
-) -> Result<ChildProcess> {
-    check_ports(&[listen])?;
-    let mut command;
-    if layout == Layout::Gateway {
-        command = Command::new(paxosctl);
-        command.args(["gateway", leader, "--listen", &listen.to_string()]);
-        command.args(gateway_http.map(|address| format!("--http={address}")));
-    } else {
-        let path = dir.join("haproxy.cfg");
-        let text = format!(
-            "global\n nbthread 1\n maxconn 400\nlisten paxos\n mode tcp\n bind {listen}\n server leader {leader}\n \
-             timeout connect 5s\n timeout client 1m\n timeout server 1m\n"
-        );
-        common::write_atomically(&path, text)?;
-        command = Command::new(haproxy());
-        command.arg("-f").arg(path);
-    }
-    let log = dir.join("proxy.log");
-    let proxy = start_process(command, &log)?;
-    let ping = async || {
-        let mut connection = Connection::open(&listen.to_string(), PATIENCE).await?;
-        succeeded(connection.call(&[b"PING"]).await?)
-    };
-    until_ready("the proxy", &log, ping).await?;
-    Ok(proxy)
-}
-
 /// Lets the nodes of a cluster that has never run reach each other through relays.
 async fn insert_relays(cluster: &LocalCluster) -> Result<Vec<Relay>> {
     let path = cluster.spec.dir.join("members.toml");
@@ -482,36 +466,11 @@ fn new_password() -> io::Result<String> {
 fn write_users(path: &Path, password: &str) -> io::Result<()> {
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     let data = "+get +set +del +hset +lpush +ltrim +zadd +xadd +evalsha";
-    let queues = "+rpush +blpop +publish +subscribe +role";
+    let queues = "+rpush +blpop +publish +subscribe +role +multi +exec +sadd +brpop +incr";
+    let bullmq = "+exists +hget +hgetall +hincrby +hmget +hmset +llen +lrem +rpoplpush +scard +srem \
+                  +xtrim +zcard +zpopmin +zrange +zrangebyscore";
     // Redis 7.0 would refuse the name `waitaof`, so the category `connection` allows it.
     let replication = "+@connection -@dangerous +psync +replconf";
-    writeln!(file, "user default on nopass ~* &* {replication} {data} {queues}")?;
+    writeln!(file, "user default on nopass ~* &* {replication} {data} {queues} {bullmq}")?;
     writeln!(file, "user {OWNER} on >{password} ~* +@all -@admin")
-}
-
-fn start_process(mut command: Command, log: &Path) -> Result<ChildProcess> {
-    let out = File::create(log).and_then(|out| Ok((out.try_clone()?, out)));
-    let (out, err) = out.map_err(file_error("open the log", log))?;
-    command.stdin(Stdio::null()).stdout(out).stderr(err);
-    let doing = format!("start {}", command.get_program().display());
-    spawn_child(command).map_err(internal(&doing))
-}
-
-async fn until_ready<T>(
-    name: &str,
-    log: &Path,
-    ask: impl AsyncFn() -> speed::Result<T>,
-) -> Result<T> {
-    let poll = Poll::within(START_WITHIN, Duration::from_millis(50));
-    loop {
-        match ask().await {
-            Ok(answer) => return Ok(answer),
-            Err(_) if poll.next_try().await => {}
-            Err(cause) => {
-                let doing = format!("{name} is not ready after {START_WITHIN:?}");
-                let error = Error::new(Kind::Unavailable, doing).because(cause);
-                return Err(error.because(last_lines(log, 5)));
-            }
-        }
-    }
 }

@@ -1,13 +1,15 @@
 //! Runs sessions. A *session* starts one server without data, makes some measurements, and removes the server.
 //! So no server runs beside another one, and no server leaves work for the disk to the next one.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ::bench::queues::{self, Scenario};
-use ::bench::{commands, etcd};
-use proof::speed::{self, Length, Wait, Workload};
+use ::bench::{commands, etcd, jobs};
+use proof::latencies::Latencies;
+use proof::speed::{self, Length, Measured, Wait, Workload};
 use serde::Serialize;
 
 use super::Args;
@@ -34,8 +36,22 @@ pub(super) struct Step {
     pub(super) work: Work,
 }
 
+#[derive(Clone, Copy)]
+pub(super) enum Traffic {
+    Jobs(jobs::Kind),
+    Full(Workload),
+    /// Random arrivals, at half of the throughput of the first server of the run.
+    Half(Workload),
+}
+
 #[derive(Clone)]
 pub(super) enum Work {
+    /// One of the main loads. Clients of Redis wait with `WAIT`.
+    Main {
+        round: u16,
+        traffic: Traffic,
+        lasts: Duration,
+    },
     /// Removes all keys, and loads the scripts. etcd ignores this.
     Reset,
     /// Writes the keys with these numbers. etcd ignores this, because it would take too long.
@@ -84,6 +100,9 @@ pub(super) struct Load {
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
     pub(super) p999_ms: f64,
+    /// Only an open loop has these two.
+    pub(super) read_p99_ms: Option<f64>,
+    pub(super) write_p99_ms: Option<f64>,
     /// Whether the server has answered clearly fewer requests than an open loop has offered.
     pub(super) is_overloaded: bool,
     /// Processor time for each request: of all processes of the server, and of its leader.
@@ -101,6 +120,8 @@ pub(super) struct Results {
     pub(super) costs: Vec<(&'static str, &'static str, f64)>,
     /// These tuples have only the name of the server.
     pub(super) commands: Vec<(&'static str, commands::Measured)>,
+    /// The requests per second of each [`Traffic::Half`], for all servers and rounds.
+    pub(super) rates: BTreeMap<&'static str, f64>,
     pub(super) failures: Vec<String>,
 }
 
@@ -148,7 +169,7 @@ pub(super) async fn run_all(
                 break;
             }
             show_progress(&doing, number, total, context);
-            if let Err(error) = run(step, server, &running, &mut results).await {
+            if let Err(error) = run(step, server, &running, args, &mut results).await {
                 results.failures.push(format!("{doing}: {error}"));
                 break;
             }
@@ -175,6 +196,7 @@ async fn run(
     step: Step,
     server: Server,
     running: &Running,
+    args: &Args,
     results: &mut Results,
 ) -> speed::Result<()> {
     let (name, clients) = (step.name, server.clients(running));
@@ -192,6 +214,27 @@ async fn run(
         Work::Load { label, x, workload, lasts } => {
             let load = measure_best_wait(name, server, running, workload, lasts).await?;
             results.loads.push(Load { label, x, ..load });
+        }
+        Work::Main { round, traffic, lasts } => {
+            let wait = clients.wait;
+            let plain = |workload| measure(name, server, running, wait, workload, lasts.into());
+            let load = match traffic {
+                Traffic::Jobs(kind) => {
+                    let (owner, scripts) = (running.owner(), args.bullmq_scripts());
+                    let work = move || jobs::measure(kind, &clients, &owner, &scripts, lasts);
+                    observe(name, server, running, wait, work).await?
+                }
+                Traffic::Full(workload) => plain(workload).await?,
+                Traffic::Half(workload) => {
+                    let rate = match results.rates.get(name) {
+                        Some(rate) => *rate,
+                        None => plain(workload).await?.per_second / 2.0,
+                    };
+                    results.rates.insert(name, rate);
+                    plain(Workload { rate: Some(rate), ..workload }).await?
+                }
+            };
+            results.loads.push(Load { x: round.into(), ..load });
         }
         Work::Cycles(workload, lasts) => {
             measure_until_snapshot(name, server, running, workload, Duration::ZERO).await?;
@@ -265,16 +308,30 @@ async fn measure(
     length: Length,
 ) -> speed::Result<Load> {
     let clients = speed::Server { wait, ..server.clients(running) };
-    let (before, syncs_before) = (Usage::of(&running.pids), running.sync_count().await);
-    let measured = on_own_thread(move || match server.product {
+    let work = move || match server.product {
         Product::Etcd => etcd::measure(&clients.target.nodes[0], workload, length),
         _ => clients.measure(workload, length),
-    });
-    let measured = measured.await?;
+    };
+    let load = observe(name, server, running, wait, work).await?;
+    let is_overloaded = workload.rate.is_some_and(|rate| load.per_second < 0.9 * rate);
+    Ok(Load { is_overloaded, ..load })
+}
+
+/// Runs the clients in `work`, and adds what the server has used meanwhile.
+async fn observe(
+    name: &'static str,
+    server: Server,
+    running: &Running,
+    wait: Option<Wait>,
+    work: impl FnOnce() -> speed::Result<Measured> + Send + 'static,
+) -> speed::Result<Load> {
+    let (before, syncs_before) = (Usage::of(&running.pids), running.sync_count().await);
+    let measured = on_own_thread(work).await?;
     let used = Usage::of(&running.pids).since(before);
     let syncs = running.sync_count().await.zip(syncs_before).map(|(now, then)| now - then);
     let commands = measured.answered.max(1) as f64;
     let percentile_ms = |percent| measured.latencies.percentile(percent).as_secs_f64() * 1e3;
+    let p99_ms = |of: &Latencies| (of.count() > 0).then(|| of.percentile(99.0).as_secs_f64() * 1e3);
     Ok(Load {
         name,
         server: server.name,
@@ -285,7 +342,9 @@ async fn measure(
         p50_ms: percentile_ms(50.0),
         p99_ms: percentile_ms(99.0),
         p999_ms: percentile_ms(99.9),
-        is_overloaded: workload.rate.is_some_and(|rate| measured.per_second < 0.9 * rate),
+        read_p99_ms: p99_ms(&measured.read_latencies),
+        write_p99_ms: p99_ms(&measured.write_latencies),
+        is_overloaded: false,
         processor_us: used.processor_ns as f64 / 1e3 / commands,
         leader_us: used.leader_ns as f64 / 1e3 / commands,
         wakes_per_command: used.switches as f64 / commands,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ::bench::jobs::Kind;
 use api::format::grouped;
 use proof::speed::{Workload, Write};
 use serde_json::json;
@@ -10,10 +11,33 @@ use serde_json::json;
 use super::rows::{Row, Table, or_dash};
 use super::servers::Layout::{Plain, Spread, Tls};
 use super::servers::Product::{Baseline, Paxos};
-use super::servers::{BASELINE, ETCD, GATEWAY, PAXOS, REDIS, REPLICATED, SYNCED, Server, VALKEY};
-use super::session::{Load, Results, Session, Step, Work, distinct};
+use super::servers::{
+    BASELINE, BASELINE_GATEWAY, ETCD, GATEWAY, PAXOS, REDIS, REPLICATED, SOCKET, SYNCED, Server,
+    VALKEY,
+};
+use super::session::{Load, Results, Session, Step, Traffic, Work, distinct};
 use super::summary::{Summary, ratio};
 use super::{gateway, large, queues, scrub};
+
+pub(super) const BULLMQ: &str = "main: BullMQ jobs";
+const MOSTLY_READS: Workload = Workload { reads_percent: 90, ..Workload::MANY_CLIENTS };
+
+/// The first rows of the first table: what programs send through a gateway.
+pub(super) const MAIN: [(&str, Traffic); 7] = [
+    (BULLMQ, Traffic::Jobs(Kind::Bullmq)),
+    ("main: jobs like Sidekiq", Traffic::Jobs(Kind::Sidekiq)),
+    ("main: 50 transactions", Traffic::Jobs(Kind::Transactions)),
+    ("main: 90 % reads", Traffic::Full(MOSTLY_READS)),
+    ("main: 64 writers", Traffic::Full(Workload::MANY_CLIENTS)),
+    ("main: pipeline 16", Traffic::Full(Workload::PIPELINED)),
+    ("main: 1 writer", Traffic::Full(Workload::ONE_CLIENT)),
+];
+const HALF: [(&str, Traffic); 2] = [
+    ("main: half load, 90 % reads", Traffic::Half(MOSTLY_READS)),
+    ("main: half load, writes", Traffic::Half(Workload::MANY_CLIENTS)),
+];
+/// The baseline comes first, so that it sets the rates of [`HALF`].
+const MAIN_SERVERS: [Server; 5] = [BASELINE_GATEWAY, GATEWAY, REPLICATED, VALKEY, SOCKET];
 
 /// The standard workloads, without their names.
 const STANDARD: &[Workload] = &{
@@ -22,11 +46,10 @@ const STANDARD: &[Workload] = &{
 };
 const BUSY: &[Workload] = &[Workload::MANY_CLIENTS, Workload::PIPELINED];
 
-/// The servers of the first table, each with its workloads.
-const COMPARED: [(Server, &[Workload]); 13] = [
+/// The other rows of the first table: servers without a gateway, each with its workloads.
+const COMPARED: [(Server, &[Workload]); 12] = [
     (BASELINE, STANDARD),
     (PAXOS, STANDARD),
-    (GATEWAY, STANDARD),
     (REPLICATED, STANDARD),
     (VALKEY, STANDARD),
     (Server::new("paxos-spread", Paxos(Spread), 3), STANDARD),
@@ -57,7 +80,7 @@ const FLUSHED: &str = "cost: memory after FLUSHALL, MB";
 pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
     let load =
         |name, label, x, workload| Step { name, work: Work::Load { label, x, workload, lasts } };
-    let mut sessions = Vec::new();
+    let mut sessions = main_sessions(lasts, rounds);
     for round in 0..rounds {
         let mut compared = COMPARED;
         // If the machine gets slower during a round, no server profits in all rounds.
@@ -113,10 +136,31 @@ pub(super) fn sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
     sessions
 }
 
+fn main_sessions(lasts: Duration, rounds: u16) -> Vec<Session> {
+    let (mut sessions, mut servers) = (Vec::new(), MAIN_SERVERS);
+    for round in 0..rounds {
+        let mut steps = Vec::new();
+        for (name, traffic) in MAIN.into_iter().chain(HALF) {
+            // A load meets the same data whether `--only` selects the earlier loads or not.
+            steps.push(Step { name, work: Work::Reset });
+            if let Traffic::Full(workload) | Traffic::Half(workload) = traffic
+                && workload.reads_percent > 0
+            {
+                steps.push(Step { name, work: Work::Fill(0..workload.keys) });
+            }
+            steps.push(Step { name, work: Work::Main { round, traffic, lasts } });
+        }
+        sessions.extend(servers.map(|server| Session { server, steps: steps.clone() }));
+        servers.reverse();
+    }
+    sessions
+}
+
 /// Returns the tables that have rows.
 pub(super) fn of(results: &Results) -> Vec<Table> {
     let tables = [
         comparison(results),
+        half_load(results),
         commands(results),
         gateway::table(results),
         queues::table(results),
@@ -130,9 +174,12 @@ pub(super) fn of(results: &Results) -> Vec<Table> {
 
 fn comparison(results: &Results) -> Table {
     let mut rows = Vec::new();
-    for (name, _) in Workload::STANDARD {
+    let main = MAIN.map(|(name, _)| (name, MAIN_SERVERS.to_vec(), BASELINE_GATEWAY));
+    let direct = Workload::STANDARD
+        .map(|(name, _)| (name, COMPARED.map(|(server, _)| server).to_vec(), BASELINE));
+    for (name, servers, baseline) in main.into_iter().chain(direct) {
         let mut title = name;
-        for (server, _) in COMPARED {
+        for server in servers {
             let loads =
                 || results.loads.iter().filter(|it| it.name == name && it.server == server.name);
             let Some(speed) = Summary::of(loads().map(|it| it.per_second)) else { continue };
@@ -144,8 +191,10 @@ fn comparison(results: &Results) -> Table {
             } else {
                 REPLICATED
             };
-            let ratio = ratio(&results.loads, name, server.name, rival.name);
-            let ratio = ratio.filter(|_| server.name != rival.name);
+            let [of_redis, of_baseline] = [rival, baseline].map(|other| {
+                ratio(&results.loads, name, server.name, other.name)
+                    .filter(|_| server.name != other.name)
+            });
             let numbers = [
                 ("p50_ms", 2, median(|it| Some(it.p50_ms))),
                 ("p99_ms", 2, median(|it| Some(it.p99_ms))),
@@ -154,12 +203,18 @@ fn comparison(results: &Results) -> Table {
                 ("wakes_per_command", 2, median(|it| Some(it.wakes_per_command))),
                 ("commands_per_sync", 1, median(|it| it.commands_per_sync)),
             ];
-            let mut json = json!({ "name": name, "server": server.name, "per_second": speed, "of_redis": ratio });
+            let mut json = json!({
+                "name": name, "server": server.name, "per_second": speed, "of_redis": of_redis,
+                "of_baseline": of_baseline,
+            });
+            let [middle, min, max] =
+                [speed.median, speed.min, speed.max].map(|it| grouped(it as u64));
             let mut cells = vec![
                 std::mem::take(&mut title).to_owned(),
                 server.name.to_owned(),
-                grouped(speed.median as u64),
-                or_dash(ratio.map(Summary::with_range)),
+                format!("{middle} ({min}-{max})"),
+                or_dash(of_redis.map(Summary::with_range)),
+                or_dash(of_baseline.map(Summary::with_range)),
             ];
             for (key, decimals, number) in numbers {
                 json[key] = json!(number);
@@ -179,6 +234,7 @@ fn comparison(results: &Results) -> Table {
             "server",
             "operations/s",
             "of durable Redis",
+            "of baseline",
             "p50 ms",
             "p99 ms",
             "CPU µs",
@@ -190,14 +246,59 @@ fn comparison(results: &Results) -> Table {
         legend: &[
             "Each number is the median of the rounds. A ratio compares the servers within a round, and has its range.",
             "paxos: three nodes, clients at the leader. -spread: clients at all nodes. -tls: TLS between the nodes.",
-            "paxos-gateway: the clients use `paxosctl gateway`.",
+            "-gateway: through an installed gateway. -socket: through its Unix socket, while all others use TCP.",
+            "main: 64 clients, except for 1 writer, and for one client with 50 transactions in a pipeline.",
+            "An operation is a whole job, a transaction, or else a command.",
             "redis-replicated, valkey-replicated: three processes that sync every write. Clients wait for one replica.",
-            "waits with: the faster of WAITAOF 1 1 and WAIT 1, and in how many rounds. Redis 7.0 has only WAIT.",
+            "waits with: the faster of WAITAOF 1 1 and WAIT 1, and in how many rounds. Main loads and Redis 7.0 use WAIT.",
             "Only WAITAOF promises that the replica has synced the write.",
             "redis-synced: one process that syncs every write. It is the durable Redis for a single node.",
             "redis: one process with nothing on disk.",
-            "CPU µs and wake-ups: of all processes of the server, for one command. per sync: commands in one sync.",
+            "CPU µs and wake-ups: of all processes of the server, for one operation. per sync: operations in one sync.",
         ],
+        rows,
+    }
+}
+
+fn half_load(results: &Results) -> Table {
+    let mut rows = Vec::new();
+    for (&name, &rate) in &results.rates {
+        let mut title = name;
+        for server in MAIN_SERVERS.map(|server| server.name) {
+            let loads = || results.loads.iter().filter(|it| it.name == name && it.server == server);
+            if loads().next().is_none() {
+                continue;
+            }
+            let reads = Summary::of(loads().filter_map(|it| it.read_p99_ms));
+            let writes = Summary::of(loads().filter_map(|it| it.write_p99_ms));
+            let overloaded = loads().filter(|it| it.is_overloaded).count();
+            let json = json!({
+                "name": name, "server": server, "rate": rate, "read_p99_ms": reads,
+                "write_p99_ms": writes, "overloaded_rounds": overloaded,
+            });
+            let cells = vec![
+                std::mem::take(&mut title).to_owned(),
+                server.to_owned(),
+                grouped(rate as u64),
+                or_dash(reads.map(Summary::with_range)),
+                or_dash(writes.map(Summary::with_range)),
+                overloaded.to_string(),
+            ];
+            rows.push(Row { json, cells });
+        }
+    }
+    Table {
+        key: "half_load",
+        title: "Latency at half the load",
+        head: &[
+            "random arrivals",
+            "server",
+            "offered/s",
+            "reads p99 ms",
+            "writes p99 ms",
+            "overloaded rounds",
+        ],
+        legend: &["offered: half of the throughput of the first server, on 64 connections."],
         rows,
     }
 }

@@ -18,7 +18,7 @@ const WAIT_TIMEOUT_MS: &str = "20000";
 
 #[derive(Clone, Debug)]
 pub struct Server {
-    /// The clients are spread over its nodes. A redirect is an error.
+    /// The clients are spread over its nodes. A redirect is an error. An absolute path is a Unix socket.
     pub target: Target,
     /// A key of `SET` and `GET` is this text and twelve digits. It must not contain `#`.
     pub key_prefix: &'static str,
@@ -112,7 +112,10 @@ impl Server {
     pub async fn connect(&self, number: usize) -> Result<Connection> {
         let Target { nodes, credentials, patience, .. } = &self.target;
         let address = &nodes[number % nodes.len()];
-        let mut connection = self.target.connect(address, *patience).await?;
+        let mut connection = match address.starts_with('/') {
+            true => Connection::open_unix(address, *patience).await?,
+            false => self.target.connect(address, *patience).await?,
+        };
         if let Some((user, password)) = credentials {
             succeeded(connection.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await?)?;
         }
@@ -121,7 +124,16 @@ impl Server {
 }
 
 pub fn succeeded(reply: Reply) -> Result<()> {
-    if let Reply::Error(text) = reply { Err(text.into()) } else { Ok(()) }
+    check(&reply)
+}
+
+/// Also finds an error inside the reply to `EXEC`.
+fn check(reply: &Reply) -> Result<()> {
+    match reply {
+        Reply::Error(text) => Err(text.as_str().into()),
+        Reply::Array(items) => items.iter().try_for_each(check),
+        _ => Ok(()),
+    }
 }
 
 async fn run(
@@ -141,6 +153,7 @@ async fn run(
         exchange(&mut connection, &mut out, pipeline, if has_written { wait } else { None })
             .await?;
         stopwatch.answered(due, pipeline);
+        stopwatch.record_by_kind(due, has_written);
     }
     Ok(())
 }
@@ -168,22 +181,24 @@ async fn run_shared(
     }
 }
 
-/// Sends the `count` requests in `out`. Waits for their replies, and for the replicas.
-async fn exchange(
+/// Sends the `count` requests in `out`. Waits for their replies, and for the replicas. Returns the last
+/// reply, or the first error.
+pub async fn exchange(
     connection: &mut Connection,
     out: &mut BytesMut,
     count: usize,
     wait: Option<Wait>,
-) -> Result<()> {
+) -> Result<Reply> {
     if let Some(wait) = wait {
         let mut words = wait.words();
         words.push(WAIT_TIMEOUT_MS.into());
         resp::encode(out, &words);
     }
     connection.send(out).await?;
-    let mut outcome = Ok(());
+    let mut outcome: Result<Reply> = Ok(Reply::Nil);
     for _ in 0..count {
-        outcome = outcome.and(succeeded(connection.receive().await?));
+        let reply = connection.receive().await?;
+        outcome = outcome.and(check(&reply)).and(Ok(reply));
     }
     if let Some(wait) = wait {
         let reply = connection.receive().await?;
@@ -192,4 +207,15 @@ async fn exchange(
         }
     }
     outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_inside_a_transaction_is_a_failure() {
+        assert!(succeeded(Reply::Array(vec![Reply::Integer(1)])).is_ok());
+        assert!(succeeded(Reply::Array(vec![Reply::Nil, Reply::Error("OOM".into())])).is_err());
+    }
 }

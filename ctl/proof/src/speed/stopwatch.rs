@@ -117,6 +117,17 @@ impl Stopwatch {
         }
     }
 
+    /// Records the latency of a round trip that has just ended, apart for reads and writes.
+    pub(super) fn record_by_kind(&self, due: Instant, has_written: bool) {
+        if self.arrivals.is_some() && due >= self.count_from {
+            let mut measured = self.measured.borrow_mut();
+            match has_written {
+                true => measured.write_latencies.record(due.elapsed(), 1),
+                false => measured.read_latencies.record(due.elapsed(), 1),
+            }
+        }
+    }
+
     /// A closed loop continues until it has measured one request. Otherwise, a server that stalls
     /// during a short measurement would have no throughput and a latency of 0.
     fn lacks_an_answer(&self) -> bool {
