@@ -18,7 +18,7 @@ use self::entry::Node;
 use self::words::digest;
 
 /// The store versions of published releases, each with the digest of its files. Never change a digest.
-const RELEASED: &[(u32, &str)] = &[(1, "21d28da9"), (2, "f8994b0a")];
+const RELEASED: &[(u32, &str)] = &[(1, "21d28da9"), (2, "f8994b0a"), (3, "b90edfe1")];
 /// The only file of a released version that can get more lines.
 const ADDED: &str = "added.txt";
 /// The file with the properties of all commands. All other files are logs.
