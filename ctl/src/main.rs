@@ -20,10 +20,6 @@ use cli::Source;
 use commands::Cli;
 use ctl::{cli, common, error, job, load, local, local_setup, login, loopback, page, repeats, ui};
 
-/// `paxosctl gateway` has the same allocator as an installed gateway.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
     let thread = std::thread::Builder::new().stack_size(job::STACK_BYTES).spawn(parse_and_run);
     let ended = thread.expect("the system can create threads").join();

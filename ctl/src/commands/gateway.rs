@@ -15,13 +15,7 @@ use crate::ui;
 
 const NODE_PORT: u16 = 6379;
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-const RETURN_MEMORY_EVERY: Duration = Duration::from_secs(2);
-
-// SAFETY: this function may be called at any time, on any thread.
-unsafe extern "C" {
-    /// Returns freed memory to the kernel. The allocator of an idle process would keep it.
-    safe fn mi_collect(force: bool);
-}
+const RETURN_MEMORY_EVERY: Duration = Duration::from_secs(5);
 
 /// Hide failures of nodes from Redis programs.
 ///
@@ -97,7 +91,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     while !running.has_ended() {
         tokio::select! {
             () = context.interrupt.requested() => break,
-            _ = memory_timer.tick() => mi_collect(true),
+            _ = memory_timer.tick() => return_free_memory(),
             () = tokio::time::sleep(LOOK_EVERY) => {}
         }
     }
@@ -130,6 +124,19 @@ fn explain_mistakes(mistakes: Vec<Mistake>) -> Error {
         error = error.because(text).and_hint(hint);
     }
     error
+}
+
+/// Gives the free memory of the whole process back to the system. By itself, glibc returns only the end of
+/// a heap, and keeps up to 64 MiB of it. The allocator of the nodes is no choice here: it reserves so much
+/// address space that `paxosctl` would not start under `ulimit -d`.
+fn return_free_memory() {
+    // SAFETY: these functions take no pointers, and take the locks of the allocator.
+    #[cfg(target_env = "gnu")]
+    unsafe {
+        libc::mallopt(libc::M_MMAP_THRESHOLD, 4 << 20);
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 8 << 20);
+        libc::malloc_trim(0);
+    }
 }
 
 #[cfg(test)]
