@@ -9,6 +9,7 @@ use config::Behaviour;
 use paxos::Now;
 
 use self::long_writes::LongWrite;
+use super::chunk_plan::Load;
 use super::clients::{ClientId, Exec, OwnedCommand, RequestId, Resume};
 use crate::exchange::{ToConsensus, UsersAnswer};
 use crate::log::batch::{BatchBuilder, Mode};
@@ -16,7 +17,7 @@ use crate::log::batch::{BatchBuilder, Mode};
 /// A batch takes no more requests when applying it needs this many [steps](store::STEP_BYTES), which
 /// is about one millisecond. So the pipeline of one client does not delay the others for long.
 pub(super) const STEPS_MAX: usize = 2 * 1024;
-/// A batch with this many requests waits for no more. With larger batches, the nodes would work in turns
+/// A batch with this many commands waits for no more. With larger batches, the nodes would work in turns
 /// instead of at the same time.
 const GATHERED_MAX: usize = 64;
 /// A batch waits for more requests only if the last one was executed within this time. So writes between
@@ -71,12 +72,20 @@ pub(super) enum UpdateCause {
 #[derive(Debug, Default)]
 struct Contents {
     requests: Vec<BatchedRequest>,
+    /// The number of further commands in its chunks.
+    further_count: usize,
     /// The sum of the steps of all requests, as far as they are known in advance.
     steps: usize,
     /// Size of the large writes.
     large_bytes: usize,
     sent_bytes: usize,
     sent_us: u64,
+}
+
+impl Contents {
+    fn command_count(&self) -> usize {
+        self.requests.len() + self.further_count
+    }
 }
 
 #[derive(Debug, Default)]
@@ -118,6 +127,12 @@ impl Batches {
         self.open.requests.push(BatchedRequest { id, kind });
     }
 
+    /// Counts the further commands of the last request, which is a chunk.
+    pub(super) fn add_further(&mut self, further: &Load) {
+        self.open.further_count += further.count;
+        self.open.steps += further.steps;
+    }
+
     /// Counts more work for the last request.
     pub(super) fn add_steps(&mut self, steps: usize) {
         self.open.steps += steps;
@@ -154,11 +169,11 @@ impl Batches {
     }
 
     /// Whether the open batch waits for more requests, because each batch costs messages and syncs on all
-    /// nodes. It waits until it has as many requests as the sent batches, at the latest until these are
+    /// nodes. It waits until it has as many commands as the sent batches, at the latest until these are
     /// executed. So no timer is needed, and no request waits while no batch is in flight.
     fn gathers(&self) -> bool {
-        let in_flight = self.sent.iter().map(|batch| batch.requests.len()).sum::<usize>();
-        self.last_took_us < GATHER_US_MAX && self.open.requests.len() < GATHERED_MAX.min(in_flight)
+        let in_flight = self.sent.iter().map(Contents::command_count).sum::<usize>();
+        self.last_took_us < GATHER_US_MAX && self.open.command_count() < GATHERED_MAX.min(in_flight)
     }
 
     pub(super) fn sent_count(&self) -> usize {

@@ -25,6 +25,8 @@ pub(super) struct ChunkPlan {
 /// What commands are expected to need.
 #[derive(Default)]
 pub(super) struct Load {
+    /// The number of commands. A transaction counts as one.
+    pub(super) count: usize,
     pub(super) steps: usize,
     pub(super) reply_bytes: usize,
     /// See [`Data::admit`].
@@ -109,6 +111,7 @@ impl Data {
             if let Block::Select(db, _) = block {
                 mode.db = db;
             }
+            further.count += load.count;
             further.steps += 1 + load.steps;
             further.reply_bytes += load.reply_bytes;
             further.may_grow |= load.may_grow;
@@ -137,7 +140,8 @@ impl Data {
             Block::Data(spec, _) if spec.is_read() && lacks_memory => return None,
             Block::Data(spec, _) if spec.is_read() => {
                 let (read_steps, reply_bytes) = self.try_read(mode, command)?;
-                return Some(Load { steps: steps.max(read_steps), reply_bytes, may_grow: false });
+                let steps = steps.max(read_steps);
+                return Some(Load { count: 1, steps, reply_bytes, may_grow: false });
             }
             // The admission would run each script on a copy, and delay the other clients.
             Block::Data(spec, _) if spec.runs_script && disks_are_full => return None,
@@ -148,7 +152,7 @@ impl Data {
             }
         };
         let may_grow = self.admit(growth, mode.sender(), &[command.encoded()]).ok()?;
-        Some(Load { steps, reply_bytes: 0, may_grow })
+        Some(Load { count: 1, steps, reply_bytes: 0, may_grow })
     }
 }
 

@@ -120,13 +120,14 @@ impl Data {
                     true => RequestKind::MixedChunk(call.into_owned()),
                     false => RequestKind::Write,
                 };
-                let steps = own_steps(call.command.len(), call.len_bytes()) + further.steps;
-                batches.add_request(id, kind, steps);
+                batches.add_request(id, kind, own_steps(call.command.len(), call.len_bytes()));
+                batches.add_further(&further);
             }
             Route::Blocks(ChunkPlan { head, further }) => {
                 batches.add_command(mode, &[head.as_command().encoded()], further.may_grow);
                 clients.set_stage(id, Stage::InBatch, further.reply_bytes);
-                batches.add_request(id, RequestKind::Blocks, further.steps);
+                batches.add_request(id, RequestKind::Blocks, 0);
+                batches.add_further(&further);
             }
             Route::DeclineChunk => clients.decline_chunk(id),
             Route::Session(action) => {
@@ -151,7 +152,8 @@ impl Data {
                     exec.queue.data = Vec::new();
                 }
                 let kind = RequestKind::Exec(std::mem::take(exec));
-                batches.add_request(id, kind, steps + chunk.further.steps);
+                batches.add_request(id, kind, steps);
+                batches.add_further(&chunk.further);
             }
             Route::ReadInBatch { call, steps, reply_bytes } => {
                 clients.expect_value(id, reply_bytes);

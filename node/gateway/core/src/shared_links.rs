@@ -33,9 +33,6 @@ pub const SHARED_LINKS_MAX: usize = 64;
 /// The limits of a batch. They are below those at which a node ends a chunk.
 const BATCH_COUNT_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 48 << 10;
-/// While this many reads are in flight, chunks follow each other at a distance of [`GATHER_US`].
-const BUSY_READS: usize = 8;
-const GATHER_US: u64 = 3_000;
 /// A link is closed after this many ticks without input, if it waits for some.
 const STALLED_TICKS: u64 = 3;
 /// A link is closed after this many ticks without work.
@@ -50,8 +47,6 @@ pub(crate) struct SharedLinks {
     offers: BTreeMap<Key, VecDeque<Socket>>,
     /// The keys whose link has failed, each with the tick at which its pause ends.
     paused: BTreeMap<Key, u64>,
-    /// [`GATHER_US`] after a chunk. The chunks before this time do not extend it, so no write waits longer.
-    gathers_until_us: u64,
     memory_bytes: usize,
 }
 
@@ -105,10 +100,8 @@ impl SharedLinks {
         for (key, client) in shared.offers.drain(..) {
             self.offers.entry(key).or_default().push_back(client);
         }
-        let may_gather = shared.now_us < self.gathers_until_us;
         for (key, mut offers) in std::mem::take(&mut self.offers) {
-            let must_wait = (may_gather && self.gathers(&key, offers.len()))
-                || self.send_offers(&key, &mut offers, clients, shared);
+            let must_wait = self.send_offers(&key, &mut offers, clients, shared);
             if must_wait {
                 self.offers.insert(key, offers);
                 continue;
@@ -117,15 +110,6 @@ impl SharedLinks {
                 clients.change(socket, shared, |client, _| client.decline_offer(&key));
             }
         }
-    }
-
-    /// Whether a few writes among many reads wait for more writes. A round of consensus costs the leader as much
-    /// as dozens of reads. No timer is needed, because the replies to the reads cause the next flush.
-    fn gathers(&self, key: &Key, offer_count: usize) -> bool {
-        let reading =
-            self.links.values().filter(|it| it.work == Work::Reads && it.key.node == key.node);
-        let read_count: usize = reading.map(|link| link.clients.len()).sum();
-        key.kind != Kind::Read && read_count >= BUSY_READS.max(offer_count)
     }
 
     /// Returns true if the remaining offers must wait. Otherwise they go back to their clients.
@@ -153,9 +137,6 @@ impl SharedLinks {
             };
             let link = self.links.get_mut(&socket).expect("it was just found");
             link.send_batch(socket, offers, clients, shared);
-            if key.kind != Kind::Read && shared.now_us >= self.gathers_until_us {
-                self.gathers_until_us = shared.now_us + GATHER_US;
-            }
         }
         false
     }

@@ -211,30 +211,6 @@ fn refused_link_pauses_the_sharing_of_its_user_only() {
     }
 }
 
-#[test]
-fn write_among_many_reads_waits_only_shortly_after_a_shared_chunk() {
-    for (pair_count, ticks, must_wait) in [(4, 0, true), (4, 1, false), (3, 0, false)] {
-        let mut crowd = Crowd::writing();
-        let stage = &mut crowd.stage;
-        stage.answer(crowd.shared, &[Executed(b"a"), Executed(b"b"), Executed(b"c"), End]);
-        let mut reading = Vec::new();
-        for user in &["ann", "bob", "cat", "dan"][..pair_count] {
-            read_in_pair(stage, user);
-            let (link, _) = stage.link();
-            stage.answer(link, &[Reply(OK), Reply(OK)]);
-            read_in_pair(stage, user);
-            reading.push(link);
-        }
-        stage.pass(ticks);
-        stage.send(crowd.clients[0], "INCR n");
-        if must_wait {
-            assert_eq!(stage.sent_on(crowd.own[0]), "");
-            stage.answer(reading[0], &[Reply(OK), Reply(OK)]);
-        }
-        assert_eq!(stage.sent_on(crowd.own[0]), "chunk 3.3+0; INCR n", "{pair_count} {ticks}");
-    }
-}
-
 /// Two new clients log in, and then read at the same moment.
 fn read_in_pair(stage: &mut Stage, user: &str) {
     let clients = [(); 2].map(|()| stage.gateway.accept());
