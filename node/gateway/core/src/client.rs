@@ -254,7 +254,10 @@ impl Client {
                 );
                 self.answer(reply, shared);
             }
-            (Some(Awaited::Chunk(Form::Blocks)), Frame::Reply(_)) => {
+            // The node declines the whole chunk. It cannot do so after it has executed a part.
+            (Some(Awaited::Chunk(Form::Blocks)), Frame::Reply(_))
+                if self.chunk.as_ref().is_some_and(|chunk| !chunk.was_executed()) =>
+            {
                 shared.sessions.put_back(self.chunk.take().expect("a chunk is awaited").id);
                 self.is_declined = true;
                 // On a shared link, such a transaction would end the chunk of other clients.

@@ -324,6 +324,17 @@ fn declined_transaction_is_queued_and_the_next_one_takes_one_trip_again() {
 }
 
 #[test]
+fn error_behind_a_part_of_the_replies_does_not_repeat_the_transaction() {
+    let Crowd { mut stage, clients: [client, ..], own: [link, ..], .. } =
+        Crowd::with_blocks("INCR n");
+    stage.send(client, TRANSACTION);
+    assert_eq!(stage.sent_on(link), "blocks 3.2+3");
+    stage.answer(link, &[Executed(OK), Reply(b"-ERR unexpected\r\n")]);
+    assert_eq!(stage.sent_on(link), "");
+    assert_eq!(stage.replies(client), "+OK\r\n");
+}
+
+#[test]
 fn partly_answered_client_settles_only_its_missing_replies() {
     let mut crowd = Crowd::with_blocks("INCR n");
     crowd.send_all(TRANSACTION);
