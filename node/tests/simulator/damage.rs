@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use faulty_disk::FaultyDisk;
-use journal::Disk;
+use journal::{Disk, Owner};
 use node::consensus::RestoredState;
 use node::snapshot::{Files, Job};
 use paxos::{Configuration, NodeId, Slot};
@@ -18,6 +18,8 @@ use super::simulation::{Event, Simulation};
 const SCRUB_EVERY_US: u64 = 200 * MS;
 /// The size of the header of a segment.
 pub(super) const HEADER_BYTES: u64 = 4096;
+/// The offset of the owner in this header.
+const OWNER_OFFSET: usize = 60;
 const SECTOR_BYTES: u64 = 4096;
 
 #[derive(Clone, Debug)]
@@ -97,6 +99,10 @@ pub(super) fn files(disk: &FaultyDisk) -> Vec<String> {
     names
 }
 
+fn owner_of_segment(bytes: &[u8]) -> Option<Owner> {
+    Owner::decode(bytes.get(OWNER_OFFSET..OWNER_OFFSET + Owner::BYTES)?)
+}
+
 impl Simulation {
     /// Damages files of `victim`. In one of three cases, it damages most other nodes too.
     pub(super) fn damage_disks(&mut self, victim: NodeId) {
@@ -167,9 +173,16 @@ impl Simulation {
         } else {
             self.foreign_snapshot()
         };
-        let names = files(&source);
-        // The other machine may have got a copy of the disks of `node`.
-        if names.is_empty() || source.owner() == self.machines[&node].journal.owner() {
+        let mut names = files(&source);
+        if is_segment {
+            // The other machine may have got a segment from `node`. That would be an older copy of its own
+            // data, which only peers notice (`fencing.rs`).
+            let own = self.machines[&node].journal.owner();
+            names.retain(|name| {
+                owner_of_segment(&source.contents(name)).is_some_and(|owner| Some(owner) != own)
+            });
+        }
+        if names.is_empty() {
             return;
         }
         let name = self.chance.pick(&names);

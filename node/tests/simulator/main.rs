@@ -100,6 +100,7 @@ fn rare_runs_pass() {
         (179_877_006_859_313, "only a removed member knows the configuration"),
         (179_877_006_865_460, "the peers trim a slot that a new leader proposes again"),
         (179_877_006_886_951, "the client that must delete still waits at a full node"),
+        (27_010_603, "a segment goes to another node, and must not return as a foreign one"),
         (9_700_998, "a new member catches up hardly faster than the log grows"),
     ] {
         assert_eq!(run(Run { seed, ..Run::default() }).violation, None, "seed {seed}: {course}");
