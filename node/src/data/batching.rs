@@ -9,7 +9,6 @@ use config::Behaviour;
 use paxos::Now;
 
 use self::long_writes::LongWrite;
-use super::chunk_plan::Load;
 use super::clients::{ClientId, Exec, OwnedCommand, RequestId, Resume};
 use crate::exchange::{ToConsensus, UsersAnswer};
 use crate::log::batch::{BatchBuilder, Mode};
@@ -128,9 +127,9 @@ impl Batches {
     }
 
     /// Counts the further commands of the last request, which is a chunk.
-    pub(super) fn add_further(&mut self, further: &Load) {
-        self.open.further_count += further.count;
-        self.open.steps += further.steps;
+    pub(super) fn add_further(&mut self, count: usize, steps: usize) {
+        self.open.further_count += count;
+        self.open.steps += steps;
     }
 
     /// Counts more work for the last request.

@@ -121,13 +121,13 @@ impl Data {
                     false => RequestKind::Write,
                 };
                 batches.add_request(id, kind, own_steps(call.command.len(), call.len_bytes()));
-                batches.add_further(&further);
+                batches.add_further(further.count, further.steps);
             }
             Route::Blocks(ChunkPlan { head, further }) => {
                 batches.add_command(mode, &[head.as_command().encoded()], further.may_grow);
                 clients.set_stage(id, Stage::InBatch, further.reply_bytes);
                 batches.add_request(id, RequestKind::Blocks, 0);
-                batches.add_further(&further);
+                batches.add_further(further.count, further.steps);
             }
             Route::DeclineChunk => clients.decline_chunk(id),
             Route::Session(action) => {
@@ -153,7 +153,7 @@ impl Data {
                 }
                 let kind = RequestKind::Exec(std::mem::take(exec));
                 batches.add_request(id, kind, steps);
-                batches.add_further(&chunk.further);
+                batches.add_further(chunk.further.count, chunk.further.steps);
             }
             Route::ReadInBatch { call, steps, reply_bytes } => {
                 clients.expect_value(id, reply_bytes);
