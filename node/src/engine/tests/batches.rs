@@ -74,7 +74,7 @@ fn writes_gather_until_they_are_as_many_as_the_commands_of_a_chunk_in_flight() {
     let id = ChunkId { session: SessionId(1), number: 1 };
     let mut chunk = Chunk { id, waited_ms: 0, further: Vec::new() };
     for _ in 0..4 {
-        chunk.push(CommandBuf::of(&write).as_command());
+        chunk.push(CommandBuf::of(write).as_command());
     }
     let client = node.engine.data.clients.table.get_mut(link).expect("a client");
     client.connection.become_link(LinkKind::Shared);
