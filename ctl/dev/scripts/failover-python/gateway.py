@@ -68,6 +68,8 @@ class ClusterWithGateway(Cluster):
         closed_before = self._closed_idle_count()
         (self.folder / "update.log").write_text(self._paxosctl("up", "--node", NAME))
         self._former_counters["closed"] += self._closed_idle_count() - closed_before
+        # A retired process closes the port at its next tick, so up to 0.1 s after the end of `up`.
+        wait_until("the retired process has closed the port", lambda: not _listens(self._gateway_pid), seconds=5)
         self._gateway_pid = self._pid_for_new_client()
         if not filecmp.cmp(f"/proc/{self._gateway_pid}/exe", build / "paxos-node", shallow=False):
             raise Failure("the fault had no effect: a new client does not get the new build")
@@ -155,6 +157,10 @@ class ClusterWithGateway(Cluster):
             _address, port = connection.getsockname()
             listed = run("ss", "--tcp", "--numeric", "--processes", "dst", f"{ADDRESS}:{port}")
         return int(re.search(r"pid=(\d+)", listed)[1])
+
+
+def _listens(pid):
+    return f"pid={pid}," in run("ss", "--tcp", "--listening", "--numeric", "--processes", "src", f"{ADDRESS}:{PORT}")
 
 
 def _kill_users_of(mounts):
