@@ -47,6 +47,11 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
+    /// Returns the directory for the log files of the node.
+    pub fn log_dir(&self) -> PathBuf {
+        self.trace.dir.clone().unwrap_or_else(|| self.data_dir.join("trace"))
+    }
+
     pub fn new(cluster_uuid: &str, id: u32, data_dir: PathBuf, listen: Listen) -> NodeConfig {
         NodeConfig {
             schema: 1,

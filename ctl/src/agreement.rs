@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::node_texts;
 use api::status::NodeStatus;
 
 /// Checks that each ballot had at most one leader, and that the ballot contains the id of this
@@ -12,7 +11,7 @@ use api::status::NodeStatus;
 pub fn ballots_led(outputs: &BTreeMap<u32, String>) -> Result<usize, String> {
     let mut led_ballots = BTreeSet::new();
     for (id, text) in outputs {
-        for ballot in node_texts::won_ballots(text) {
+        for ballot in won_ballots(text) {
             let ballot = ballot.ok_or_else(|| format!("n{id} leads in no ballot"))?;
             if !ballot.ends_with(&format!(".{id}")) {
                 return Err(format!("n{id} leads in another node's ballot: {ballot}"));
@@ -23,6 +22,12 @@ pub fn ballots_led(outputs: &BTreeMap<u32, String>) -> Result<usize, String> {
         }
     }
     Ok(led_ballots.len())
+}
+
+/// Returns the ballot of each election that a node has logged as won, or `None` for a line without one.
+fn won_ballots(log: &str) -> impl Iterator<Item = Option<&str>> {
+    let lines = log.lines().filter(|line| line.contains("this node leads"));
+    lines.map(|line| line.split_once("ballot=")?.1.split(' ').next())
 }
 
 /// Compares the state hashes that all nodes have published. Returns the number of slots for which

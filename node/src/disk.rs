@@ -3,7 +3,7 @@
 
 pub mod first_members;
 pub mod identity;
-pub mod last_refusal;
+pub(crate) mod last_error;
 pub mod leader_changes;
 pub mod log_reader;
 pub mod log_writer;
@@ -18,6 +18,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use api::start_error::Reason;
 
 pub const ADMIN_SOCKET: &str = "admin.sock";
 pub const JOURNAL_DIR: &str = "journal";
@@ -30,10 +31,24 @@ pub const BACKUP_PREFIX: &str = "backup-";
 /// The operator can delete them.
 pub const SET_ASIDE_PREFIX: &str = "replaced-";
 
-/// The node cannot start, because it has lost a file that no peer can give back. The text names the remedy.
+/// The node must not start on its data directory, and a restart does not help.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Damaged(pub String);
+#[error("{cause}. {advice}")]
+pub struct Damaged {
+    pub reason: Reason,
+    pub cause: String,
+    /// What an operator can do if the other nodes are healthy.
+    pub advice: String,
+}
+
+impl Damaged {
+    /// Returns the error for a corrupt or missing file that no peer can replace.
+    pub(crate) fn corrupt(cause: String) -> Damaged {
+        let advice =
+            "Nothing was changed. Replace the node under a new id with `paxosctl member rebuild`";
+        Damaged { reason: Reason::Corrupt, cause, advice: advice.to_owned() }
+    }
+}
 
 /// Returns the error for a failed read of a small file. A bad sector gives a [`Damaged`].
 fn read_error(path: &Path, error: std::io::Error) -> anyhow::Error {
@@ -41,10 +56,7 @@ fn read_error(path: &Path, error: std::io::Error) -> anyhow::Error {
     if !journal::is_unreadable(&error) {
         return anyhow::Error::new(error).context(format!("cannot read {path}"));
     }
-    anyhow::Error::new(Damaged(format!(
-        "{path} is damaged: {error}; nothing was changed. Replace the node under a new id with \
-         `paxosctl member rebuild`"
-    )))
+    anyhow::Error::new(Damaged::corrupt(format!("{path} is damaged: {error}")))
 }
 
 /// Returns whether the identity or the journal was deleted. A running node still writes to its open

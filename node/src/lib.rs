@@ -15,6 +15,7 @@ pub mod exchange;
 pub mod mailboxes;
 
 // The start of a node, and the reading of a stopped one.
+pub mod diagnosis;
 pub mod loading;
 pub mod scrub;
 pub mod settings;

@@ -124,10 +124,15 @@ fn check_origin(origin: &Origin, outline: &Outline, has_snapshot: bool) -> Resul
         return Ok(());
     };
     let name = &origin.name;
-    bail!(Damaged(format!(
-        "the data folder of {name} is damaged: {what}. Rebuild this node from its peers under a new id: \
-         paxosctl member rebuild {name}"
-    )))
+    bail!(corrupt(name, format!("the data folder of {name} is damaged: {what}")))
+}
+
+fn corrupt(name: &str, cause: String) -> Damaged {
+    let advice = format!(
+        "Nothing was changed. Rebuild this node from its peers under a new id: paxosctl member \
+         rebuild {name}"
+    );
+    Damaged { advice, ..Damaged::corrupt(cause) }
 }
 
 pub(crate) fn start_engine(
@@ -188,11 +193,11 @@ fn apply_evicted(
 fn refusal(name: &str, error: JournalError) -> anyhow::Error {
     match error {
         _ if error.is_damage() || matches!(error, JournalError::NotCreated { .. }) => {
-            anyhow!(error).context(Damaged(format!(
+            let cause = format!(
                 "the journal of {name} has lost data that was synced to disk, so {name} may have \
-                 forgotten a vote. Nothing was changed. Rebuild this node from its peers under a new \
-                 id: paxosctl member rebuild {name}"
-            )))
+                 forgotten a vote"
+            );
+            anyhow!(error).context(corrupt(name, cause))
         }
         // Another release has written this journal, so do not advise to rebuild the node.
         JournalError::Refused { .. } => anyhow!(error).context(format!(

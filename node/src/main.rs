@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use api::crash::{DataRefusal, Position};
+use api::start_error::{Reason, StartError};
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
 use node::consensus::replay_check::ReplayDiffers;
 use node::consensus_thread::admin::{self, Refusal};
 use node::disk::identity::{self, Identity, Unformatted};
 use node::disk::retired::RetiredError::{Outvoted, Removed};
-use node::disk::{Damaged, MEMBERS_COPY, last_refusal, retired, skipped};
+use node::disk::{Damaged, MEMBERS_COPY, retired, skipped};
 use node::snapshot::backup;
-use node::{skipping, startup, survivor};
+use node::{diagnosis, skipping, startup, survivor};
 use paxos::Slot;
 use service::Runner;
 use tracing_appender::non_blocking::WorkerGuard;
@@ -49,6 +50,9 @@ enum Verb {
     /// Print the public part of the node's identity as JSON. The exit code is 4 if the data
     /// directory has no identity. Also fails if a small file that the next start needs is damaged.
     Identity,
+    /// Print as JSON why the node cannot start, or why its last process has failed. Prints `null`
+    /// if no problem is known.
+    Diagnose,
     /// Send a request to the running node. The exit code is 3 if the node would refuse the same
     /// request again.
     #[command(after_help = admin::USAGE)]
@@ -210,20 +214,18 @@ fn run(cli: Cli) -> Result<ExitCode> {
     {
         return run_service(&runner, cli.verb, cli.check).map(|()| ExitCode::SUCCESS);
     }
+    if let (Err(error), Some(Verb::Diagnose)) = (&config, &cli.verb) {
+        say(&serde_json::to_string(&diagnosis::classify(error))?);
+        return Ok(ExitCode::SUCCESS);
+    }
     let config = config?;
     match cli.verb {
         None if cli.check => say(&format!("{} is valid", path.display())),
         None => {
             // Create no folder for a node that was never formatted.
             identity::load(&config)?;
-            last_refusal::remove(&config.data_dir);
-            live(&config, startup::run(config.clone(), &path)).inspect_err(|error| {
-                if exit_code(error) == EXIT_DATA {
-                    let refusal =
-                        DataRefusal { reason: error.to_string(), is_damage: is_damage(error) };
-                    last_refusal::write(&config.data_dir, &refusal);
-                }
-            })?;
+            live(&config, startup::run(config.clone(), &path))
+                .inspect_err(|error| diagnosis::record(&config, &path, error))?;
         }
         Some(Verb::Format) => say(&serde_json::to_string(&startup::format(&config)?)?),
         Some(Verb::Identity) => {
@@ -231,6 +233,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
             check_small_files(&config, &path, &identity)?;
             say(&serde_json::to_string(&identity.public())?);
         }
+        Some(Verb::Diagnose) => say(&serde_json::to_string(&diagnosis::diagnose(&config, &path))?),
         Some(Verb::Admin { verb, args }) => {
             let mut words = [vec![verb], args].concat();
             if words == ["reload"] {
@@ -247,7 +250,11 @@ fn run(cli: Cli) -> Result<ExitCode> {
                 return Ok(ExitCode::FAILURE);
             }
         }
-        Some(Verb::Crashes) => say(&serde_json::to_string(&skipping::report(&config)?)?),
+        Some(Verb::Crashes) => {
+            let mut report = skipping::report(&config)?;
+            report.refusal = diagnosis::diagnose(&config, &path).and_then(refusal_for_release_0_3);
+            say(&serde_json::to_string(&report)?);
+        }
         Some(Verb::StoredVersions) => {
             say(&serde_json::to_string(&startup::stored_versions(&config, &path)?)?)
         }
@@ -255,6 +262,16 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Some(Verb::Backup(verb)) => run_backup(verb, &config, &path)?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the form in which the toolkit of release 0.3 expects an error about the node's data.
+fn refusal_for_release_0_3(error: StartError) -> Option<DataRefusal> {
+    let is_damage = match error.reason {
+        Reason::Corrupt | Reason::Fenced => true,
+        Reason::Diverged | Reason::ReplayMismatch => false,
+        _ => return None,
+    };
+    Some(DataRefusal { reason: error.message, is_damage })
 }
 
 /// Reads the files that only a start reads. `paxosctl` then finds their damage while the node still runs.
@@ -305,7 +322,7 @@ fn run_backup(verb: BackupVerb, config: &NodeConfig, path: &Path) -> Result<()> 
 }
 
 fn live(config: &NodeConfig, node: impl Future<Output = Result<()>>) -> Result<()> {
-    let log_dir = config.trace.dir.clone().unwrap_or_else(|| config.data_dir.join("trace"));
+    let log_dir = config.log_dir();
     node::disk::create_private(&log_dir)?;
     end_on_panic(node::status::logging::start(config, &log_dir)?);
     break_rule()?;

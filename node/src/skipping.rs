@@ -1,21 +1,17 @@
 //! The commands `paxos-node crashes` and `paxos-node skip`, for a request that crashes all nodes.
 
 use anyhow::{Context, Result, bail};
-use api::crash::{CrashReport, DataRefusal, Position};
+use api::crash::{CrashReport, Position};
 use config::NodeConfig;
 use journal::RealDisk;
 
-use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, last_refusal, retired, skipped};
+use crate::disk::{JOURNAL_DIR, SNAPSHOT_DIR, identity, skipped};
 use crate::os::crash;
 use crate::snapshot;
 
 pub fn report(config: &NodeConfig) -> Result<CrashReport> {
     let cluster = identity::load(config)?.cluster;
     let mut report = crash::report(&config.data_dir, skipped::read(&config.data_dir, cluster)?);
-    report.refusal = match retired::fenced(&config.data_dir, &config.name) {
-        Some(fenced) => Some(DataRefusal { reason: fenced.to_string(), is_damage: true }),
-        None => last_refusal::read(&config.data_dir),
-    };
     // A snapshot proves applied slots even if a power cut has taken the other record of them.
     let folder = config.data_dir.join(SNAPSHOT_DIR);
     if folder.exists() {

@@ -23,8 +23,8 @@ use crate::disk::log_writer::LogWriter;
 use crate::disk::longest_lease::{LONGEST_LEASE, longest_lease_us, repaired_longest_lease_us};
 use crate::disk::recent_starts::Restarts;
 use crate::disk::{
-    Damaged, JOURNAL_DIR, MEMBERS_COPY, SNAPSHOT_DIR, first_members, leader_changes, retired,
-    skipped,
+    Damaged, JOURNAL_DIR, MEMBERS_COPY, SNAPSHOT_DIR, first_members, last_error, leader_changes,
+    retired, skipped,
 };
 use crate::engine::Engine;
 use crate::loading::{self, Origin, Start};
@@ -73,18 +73,25 @@ fn journal_options(config: &NodeConfig) -> Options {
     Options { segment_bytes, reserve_bytes: segment_bytes, ..Options::default() }
 }
 
+/// Fails if the journal directory is missing although the node has run before. Otherwise returns
+/// whether it has run before.
+pub(crate) fn check_journal_exists(config: &NodeConfig, owner: Owner) -> Result<bool> {
+    let path = config.data_dir.join(JOURNAL_DIR);
+    let has_begun = identity::next_process(&config.data_dir, owner)?.starts > 1;
+    if has_begun && matches!(path.try_exists(), Ok(false)) {
+        bail!(Damaged::corrupt(format!(
+            "the journal's folder {} is gone. If it was moved or is on another volume, put it back",
+            path.display()
+        )));
+    }
+    Ok(has_begun)
+}
+
 /// Opens and locks the journal's folder. Creates the folder at the first start if an interrupted
 /// `paxos-node format` has not created it.
 fn journal_disk(config: &NodeConfig, owner: Owner) -> Result<Arc<dyn Disk>> {
     let path = config.data_dir.join(JOURNAL_DIR);
-    let has_begun = identity::next_process(&config.data_dir, owner)?.starts > 1;
-    if has_begun && matches!(path.try_exists(), Ok(false)) {
-        bail!(Damaged(format!(
-            "the journal's folder {} is gone. If you cannot put it back, replace the node under a new id \
-             with `paxosctl member rebuild`",
-            path.display()
-        )));
-    }
+    let has_begun = check_journal_exists(config, owner)?;
     let disk = if has_begun { RealDisk::open(path) } else { RealDisk::create(path) };
     Ok(Arc::new(disk.context("cannot open the journal's folder")?.owned_by(owner)))
 }
@@ -201,6 +208,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     if let Some(reason) = links.fence_reason() {
         bail!(retired::fence(&config.data_dir, &config.name, &reason));
     }
+    last_error::remove(&config.data_dir);
     let restarts = Restarts::note_start(&config.data_dir, clock::now().wall_ms);
 
     let (peer, http) = (config.listen.peer, config.listen.http);
@@ -280,11 +288,8 @@ pub fn initial_members(
     };
     let mut members = installed_members(config, &path);
     if config.data_dir.join(MEMBERS_COPY).exists() {
-        members = members.context(Damaged(format!(
-            "cannot load the list of members in {}. If the file is damaged, replace the node under a \
-             new id with `paxosctl member rebuild`",
-            config.data_dir.display()
-        )));
+        let cause = format!("cannot load the list of members in {}", config.data_dir.display());
+        members = members.context(Damaged::corrupt(cause));
     }
     Ok(InitialMembers { members: members?, copy_error: Some(copy_error) })
 }

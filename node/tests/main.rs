@@ -7,6 +7,7 @@ mod broken_rules;
 mod copies;
 #[cfg(feature = "mutants")]
 mod crashes;
+mod diagnosis;
 mod eviction;
 mod exactly_once;
 mod follower_reads;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::processes::{Process, Site};
 use api::crash::Position;
+use api::start_error::Reason;
 use config::NodeConfig;
 use journal::{Group, Journal, Options, RealDisk};
 use node::disk::skipped;
@@ -48,6 +49,7 @@ fn outvoted_node_stops_and_does_not_start_again() {
             assert!(said.contains(words), "`{words}` is missing: {said}");
         }
         assert_eq!(said.contains("node started"), starts == 1, "{said}");
+        assert_eq!(site.diagnose(3), Some(Reason::Diverged));
     }
     // The log itself is wrong, so another release does not get to the peers.
     blame_another_release(&site.configs[2]);
@@ -62,10 +64,10 @@ fn blame_another_release(config: &NodeConfig) {
 fn expect_refused_replay(site: &Site, id: u32) {
     let (code, said) = site.start(id, &[]).ended();
     assert_eq!(code, Some(EXIT_DATA), "{said}");
-    assert!(
-        api::node_texts::is_different_replay(&said) && !said.contains("node started"),
-        "{said}"
-    );
+    assert!(!said.contains("node started"), "{said}");
+    // A failed rollback is still recognised by its text.
+    assert_eq!(api::node_texts::reason_in(&said), Reason::ReplayMismatch, "{said}");
+    assert_eq!(site.diagnose(id), Some(Reason::ReplayMismatch));
 }
 
 /// Lets a node leave out the first write of `node` in any of the first slots, like a bad release.

@@ -32,6 +32,7 @@ pub struct CrashReport {
     pub uncertain_before_ms: u64,
     /// The requests that this node leaves out.
     pub skipped: Vec<Position>,
+    /// The toolkit reads this field only from a node without `paxos-node diagnose`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<DataRefusal>,
 }

@@ -4,7 +4,7 @@
 //! - [`status`]: the page `/status` of a node. [`users`]: the list of users.
 //! - [`backup`]: the reports about backups and disks. [`backup_job`]: the job that sends backups.
 //! - [`crash`]: the report about a request that crashes a node.
-//! - [`node_texts`]: the messages of a node on which the toolkit acts.
+//! - [`start_error`]: why a node cannot start. [`node_texts`]: the same for nodes of release 0.3.
 //! - [`service`]: the settings and the status of a gateway or monitor.
 //! - [`alertmanager`]: where Prometheus sends alerts. [`receivers`]: where Alertmanager sends them.
 //! - [`format`](mod@format): formats values for people, and makes the texts of a host safe to show.
@@ -19,5 +19,6 @@ pub mod messages;
 pub mod node_texts;
 pub mod receivers;
 pub mod service;
+pub mod start_error;
 pub mod status;
 pub mod users;

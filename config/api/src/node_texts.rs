@@ -1,17 +1,73 @@
-//! Classifies the messages of a node. Released nodes report these events only as text, so the words must stay.
+//! Derives a [`Reason`] from the error messages of release 0.3, which has no `paxos-node diagnose`.
+//!
+//! No other code may classify an error of a node by its text. Delete this module together with the
+//! support for nodes of release 0.3.
 
-/// Returns whether an error says that the data folder has the intact identity of another node.
-pub fn is_data_of_other_node(error: &str) -> bool {
-    error.contains("belongs to node")
+use crate::crash::DataRefusal;
+use crate::start_error::{Reason, StartError};
+
+/// A phrase of each message, with its reason. The first match counts.
+const PHRASES: [(&str, Reason); 11] = [
+    ("is fenced, because", Reason::Fenced),
+    ("computes other data from the log", Reason::ReplayMismatch),
+    ("differs from the data of the other members", Reason::Diverged),
+    ("belongs to node", Reason::Foreign),
+    ("(os error 13)", Reason::Permissions),
+    ("(os error 1)", Reason::Permissions),
+    ("can be read by other users", Reason::Permissions),
+    ("was written by a newer release", Reason::UnsupportedFormat),
+    ("but this release reads only version", Reason::UnsupportedFormat),
+    (" is damaged: ", Reason::Corrupt),
+    ("cannot load the list of members in", Reason::Corrupt),
+];
+
+/// Classifies the output of a process that has failed. An unknown text is [`Reason::Other`].
+pub fn reason_in(output: &str) -> Reason {
+    let found = PHRASES.iter().find(|(phrase, _)| output.contains(phrase));
+    found.map_or(Reason::Other, |(_, reason)| *reason)
 }
 
-/// Returns whether a node has ended because its release does not compute the confirmed state hashes.
-pub fn is_different_replay(output: &str) -> bool {
-    output.contains("computes other data from the log")
+/// Converts the error that `paxos-node crashes` reports.
+pub fn from_refusal(refusal: &DataRefusal) -> StartError {
+    let reason = match reason_in(&refusal.reason) {
+        Reason::Other if refusal.is_damage => Reason::Corrupt,
+        reason => reason,
+    };
+    StartError::new(reason, &refusal.reason)
 }
 
-/// Returns the ballot of each election that a node has won. `None` stands for a line without its ballot.
-pub fn won_ballots(log: &str) -> impl Iterator<Item = Option<&str>> {
-    let lines = log.lines().filter(|line| line.contains("this node leads"));
-    lines.map(|line| line.split_once("ballot=")?.1.split(' ').next())
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_of_release_0_3_are_classified() {
+        let recorded = [
+            (
+                "error: cannot open /d/identity   caused by: Permission denied (os error 13)",
+                Reason::Permissions,
+            ),
+            (
+                "error: cannot load the list of members in /d. If the file is damaged, replace the \
+                 node   caused by: Permission denied (os error 13)",
+                Reason::Permissions,
+            ),
+            ("/d/identity can be read by other users (mode 0644): run", Reason::Permissions),
+            ("/d/identity is damaged: its checksum does not match. Nothing", Reason::Corrupt),
+            ("/d/identity belongs to node n3 of cluster c0, but the settings", Reason::Foreign),
+            ("/d/identity was written by a newer release (schema 2,", Reason::UnsupportedFormat),
+            (
+                "/d/skipped has version 2, but this release reads only version 1; nothing was \
+                 changed. If no other release has run here, the file is damaged: run",
+                Reason::UnsupportedFormat,
+            ),
+            ("n1 is fenced, because its data folder lacks votes that it has", Reason::Fenced),
+            ("the data of n2 differs from the data of the other members: n1", Reason::Diverged),
+            ("this release computes other data from the log than the", Reason::ReplayMismatch),
+            ("cannot read /d/identity: Too many open files (os error 24)", Reason::Other),
+        ];
+        for (output, reason) in recorded {
+            assert_eq!(reason_in(output), reason, "{output}");
+        }
+    }
 }

@@ -25,6 +25,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use api::start_error::{Reason, StartError};
 use borsh::{BorshDeserialize, BorshSerialize};
 use config::NodeConfig;
 use journal::Owner;
@@ -166,7 +167,9 @@ pub fn load(config: &NodeConfig) -> Result<Identity> {
     let mode = file.metadata().with_context(cannot("read the mode of", &path))?.mode() & 0o7777;
     if mode & 0o077 != 0 {
         let path = path.display();
-        bail!("{path} can be read by other users (mode {mode:04o}): run `chmod 600 {path}`");
+        let message =
+            format!("{path} can be read by other users (mode {mode:04o}): run `chmod 600 {path}`");
+        bail!(StartError::new(Reason::Permissions, message));
     }
     let mut text = Vec::new();
     file.take(IDENTITY_LEN_MAX).read_to_end(&mut text).map_err(|error| read_error(&path, error))?;
@@ -184,10 +187,14 @@ pub fn check_place(
     let (path, found, wanted) = (path.display(), place(found), place(wanted));
     ensure!(
         found == wanted,
-        Damaged(format!(
-            "{path} belongs to {found}, but the settings are for {wanted}: check data_dir. If it is \
-             right, move this file away, and run `paxosctl member rebuild`"
-        ))
+        Damaged {
+            reason: Reason::Foreign,
+            cause: format!("{path} belongs to {found}, but the settings are for {wanted}"),
+            advice:
+                "Check data_dir. If it is right, move this file away, and run `paxosctl member \
+                     rebuild`"
+                    .to_owned(),
+        }
     );
     Ok(())
 }
@@ -197,10 +204,9 @@ pub fn check_place(
 pub fn next_process(data_dir: &Path, owner: Owner) -> Result<Process> {
     let path = data_dir.join(STARTS);
     let damaged = |what: &str| {
-        Damaged(format!(
-            "{} is damaged: {what}. Nothing was changed. Do not use an old copy of this file, \
-             because its numbers are outdated. Replace the node under a new id with `paxosctl \
-             member rebuild`",
+        Damaged::corrupt(format!(
+            "{} is damaged: {what}. Do not use an old copy of this file, because its numbers are \
+             outdated",
             path.display()
         ))
     };
@@ -297,10 +303,9 @@ fn with_checksum(line: &str) -> String {
 
 fn decode(path: &Path, text: &[u8]) -> Result<Identity> {
     let damaged = |what: &dyn fmt::Display| {
-        Damaged(format!(
-            "{} is damaged: {what}. Nothing was changed. The content of this file never changes, so \
-             you can restore an exact copy of it. If you have no copy, replace the node under a \
-             new id with `paxosctl member rebuild`",
+        Damaged::corrupt(format!(
+            "{} is damaged: {what}. The content of this file never changes, so you can restore an \
+             exact copy of it if you have one",
             path.display()
         ))
     };
@@ -318,12 +323,14 @@ fn decode(path: &Path, text: &[u8]) -> Result<Identity> {
 }
 
 fn refuse_newer(path: &Path, what: &str, found: u64, newest: u64) -> Result<()> {
-    ensure!(
-        found <= newest,
-        "{} was written by a newer release ({what} {found}, this release reads up to {newest}). \
-         Nothing was changed: start that release, or a newer one",
-        path.display()
-    );
+    if found > newest {
+        let message = format!(
+            "{} was written by a newer release ({what} {found}, this release reads up to {newest}). \
+             Nothing was changed: start that release, or a newer one",
+            path.display()
+        );
+        bail!(StartError::new(Reason::UnsupportedFormat, message));
+    }
     Ok(())
 }
 

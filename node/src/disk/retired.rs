@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use api::start_error::Reason;
 use paxos::Slot;
 
 use super::Damaged;
@@ -94,7 +95,7 @@ pub fn fence(data_dir: &Path, name: &str, reason: &str) -> Damaged {
 }
 
 /// Returns the error of an earlier [`fence`].
-pub(crate) fn fenced(data_dir: &Path, name: &str) -> Option<Damaged> {
+fn fenced(data_dir: &Path, name: &str) -> Option<Damaged> {
     fence_reason(data_dir).map(|reason| fence_error(data_dir, name, &reason))
 }
 
@@ -106,12 +107,16 @@ fn fence_reason(data_dir: &Path) -> Option<String> {
 }
 
 fn fence_error(data_dir: &Path, name: &str, reason: &str) -> Damaged {
-    Damaged(format!(
-        "{name} is fenced, because its data folder lacks votes that it has given ({reason}). It does not \
-         start on this folder again. If it has never served on it, you can put the newest folder in the \
-         place of {}. Otherwise rebuild the node from its peers: paxosctl member rebuild {name}",
-        data_dir.display()
-    ))
+    Damaged {
+        reason: Reason::Fenced,
+        cause: format!("{name} is fenced, because its data directory is stale ({reason})"),
+        advice: format!(
+            "It does not start on this directory again. If it has never served on it, you can put the \
+             newest directory in the place of {}. Otherwise rebuild the node from its peers: paxosctl \
+             member rebuild {name}",
+            data_dir.display()
+        ),
+    }
 }
 
 /// Stores on disk that configuration `number` has removed this node from the cluster.

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
+use api::start_error::Reason;
 
 use super::Damaged;
 
@@ -35,25 +36,27 @@ impl SmallFile {
         let (path, ours) = (path.display(), self.version);
         match line.strip_prefix(VERSION_LINE).and_then(|version| version.parse::<u32>().ok()) {
             Some(found) if found == ours => Ok(Some(content.trim_end().into())),
-            Some(found) => bail!(Damaged(format!(
-                "{path} has version {found}, but this release reads only version {ours}; nothing \
-                 was changed. Start the release that wrote it. If no other release has run here, the file \
-                 is damaged: run `paxosctl member rebuild`"
-            ))),
-            None => bail!(Damaged(format!(
-                "{path} is damaged: it ends with `{line}` instead of a version; nothing was \
-                 changed. Replace the node under a new id with `paxosctl member rebuild`"
+            Some(found) => bail!(Damaged {
+                reason: Reason::UnsupportedFormat,
+                cause: format!(
+                    "{path} has version {found}, but this release reads only version {ours}; nothing \
+                     was changed"
+                ),
+                advice:
+                    "Start the release that wrote it. If no other release has run here, the file \
+                         is corrupt: run `paxosctl member rebuild`"
+                        .to_owned(),
+            }),
+            None => bail!(Damaged::corrupt(format!(
+                "{path} is damaged: it ends with `{line}` instead of a version"
             ))),
         }
     }
 
     /// Returns the error for a file whose content makes no sense.
     pub(crate) fn damaged(&self, data_dir: &Path, content: &str) -> Damaged {
-        Damaged(format!(
-            "{} is damaged: it holds `{content}`; nothing was changed. Replace the node under a new \
-             id with `paxosctl member rebuild`",
-            self.path(data_dir).display()
-        ))
+        let path = self.path(data_dir);
+        Damaged::corrupt(format!("{} is damaged: it holds `{content}`", path.display()))
     }
 
     /// Removes the file durably.

@@ -159,6 +159,12 @@ pub fn load_newest(disk: &dyn Disk) -> Result<Found, SnapshotError> {
             Ok(loaded) => found.newest = Some(loaded),
             // Only another release can read this file. Do not load an older snapshot instead.
             Err(error @ SnapshotError::OtherVersion { .. }) => return Err(error),
+            // The file may be intact, and may be the only copy of its slots.
+            Err(SnapshotError::Io { doing, path, source })
+                if source.kind() == io::ErrorKind::PermissionDenied =>
+            {
+                return Err(SnapshotError::Io { doing, path, source });
+            }
             Err(error) => {
                 tracing::error!(%error, "the start has found a damaged snapshot; trying the previous one");
                 found.unreadable.push((below, error));

@@ -15,6 +15,7 @@ use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt};
 
 pub(crate) use monitoring::logging::LogLimiter;
 use rolling::Rolling;
+pub(crate) use rolling::newest_file;
 
 /// Maximum number of lines that wait for the disk. Further lines are lost.
 const LINES_MAX: usize = 16_384;

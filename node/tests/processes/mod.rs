@@ -180,6 +180,13 @@ impl Site {
         start(command, self.file(id, "said"))
     }
 
+    /// Returns the reason that `paxos-node diagnose` prints.
+    pub(crate) fn diagnose(&self, id: u32) -> Option<api::start_error::Reason> {
+        let error: Option<api::start_error::StartError> =
+            serde_json::from_slice(&self.ask(id, &["diagnose"]).stdout).unwrap();
+        error.map(|error| error.reason)
+    }
+
     /// Runs the program `paxos-node` with these arguments and the settings of node `id`.
     pub(crate) fn ask(&self, id: u32, words: &[&str]) -> Output {
         self.program(id).args(words).output().unwrap()

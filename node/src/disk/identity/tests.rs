@@ -155,8 +155,9 @@ fn another_nodes_data_is_refused() {
     let error = load(&foreign).expect_err("another cluster").to_string();
     assert!(error.contains("00112233445566778899aabbccddeeff") && error.contains("ffff"));
     let other = NodeConfig { id: 4, ..config.clone() };
-    let error = load(&other).expect_err("another id").to_string();
-    assert!(api::node_texts::is_data_of_other_node(&error), "{error}");
+    let error = load(&other).expect_err("another id");
+    assert_eq!(error.downcast_ref::<Damaged>().map(|it| it.reason), Some(Reason::Foreign));
+    let error = error.to_string();
     assert!(error.contains("belongs to node n3 of") && error.contains("for node n4 of"), "{error}");
     let invalid = NodeConfig { cluster_uuid: "demo".to_owned(), ..config };
     assert!(load(&invalid).is_err_and(|error| error.to_string().contains("write 32 hex digits")));

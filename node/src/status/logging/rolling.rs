@@ -50,6 +50,11 @@ impl Write for Rolling {
     }
 }
 
+/// Returns the file to which the next process appends, if there is one.
+pub(crate) fn newest_file(dir: &Path) -> Option<PathBuf> {
+    Some(path(dir, *numbers(dir).ok()?.last()?))
+}
+
 fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("node.{number:06}.log"))
 }

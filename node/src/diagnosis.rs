@@ -1,0 +1,169 @@
+//! Finds out why a node cannot start, for `paxos-node diagnose`.
+//!
+//! A node can write only to its data directory, which may itself be the problem. So [`diagnose`]
+//! repeats the cheap checks of a start on demand. Errors that only a real start finds, such as a
+//! corrupt journal or a port in use, come from the file that [`record`] writes.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use anyhow::{Context, Result, bail};
+use api::start_error::{Reason, StartError};
+use config::NodeConfig;
+use rustix::fs::{Access, access, statvfs};
+
+use crate::consensus::UnsupportedStoreVersion;
+use crate::consensus::replay_check::ReplayDiffers;
+use crate::disk::identity::{self, Unformatted};
+use crate::disk::retired::{self, RetiredError};
+use crate::disk::{Damaged, JOURNAL_DIR, SNAPSHOT_DIR, last_error, skipped};
+use crate::snapshot::SnapshotError;
+use crate::startup;
+
+/// Returns the error that prevents the next start, or else the one with which the last process
+/// exited. Changes nothing, so it can run beside the node.
+pub fn diagnose(config: &NodeConfig, config_path: &Path) -> Option<StartError> {
+    match check_data_dir(config, config_path) {
+        Err(error) => Some(classify(&error)),
+        Ok(()) => last_error::read(&config.data_dir),
+    }
+}
+
+/// Stores the error with which this process exits, unless [`diagnose`] finds a problem by itself.
+/// Such a problem then disappears from the diagnosis as soon as it is repaired.
+pub fn record(config: &NodeConfig, config_path: &Path, error: &anyhow::Error) {
+    let is_second_process =
+        error.chain().any(|it| matches!(it.downcast_ref(), Some(journal::Error::Locked { .. })));
+    if is_second_process || check_data_dir(config, config_path).is_err() {
+        return;
+    }
+    let mut error = classify(error);
+    // The files are accessible, so something else was denied, such as a privileged port.
+    if error.reason == Reason::Permissions {
+        error.reason = Reason::Other;
+    }
+    last_error::write(&config.data_dir, error);
+}
+
+/// Runs the checks of a start that read only small files.
+fn check_data_dir(config: &NodeConfig, config_path: &Path) -> Result<()> {
+    let dir = &config.data_dir;
+    let identity = match identity::load(config) {
+        Err(error) if error.is::<Unformatted>() && dir.join(JOURNAL_DIR).exists() => {
+            let path = dir.join(identity::IDENTITY);
+            bail!(StartError::new(Reason::Corrupt, format!("{} is missing", path.display())));
+        }
+        loaded => loaded?,
+    };
+    check_permissions(config)?;
+    retired::refuse_start(dir, &config.name)?;
+    startup::check_journal_exists(config, identity.owner())?;
+    startup::initial_members(config, config_path, identity.owner())?;
+    skipped::read(dir, identity.cluster)?;
+    // A start needs no free blocks, but an inode for the admin socket. A file system that creates
+    // inodes on demand reports a total of zero.
+    if statvfs(dir).is_ok_and(|found| found.f_files > 0 && found.f_favail == 0) {
+        let message = format!("the file system of {} has no free inodes", dir.display());
+        bail!(StartError::new(Reason::DiskFull, message));
+    }
+    Ok(())
+}
+
+/// Checks that this account can use the files and directories that every start opens.
+fn check_permissions(config: &NodeConfig) -> Result<()> {
+    let dir = &config.data_dir;
+    let (read_write, enter) = (Access::READ_OK | Access::WRITE_OK, Access::EXEC_OK);
+    check_access(dir, read_write | enter)?;
+    check_access(&dir.join(identity::STARTS), read_write)?;
+    let log_dir = config.log_dir();
+    check_access(&log_dir, read_write | enter)?;
+    if let Some(log_file) = crate::status::logging::newest_file(&log_dir) {
+        check_access(&log_file, Access::WRITE_OK)?;
+    }
+    for subdirectory in [JOURNAL_DIR, SNAPSHOT_DIR].map(|name| dir.join(name)) {
+        check_access(&subdirectory, read_write | enter)?;
+        for entry in fs::read_dir(&subdirectory).into_iter().flatten().flatten() {
+            // Skip what the node never opens, such as `lost+found` or an operator's `segment-1.bak`.
+            let path = entry.path();
+            if path.is_file() && path.extension().is_none() {
+                check_access(&path, read_write)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails if `path` exists and this account is denied the `needed` access.
+fn check_access(path: &Path, needed: Access) -> Result<()> {
+    match access(path, needed).map_err(io::Error::from) {
+        Err(error) if reason_of_io_error(&error).is_some() => {
+            Err(error).with_context(|| format!("cannot use {}", path.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Converts an error of the node into its typed form. The message leaves out the advice of a
+/// [`Damaged`], because the right repair depends on the other nodes.
+pub fn classify(error: &anyhow::Error) -> StartError {
+    let mut message = format!("{error:#}");
+    if let Some(damaged) = error.downcast_ref::<Damaged>() {
+        message = message.replace(&damaged.to_string(), &damaged.cause);
+    }
+    StartError { reason: reason_of(error), message }
+}
+
+fn reason_of(error: &anyhow::Error) -> Reason {
+    // The operating system comes first: a file that cannot be opened says nothing about its content.
+    let mut io_errors = error.chain().filter_map(|cause| cause.downcast_ref());
+    if let Some(reason) = io_errors.find_map(reason_of_io_error) {
+        return reason;
+    }
+    if let Some(damaged) = error.downcast_ref::<Damaged>() {
+        return damaged.reason;
+    }
+    error.chain().find_map(reason_of_cause).unwrap_or(Reason::Other)
+}
+
+fn reason_of_io_error(error: &io::Error) -> Option<Reason> {
+    match error.kind() {
+        ErrorKind::PermissionDenied => Some(Reason::Permissions),
+        ErrorKind::ReadOnlyFilesystem => Some(Reason::ReadOnly),
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Some(Reason::DiskFull),
+        ErrorKind::AddrInUse => Some(Reason::PortInUse),
+        ErrorKind::AddrNotAvailable => Some(Reason::AddressUnavailable),
+        _ => None,
+    }
+}
+
+fn reason_of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Reason> {
+    if let Some(error) = cause.downcast_ref::<journal::Error>() {
+        return match error {
+            journal::Error::Version { .. } | journal::Error::Refused { .. } => {
+                Some(Reason::UnsupportedFormat)
+            }
+            journal::Error::Full { .. } => Some(Reason::DiskFull),
+            _ => error.is_damage().then_some(Reason::Corrupt),
+        };
+    }
+    if let Some(error) = cause.downcast_ref::<RetiredError>() {
+        return Some(match error {
+            RetiredError::Removed { .. } => Reason::Removed,
+            RetiredError::Outvoted { .. } | RetiredError::Divided { .. } => Reason::Diverged,
+        });
+    }
+    if cause.is::<UnsupportedStoreVersion>()
+        || matches!(cause.downcast_ref(), Some(SnapshotError::OtherVersion { .. }))
+    {
+        Some(Reason::UnsupportedFormat)
+    } else if cause.is::<ReplayDiffers>() {
+        Some(Reason::ReplayMismatch)
+    } else if cause.is::<Unformatted>() {
+        Some(Reason::Unformatted)
+    } else if cause.is::<config::Problems>() {
+        Some(Reason::Settings)
+    } else {
+        cause.downcast_ref::<StartError>().map(|error| error.reason)
+    }
+}

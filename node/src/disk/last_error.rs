@@ -1,0 +1,38 @@
+//! The file with the error with which the last process exited, until another process has started.
+//!
+//! Each failed start writes the file again, so it needs no fsync, and write errors are ignored.
+
+use std::fs;
+use std::path::Path;
+
+use api::start_error::StartError;
+use serde::{Deserialize, Serialize};
+
+use crate::os::program::RELEASE;
+
+/// `format` accepts a data directory with files that end in `.log`.
+const NAME: &str = "last_error.log";
+
+#[derive(Serialize, Deserialize)]
+struct Record {
+    release: String,
+    error: StartError,
+}
+
+pub(crate) fn write(data_dir: &Path, error: StartError) {
+    let record = Record { release: RELEASE.clone(), error };
+    let json = serde_json::to_vec(&record).expect("all keys are strings");
+    // The previous file may belong to another account.
+    remove(data_dir);
+    let _ = fs::write(data_dir.join(NAME), json);
+}
+
+/// Returns `None` if another release wrote the file, because this release may be able to start.
+pub(crate) fn read(data_dir: &Path) -> Option<StartError> {
+    let record: Record = serde_json::from_slice(&fs::read(data_dir.join(NAME)).ok()?).ok()?;
+    (record.release == *RELEASE).then_some(record.error)
+}
+
+pub(crate) fn remove(data_dir: &Path) {
+    let _ = fs::remove_file(data_dir.join(NAME));
+}
