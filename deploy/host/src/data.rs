@@ -12,7 +12,7 @@ use crate::layout::{self, IDENTITY, RECOVERY, SET_ASIDE_PREFIX, TOMBSTONE, UNFIN
 use crate::protocol::{Data, DataFolder, Failure, Identity, Output, Retire, Wipe};
 use crate::site::Site;
 use crate::state::data_dir_in;
-use crate::{diagnosis, install, node, process, supervisor};
+use crate::{diagnosis, install, node, process, supervisor, volume};
 
 const IDENTITY_WITHIN: Duration = Duration::from_secs(5);
 const CHANGE_WITHIN: Duration = Duration::from_secs(25);
@@ -33,7 +33,7 @@ pub(crate) struct Readable<'a> {
 /// Finds out what the data folder holds, and whether data was left in a former data folder.
 pub(crate) fn examine(site: &Site, readable: &Readable<'_>) -> Result<DataFolder> {
     let is_blank = site.data.path.symlink_metadata().is_err() || diagnosis::is_new_disk(site);
-    let mut folder = DataFolder::default();
+    let mut folder = DataFolder { is_missing: !site.data.path.exists(), ..DataFolder::default() };
     if site.node.is_none() {
         if !is_blank {
             folder.content =
@@ -151,7 +151,12 @@ pub(crate) fn format(site: &Site) -> Result<()> {
     // A watcher that waits for the disk of a former node would start the new node too early.
     supervisor::keep_stopped(site)?;
     install::create_data_dir(site)?;
-    node::demand(site, &["format"], CHANGE_WITHIN).map(drop)
+    node::demand(site, &["format"], CHANGE_WITHIN)?;
+    volume::record(site)
+}
+
+pub(crate) fn diagnose(site: &Site) -> Option<String> {
+    node::demand(site, &["diagnose"], IDENTITY_WITHIN).ok()
 }
 
 pub(crate) fn crashes(site: &Site) -> Result<Output> {

@@ -17,7 +17,7 @@ use crate::protocol::{Boot, Bootstrap, Cause, Deployment, Folder, Setup, TextFil
 use crate::site::{Site, trouble};
 use crate::state::State;
 use crate::watcher::link::Order;
-use crate::{boot, diagnosis, digest, installation, layout, node, process, supervisor};
+use crate::{boot, diagnosis, digest, installation, layout, node, process, supervisor, volume};
 
 /// Besides those in use, this many old releases, watchers and settings files stay on the host.
 const OLD_FILES_KEPT: usize = 2;
@@ -194,6 +194,9 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     // An interrupted `stop` can leave a running node marked as stopped.
     let is_running = node::running(site)?.is_some();
     State::change(&site.deploy, |state| state.is_stopped &= !is_running)?;
+    if is_running {
+        volume::record(site)?;
+    }
     Ok(boot)
 }
 
@@ -216,6 +219,7 @@ pub(crate) fn uninstall(site: &Site) -> Result<()> {
 pub(crate) fn forget_node(site: &Site) -> Result<()> {
     State::change(&site.deploy, |state| {
         state.current = None;
+        state.data_volume = None;
         state.previous = None;
     })?;
     for name in settings_names(site)? {

@@ -37,6 +37,7 @@ mod storage;
 mod supervisor;
 mod survey;
 pub mod tail;
+mod volume;
 pub mod watcher;
 
 pub use process::excerpt;

@@ -16,7 +16,7 @@ pub use requests::*;
 pub use values::*;
 
 /// Raise this number with each change of a message.
-pub const VERSION: u32 = 11;
+pub const VERSION: u32 = 12;
 /// `serve` begins its output with a line of this word and the [`VERSION`].
 pub const GREETING: &str = "paxos-host-serves";
 

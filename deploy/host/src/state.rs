@@ -33,6 +33,17 @@ pub(crate) struct State {
     /// The files of `installation`, with the names of their digests. The node compares them, so that
     /// `paxosctl status` learns of a damage without a login.
     pub(crate) boot_files: BTreeMap<PathBuf, String>,
+    /// Release 0.3 drops this field when it writes the file, so the record never outlives a change
+    /// by that release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) data_volume: Option<DataVolume>,
+}
+
+/// The volume that held the data directory when an operator last started the node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DataVolume {
+    pub(crate) data_dir: PathBuf,
+    pub(crate) mount_point: PathBuf,
 }
 
 /// The watcher of a deployment, and how it is started.
@@ -142,6 +153,7 @@ mod tests {
             "is_stopped": true, "is_held": true,
             "installation": { "program": name, "setup": setup, "unit": "[Unit]" },
             "boot": "cron", "boot_files": { "/opt/paxos/paxos-host": name },
+            "data_volume": { "data_dir": "/data", "mount_point": "/" },
         });
         let mut newer = released.clone();
         newer["current"]["of_tomorrow"] = true.into();

@@ -12,7 +12,7 @@ use crate::protocol::{Deployment, FailedTrial, STOP_BOUND, Start, Started, Stopp
 use crate::site::Site;
 use crate::state::{Installation, State};
 use crate::watcher::link::{Order, Report, Running, TimedTrial};
-use crate::{layout, node};
+use crate::{layout, node, volume};
 
 /// Makes sure that the node runs, and waits for its process. A trial may first replace the watcher.
 pub(crate) fn start(
@@ -33,6 +33,7 @@ pub(crate) fn start(
             state.allowed_trial.clone_from(&trial);
         }
     })?;
+    volume::record_before_start(site, &state);
     if restarts || trial.is_some() || old_pid.is_none() {
         // A new node will start, so an earlier trial of a watcher is over.
         turn.abandon()?;

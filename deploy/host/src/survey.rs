@@ -14,9 +14,9 @@ use crate::protocol::{
     SupervisorState, Survey,
 };
 use crate::site::Site;
-use crate::state::State;
+use crate::state::{State, data_dir_in};
 use crate::watcher::link::{Order, Report, Running};
-use crate::{boot, diagnosis, digest, installation, layout, node, storage};
+use crate::{boot, diagnosis, digest, installation, layout, node, storage, volume};
 
 /// The name of a running program that cannot be read. No release has it.
 const NO_RELEASE: &str = "000000000000";
@@ -57,6 +57,7 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
         },
         alert_secrets_digest: deploy.digest(layout::ALERT_SECRETS),
         supervisor: supervisor(site, &state, report.as_ref(), request),
+        data_volume: volume::compare(site, &state),
         data_disk: diagnosis::disk(&site.data.path),
         troubles: diagnosis::troubles(site),
         volatile_deploy_dir: storage::volatile(&deploy.path),
@@ -93,6 +94,12 @@ pub(crate) fn read(site: &Site, request: &ReadSurvey) -> Result<Survey> {
     survey.data = data::examine(site, &readable(&survey))?;
     let is_release_intact =
         current.is_some_and(|current| survey.releases.contains(&current.release));
+    // After a change of data_dir in the inventory, the installed settings name another directory.
+    let installed_dir = survey.settings.as_deref().and_then(data_dir_in);
+    let has_same_dir = installed_dir.is_some_and(|dir| Path::new(&dir) == site.data.path);
+    if is_release_intact && has_same_dir && !site.deploy.has(layout::COMPANION) {
+        survey.diagnosis = data::diagnose(site);
+    }
     if is_release_intact && matches!(survey.data.content, Data::Identity(_)) {
         // The program first loads its settings, as it does at a start.
         match data::crashes(site) {

@@ -116,11 +116,14 @@ pub struct Survey {
     pub status: Option<String>,
     /// The output of `paxos-node crashes`.
     pub crashes: Option<String>,
+    /// The output of `paxos-node diagnose`. `None` if it failed, as it does in release 0.3.
+    pub diagnosis: Option<String>,
     /// True if the node's program cannot load its settings.
     pub refuses_settings: bool,
     #[serde(rename = "service")]
     pub supervisor: SupervisorState,
     pub data: DataFolder,
+    pub data_volume: Volume,
     pub data_disk: Option<Disk>,
     pub troubles: Vec<Trouble>,
     pub volatile_deploy_dir: Option<Volatile>,
@@ -195,6 +198,8 @@ pub struct SupervisorState {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct DataFolder {
     pub content: Data,
+    /// True if the directory does not exist.
+    pub is_missing: bool,
     /// The former data folder, if the inventory names a new one and the data was not moved yet.
     pub left_in: Option<String>,
     /// The name of a backup that the node would load at its first start.
@@ -222,6 +227,22 @@ pub enum Data {
     NotNow { why: String },
     /// The node's program on this host tried to read the data folder and failed.
     Broken { said: String },
+}
+
+/// How the volume of the data directory compares with the one on which the node last ran. The
+/// texts are mount points.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Volume {
+    /// The host has no record for this directory. Release 0.3 writes none.
+    #[default]
+    Unrecorded,
+    /// A volume is mounted at the recorded mount point. It may be a replacement.
+    Same,
+    /// Nothing is mounted at the recorded mount point.
+    NotMounted { mount_point: String },
+    /// The recorded volume is mounted, but the directory is now on another one.
+    Other { recorded: String, present: String },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
