@@ -12,7 +12,7 @@ use api::messages::message;
 use deploy::execute::run::{HEALTHY_WITHIN, Run};
 use deploy::learn::cluster_state;
 use deploy::learn::facts::{self, AllFacts};
-use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request, Stage};
+use deploy::plan::{self, DesiredState, Group, Operation, Plan, Request, Risk, Stage};
 use deploy::progress::{Event, Progress};
 use deploy::reach::audit;
 use deploy::reach::fleet::{Fleet, in_parallel};
@@ -38,6 +38,11 @@ pub trait Change {
 
     /// Asks the user before the plan for the nodes is executed.
     fn confirm(&self, context: &Context, plan: &Plan, facts: &AllFacts) -> Result<()>;
+
+    /// The risks about which the command has already asked the user.
+    fn accepted_risks(&self) -> &[Risk] {
+        &[]
+    }
 
     /// True if an option of the command has answered the question about the services.
     fn confirms_services(&self) -> bool {
@@ -171,7 +176,12 @@ impl<'a, C: Change> Driver<'a, C> {
                 break;
             }
             plans.retain(|it| !it.plan.is_empty());
-            let answers = dialog::ask_about_risks(self.context, plans, self.request.has_selection);
+            let answers = dialog::ask_about_risks(
+                self.context,
+                plans,
+                self.change.accepted_risks(),
+                self.request.has_selection,
+            );
             let plans = self.plans_to_execute(answers, applied)?;
             if let Err(error) = self.confirm(&plans) {
                 return plans.iter().try_for_each(|it| applied.fail(it.group, error.clone()));

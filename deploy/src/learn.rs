@@ -10,4 +10,5 @@ pub mod facts;
 pub mod history;
 pub mod machine;
 pub mod preflight;
+pub mod start_failure;
 pub mod unfinished;

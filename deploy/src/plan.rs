@@ -22,6 +22,7 @@ mod operators;
 mod preconditions;
 mod reboot;
 mod reload;
+mod replaced_data;
 mod restore;
 mod retirement;
 mod risks;

@@ -194,7 +194,7 @@ fn a_start_uses_what_is_installed() {
     // The disk of n2 is not mounted yet, so its data folder is empty.
     let data = std::mem::take(&mut world.of(2).data);
     let error = start(&world).unwrap_err();
-    assert!(error.advice().to_string().contains("a disk that is not mounted"), "{error:?}");
+    assert!(error.advice().to_string().contains("a volume that is not mounted"), "{error:?}");
     world.of(2).troubles = data_trouble("/var/lib/paxos", Cause::Unmounted);
     let error = start(&world).unwrap_err();
     assert!(error.advice().to_string().contains("run `mount -a`"), "{error:?}");

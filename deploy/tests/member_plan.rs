@@ -336,7 +336,8 @@ fn harmful_change_is_refused_with_a_solution() {
     let mut world = serving();
     stop(&mut world, 3);
     world.of(3).data = Data::Blank;
-    refuses(add(&world, "n3"), Kind::Guard, &["disk was lost", "member rebuild n3"]);
+    world.of(3).data_volume = deploy::protocol::Volume::Same;
+    refuses(add(&world, "n3"), Kind::Guard, &["holds no data", "member rebuild n3"]);
 
     // While n3 is down, the removal of another voter must be refused. Without a leader, every
     // change must be refused.

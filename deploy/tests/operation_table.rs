@@ -4,6 +4,7 @@
 use api::crash::{Cause, Crash, CrashReport, Position};
 use api::receivers::Setting;
 use api::service::Status;
+use api::start_error::{Reason, StartError};
 use config::reader::Word;
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::artifacts::render;
@@ -13,7 +14,7 @@ use deploy::learn::history::Author;
 use deploy::plan::{
     DesiredState, Group, MemberChange, Operation, Plan, Quorum, Request, RiskKind, Stage,
 };
-use deploy::protocol::{Boot, Machine, Volatile};
+use deploy::protocol::{Boot, Machine, Volatile, Volume};
 use deploy::{digest, layout, role};
 use hosts::{Host, Role};
 
@@ -106,6 +107,17 @@ impl Case {
                     facts.has_orphaned_boot_entry = kind == RiskKind::EmptyCluster;
                     facts.volatile_data_dir =
                         (kind == RiskKind::VolatileStorage).then_some(Volatile::InMemory);
+                }
+            }
+            RiskKind::IntactData => {
+                stop(self.facts());
+                self.facts().start_error = Some(StartError::new(Reason::PortInUse, ""));
+            }
+            RiskKind::MissingData | RiskKind::UnmountedVolume => {
+                stop(self.facts());
+                self.facts().data = Data::Blank;
+                if kind == RiskKind::UnmountedVolume {
+                    self.facts().data_volume = Volume::NotMounted { mount_point: "/var".into() };
                 }
             }
             RiskKind::Lockout => _ = self.install_settings(|_, host| host.client_port = 7000),
@@ -255,12 +267,18 @@ fn each_operation_asks_about_each_risk_of_each_role() {
     empty-cluster node       ASKS     no       no       no       no       no       no       -        -        no       -        no
     empty-cluster gateway    -        -        .        no       no       .        no       -        -        -        -        .
     empty-cluster monitor    -        -        .        no       no       .        no       -        -        -        -        .
+    intact-data node         -        -        no       -        -        -        -        -        -        -        -        -
+    intact-data gateway      -        -        .        -        -        .        -        -        -        -        -        .
+    intact-data monitor      -        -        .        -        -        .        -        -        -        -        -        .
     lockout node             ASKS     no       -        -        -        -        no       -        -        -        ASKS     -
     lockout gateway          ASKS     -        .        -        -        .        -        -        -        -        -        .
     lockout monitor          -        -        .        -        -        .        -        -        -        -        -        .
     less-security node       ASKS     -        -        -        -        -        no       -        -        -        ASKS     -
     less-security gateway    ASKS     -        .        -        -        .        -        -        -        -        -        .
     less-security monitor    ASKS     -        .        -        -        .        -        -        -        -        -        .
+    missing-data node        no       no       no       no       no       no       -        -        -        -        ASKS     no
+    missing-data gateway     -        -        .        no       no       .        -        -        -        -        no       .
+    missing-data monitor     -        -        .        no       no       .        -        -        -        -        no       .
     no-backups node          ASKS     ASKS     -        -        -        -        -        -        -        -        ASKS     -
     no-backups gateway       -        -        .        -        -        .        -        -        -        -        -        .
     no-backups monitor       -        -        .        -        -        .        -        -        -        -        -        .
@@ -276,6 +294,9 @@ fn each_operation_asks_about_each_risk_of_each_role() {
     undo-stop node           ASKS     -        no       -        ASKS     ASKS     ASKS     -        -        -        -        -
     undo-stop gateway        ASKS     -        .        -        ASKS     .        ASKS     -        -        -        -        .
     undo-stop monitor        ASKS     -        .        -        ASKS     .        ASKS     -        -        -        -        .
+    unmounted-volume node    no       no       no       no       no       no       -        -        -        -        ASKS     no
+    unmounted-volume gateway -        -        .        no       no       .        -        -        -        -        no       .
+    unmounted-volume monitor -        -        .        no       no       .        -        -        -        -        no       .
     volatile-storage node    ASKS     no       no       no       no       no       no       -        -        no       ASKS     no
     volatile-storage gateway ASKS     -        .        no       no       .        no       -        -        -        -        .
     volatile-storage monitor ASKS     -        .        no       no       .        no       -        -        -        -        .

@@ -179,6 +179,8 @@ fn a_node_that_lost_its_disk_is_never_formatted_again() {
     let mut world = World::running();
     world.of(2).data = Data::Blank;
     world.of(2).process = None;
+    refused(&world, &["n2", "holds no data", "the cause is unknown"], "mount it");
+    world.of(2).data_volume = deploy::protocol::Volume::Same;
     refused(&world, &["n2", "holds no data", "already exists", "n1"], "member rebuild n2");
 }
 

@@ -100,7 +100,7 @@ fn own_machine_and_node_that_would_not_come_back_are_refused() {
     refused(|it| it.supervisor.is_stopped = true, "nothing would start");
     refused(|it| it.current = None, "cannot start the node");
     refused(|it| it.refuses_settings = true, "access.toml");
-    refused(|it| it.data = Data::Blank, "is gone");
+    refused(|it| it.data = Data::Blank, "is no longer in");
     refused(|it| it.data = Data::Broken { said: "bad identity".to_owned() }, "bad identity");
     refused(|it| it.troubles = data_trouble("/var", Cause::Closed), "may not enter /var");
 }

@@ -242,6 +242,9 @@ fn recover_installs_the_program_that_reads_a_disk() {
     facts.files.remove("node.toml");
     (facts.releases, facts.current) = (Vec::new(), None);
     facts.supervisor = SupervisorState::default();
+    for found in world.facts.values_mut() {
+        found.data_volume = deploy::protocol::Volume::Same;
+    }
     refused(&world, &["holds no data"], "`paxosctl recover`");
     insta::assert_snapshot!(read_disks(&world).unwrap().lines().join("\n"), @r"
     + n3  copy release aaaaaaaaaaaa (1.0 MiB)
@@ -312,7 +315,7 @@ fn recover_refuses_disks_that_do_not_belong_together() {
         facts.data = Data::Blank;
         facts.data_left_in = Some("/mnt/old".to_owned());
     };
-    refuses(&moved, "the data of the node is in /mnt/old");
+    refuses(&moved, "its data is in /mnt/old");
     let process = World::running().of(2).process.clone();
     let runs = |facts: &mut Facts| (facts.data, facts.process) = (Data::Blank, process.clone());
     refuses(&runs, "a node runs on this host");

@@ -2,7 +2,7 @@
 
 use crate::operators::{admit_n4, allow, record, up, use_release};
 use crate::world::{UUID, World, configure, select_release, steps_of, text};
-use api::crash::{CrashReport, DataRefusal};
+use api::start_error::{Reason, StartError};
 use config::{ClientSecurity, PeerSecurity};
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::artifacts::render;
@@ -11,7 +11,7 @@ use deploy::plan::RiskKind::{
     self, LessSecurity, Lockout, UndoRollback, UndoStop, VolatileStorage,
 };
 use deploy::plan::{self, DesiredState, Plan, Step, lost_cluster};
-use deploy::protocol::{Boot, Machine, Volatile};
+use deploy::protocol::{Boot, Machine, Volatile, Volume};
 use hosts::ConfigChoice;
 
 fn reviewed(world: &World, mut plan: Plan) -> Plan {
@@ -235,17 +235,26 @@ fn recover_is_advised_only_if_a_majority_has_stopped_with_lost_data() {
     let mut world = World::running();
     let is_advised =
         |world: &World| lost_cluster::advice_for_majority(&world.inventory, &world.facts).is_some();
-    let refuses = |is_damage| {
-        let refusal = Some(DataRefusal { reason: String::new(), is_damage });
-        Some(CrashReport { refusal, ..CrashReport::default() })
-    };
-    world.of(1).data = Data::Broken { said: "members.toml is damaged".to_owned() };
+    let fails = |reason| Some(StartError::new(reason, ""));
+    world.of(1).start_error = fails(Reason::Corrupt);
     world.of(2).process = None;
-    world.of(2).crashes = refuses(true);
+    world.of(2).start_error = fails(Reason::Fenced);
     world.of(3).process = None;
     assert!(!is_advised(&world), "n1 still runs, and a start of n3 gives it a quorum");
     world.of(1).process = None;
     assert!(is_advised(&world));
-    world.of(2).crashes = refuses(false);
-    assert!(!is_advised(&world), "the former release can start n2");
+    for reason in [Reason::ReplayMismatch, Reason::Permissions, Reason::PortInUse, Reason::Other] {
+        world.of(2).start_error = fails(reason);
+        assert!(!is_advised(&world), "n2 can start after a repair of {reason:?}");
+    }
+    world.of(2).data = Data::Blank;
+    for (volume, is_lost) in [
+        (Volume::Same, true),
+        (Volume::Unrecorded, false),
+        (Volume::NotMounted { mount_point: "/data".into() }, false),
+        (Volume::Other { recorded: "/".into(), present: "/data".into() }, false),
+    ] {
+        world.of(2).data_volume = volume.clone();
+        assert_eq!(is_advised(&world), is_lost, "{volume:?}");
+    }
 }

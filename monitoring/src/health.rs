@@ -162,6 +162,13 @@ impl ClusterStatus {
             *own = hint;
         }
     }
+
+    /// Shows the `root_cause` of a node's problem instead of all hints about its consequences.
+    pub fn replace_hints_about(&mut self, name: &str, root_cause: Hint) {
+        let first = self.hints.iter().position(|it| it.is_about(name)).unwrap_or(self.hints.len());
+        self.hints.retain(|it| !it.is_about(name));
+        self.hints.insert(first, root_cause);
+    }
 }
 
 impl Health {

@@ -77,10 +77,11 @@ pub(super) enum Consent {
 }
 
 /// Returns each plan with the user's answer to its risks. Plans with equal risks share one question.
-/// A service that the user has selected is never postponed.
+/// The `accepted` risks get none. A service that the user has selected is never postponed.
 pub(super) fn ask_about_risks<'a>(
     context: &Context,
     plans: Vec<Planned<'a>>,
+    accepted: &[Risk],
     has_selection: bool,
 ) -> Vec<(Planned<'a>, Consent)> {
     let mut earlier_answers: BTreeMap<BTreeSet<Risk>, Result<()>> = BTreeMap::new();
@@ -92,8 +93,13 @@ pub(super) fn ask_about_risks<'a>(
         let is_service = matches!(planned.group, Group::Service(_));
         let is_postponable =
             |it: &Risk| is_service && !has_selection && it.kind.postponement().is_some();
-        let (postponable, unavoidable): (BTreeSet<_>, _) =
-            planned.plan.risks.iter().cloned().partition(is_postponable);
+        let (postponable, unavoidable): (BTreeSet<_>, _) = planned
+            .plan
+            .risks
+            .iter()
+            .filter(|it| !accepted.contains(it))
+            .cloned()
+            .partition(is_postponable);
         let consent = if let Err(refusal) = ask_once(unavoidable) {
             // Scripts rely on the exit code of a guard for a service.
             let kind = if is_service { Kind::Guard } else { refusal.kind };

@@ -4,20 +4,22 @@ use std::path::{Path, PathBuf};
 
 use api::backup::Survey;
 use api::messages::{Command, Verb, message};
+use api::start_error::Reason;
 use deploy::artifacts::backup_file::BackupFile;
 use deploy::execute::run::Run;
-use deploy::learn::facts::{AllFacts, survey, survey_all};
+use deploy::learn::facts::{AllFacts, Facts, survey, survey_all};
 use deploy::local_file;
 use deploy::manage::backup::Copied;
 use deploy::manage::lost_members::{self, FormerCluster, LostMember, refuse_living};
 use deploy::manage::survivors;
-use deploy::plan::{self, DesiredState, Plan};
+use deploy::plan::{self, DesiredState, Plan, Risk};
 use deploy::progress::Progress;
 use deploy::reach::fleet::{Fleet, Member};
 use hosts::Inventory;
 
 use self::report::Report;
 use super::restore::{self, Restore, Source, Start};
+use crate::apply::confirm_risks;
 use crate::backup_file;
 use crate::common::{self, Context};
 use crate::error::{Error, Kind, Result};
@@ -135,11 +137,15 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         .hint(format!("choose from {holder_names}")));
     }
     if context.global.dry_run {
+        for Risk { kind, effect, remedy } in &plan.risks {
+            context.ui.warn(format!("`recover` {effect} (risk `{kind}`); {remedy}"));
+        }
         context.ui.say(format!(
             "dry run: nothing was changed. `recover` would stop {holder_names} and read the data"
         ));
         return Ok(());
     }
+    confirm_risks(context, &plan.risks)?;
     context.ui.confirm(&format!(
         "The cluster has no leader. Stop {holder_names} to read the data of these nodes?"
     ))?;
@@ -173,6 +179,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         former: recover.former,
         source: Source::Stopped(None),
         still_runs: STILL_RUNS,
+        accepted_risks: &Vec::from_iter(plan.risks.clone()),
     };
     restore.run(context, &fleet).await.map_err(|error| match error.kind {
         // The new cluster is partly set up, and the error names the command that finishes it.
@@ -282,10 +289,13 @@ impl Recover<'_> {
             }
             chosen_ids.push(host.id);
             report.from.push(host.name.clone());
-            if facts[&host.id].has_refused_damage() {
+            if matches!(
+                facts[&host.id].start_error_reason(),
+                Some(Reason::Corrupt | Reason::Fenced)
+            ) {
                 refusing_ids.push(host.id);
                 report.refusing.push(host.name.clone());
-            } else if facts[&host.id].refusal().is_some() && !self.from.is_empty() {
+            } else if has_other_state(&facts[&host.id]) && !self.from.is_empty() {
                 trusted_ids.push(host.id);
             }
         }
@@ -293,7 +303,7 @@ impl Recover<'_> {
         for (member, outcome) in survivors::survey(fleet, &chosen_ids, &trusted_ids).await {
             let name = &member.host.name;
             let survey = outcome.map_err(|error| {
-                if facts[&member.host.id].refusal().is_some_and(|refusal| !refusal.is_damage) {
+                if has_other_state(&facts[&member.host.id]) {
                     return error.and_hint(format!(
                         "the data of {name} differs from that of other nodes. Choose whose data stays, \
                          with `paxosctl recover --from NODE`"
@@ -316,6 +326,11 @@ impl Recover<'_> {
         report.unknown = self.refuse_living(fleet, &report.lost).await?;
         Ok((surveys, report))
     }
+}
+
+/// Returns whether the node has stopped because its state differs from the confirmed one.
+fn has_other_state(facts: &Facts) -> bool {
+    matches!(facts.start_error_reason(), Some(Reason::Diverged | Reason::ReplayMismatch))
 }
 
 /// Starts all nodes that were stopped by the plan `done`. Returns `error` with a hint that says
@@ -352,8 +367,6 @@ async fn start_again(inventory: &Inventory, fleet: &Fleet, done: &Plan, error: E
 
 #[cfg(test)]
 mod tests {
-    use deploy::learn::facts::Facts;
-
     use super::*;
 
     #[test]

@@ -11,7 +11,7 @@ use deploy::learn::facts::{AllFacts, survey_all};
 use deploy::manage::lost_members::{
     self, FormerCluster, LostMember, refuse_living, refuse_living_source,
 };
-use deploy::plan::{DesiredState, Group, Operation, Plan, Request};
+use deploy::plan::{DesiredState, Group, Operation, Plan, Request, Risk};
 use deploy::reach::fleet::Fleet;
 use deploy::reach::ssh::quote_path;
 use serde_json::json;
@@ -109,6 +109,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         former: FormerCluster::of(&inventory, &facts),
         source: Source::of(args.drill, found.as_ref(), context),
         still_runs: STILL_RUNS,
+        accepted_risks: &[],
     };
     let maybe_running = restore.refuse_living(&fleet).await?;
     if !maybe_running.is_empty() {
@@ -166,6 +167,8 @@ pub struct Restore<'a> {
     pub source: Source,
     /// Hint if one of the `lost` members still runs.
     pub still_runs: &'static str,
+    /// The risks about which `recover` has already asked.
+    pub accepted_risks: &'a [Risk],
 }
 
 impl Restore<'_> {
@@ -214,6 +217,10 @@ impl Change for Restore<'_> {
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         Error::merge(errors.to_vec())?;
         request.draft(Group::Nodes, facts)
+    }
+
+    fn accepted_risks(&self) -> &[Risk] {
+        self.accepted_risks
     }
 
     fn record_nodes(&self, _: &Context) {
@@ -278,6 +285,7 @@ mod tests {
             former: FormerCluster::default(),
             source: Source::MayRun,
             still_runs: STILL_RUNS,
+            accepted_risks: &[],
         };
         let fleet = Fleet::default();
         let plan = plan::stop(inventory, &[], &AllFacts::new(), Quorum::MayBeLost, false).unwrap();

@@ -6,7 +6,8 @@ mod local;
 use std::time::Duration;
 
 use api::messages::{Command, Verb};
-use api::node_texts::is_different_replay;
+use api::node_texts;
+use api::start_error::Reason;
 use deploy::execute::run::Run;
 use deploy::learn::differences::Key;
 use deploy::learn::facts::AllFacts;
@@ -141,8 +142,11 @@ impl Change for Installed<'_> {
 
 /// Adds what helps after a rollback has failed.
 fn with_another_way_back(error: Error) -> Error {
-    let has_different_replay =
-        |it: &Error| it.causes.iter().any(|cause| is_different_replay(&cause.to_string()));
+    // The previous release may be 0.3, and its host has already returned to the newer one.
+    let has_different_replay = |it: &Error| {
+        let mut reasons = it.causes.iter().map(|cause| node_texts::reason_in(&cause.to_string()));
+        reasons.any(|reason| reason == Reason::ReplayMismatch)
+    };
     if has_different_replay(&error) || error.others.iter().any(has_different_replay) {
         return error.hint(
             "the former release would change acknowledged writes. To go back with the present data, \

@@ -1,4 +1,5 @@
 mod crashes;
+mod failed_start;
 mod hosts_table;
 mod members_table;
 mod monitor;
@@ -31,6 +32,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
+use self::failed_start::FailedStart;
 use self::services::Services;
 use crate::cli::{self, Format};
 use crate::common::{self, Context};
@@ -346,31 +348,6 @@ fn insert_urgent_hint(status: &mut ClusterStatus, hint: Hint) {
     status.hints.insert(index, hint);
 }
 
-/// Returns a hint if another start of this node would fail.
-fn cannot_start(host: &Host, found: &facts::Facts) -> Option<Hint> {
-    let name = &host.name;
-    if found.has_lost_data() {
-        return Some(Hint::with_up_or_start(
-            message!("{name} is down, and its data is gone or damaged").about(name),
-            message!(
-                "check that its disk is mounted. Then ",
-                Verb::MemberRebuild.with(name),
-                " copies the data from the other nodes"
-            ),
-        ));
-    }
-    if let Some(refusal) = found.refusal() {
-        let reason = &refusal.reason;
-        return Some(
-            message!("{name} is down, because it has refused its data: {reason}")
-                .about(name)
-                .into(),
-        );
-    }
-    let trouble = found.troubles.iter().find(|trouble| diagnosis::prevents_start(trouble))?;
-    Some(diagnosis::of(host, trouble).message().into())
-}
-
 /// Reads all nodes at the same time, over HTTP, or through ssh if the HTTP port cannot be reached.
 /// The ssh sessions stay open between two readings.
 pub struct StatusReader {
@@ -418,10 +395,8 @@ impl StatusReader {
         );
         let lost_data_hint = lost_cluster::advice(self.hosts.len(), &facts)
             .or_else(|| lost_cluster::advice_for_majority(&self.logins.inventory, &facts));
-        let cannot_start = Vec::from_iter(
-            self.hosts
-                .iter()
-                .filter_map(|host| Some((host, cannot_start(host, facts.get(&host.id)?)?))),
+        let failed_starts = Vec::from_iter(
+            self.hosts.iter().filter_map(|host| FailedStart::of(host, facts.get(&host.id)?)),
         );
         // The hosts may show that `up` or `start` would not help. Then the hints must not suggest them.
         if let Some(advice) = crashes::mark(&self.logins.inventory, &mut samples, facts) {
@@ -435,11 +410,11 @@ impl StatusReader {
             let what = "the inventory has [backup], but no host sends backups";
             status.hints.push(Hint::with_up_or_start(what, "`paxosctl up` sets them up"));
         }
-        if status.up == 0 && cannot_start.len() == self.hosts.len() {
+        if status.up == 0 && failed_starts.len() == self.hosts.len() {
             status.hints.iter_mut().for_each(Hint::remove_up_or_start);
         }
-        for (Host { name, .. }, hint) in cannot_start {
-            status.replace_advice_to_start(name, hint);
+        for failed_start in failed_starts {
+            failed_start.add_to(&mut status);
         }
         host_hints.retain(|hint| !status.hints.contains(hint));
         status.hints.extend(host_hints);
@@ -489,7 +464,10 @@ impl StatusReader {
                     .filter(|_| !has_reported_change)
                     .map(|it| it.hint());
                 let hint = |trouble| Hint::from(diagnosis::of(&member.host, trouble).message());
-                let hints = Vec::from_iter(found.troubles.iter().map(hint).chain(damage_hint));
+                // The reason why a node cannot start is the root cause, and has its own hint.
+                let is_explained = FailedStart::of(&member.host, &found).is_some();
+                let hints = found.troubles.iter().map(hint).chain(damage_hint);
+                let hints = if is_explained { Vec::new() } else { hints.collect() };
                 Some((hints, Some((id, found))))
             };
             reads.spawn(async move {

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use api::crash::{CrashReport, DataRefusal};
+use api::crash::CrashReport;
 use api::format::{harmless, harmless_text, parse_harmless};
-use api::service;
+use api::start_error::{Reason, StartError};
 use api::status::{self, NodeStatus};
+use api::{node_texts, service};
 use config::StoreVersions;
 use monitoring::health::Finding;
 use paxos_host::protocol::{
     BackupDigests, Deployment, Disk, Machine, ReadSurvey, SupervisorState, Survey, Trouble,
-    Volatile,
+    Volatile, Volume,
 };
 pub use paxos_host::protocol::{Data, Identity, Process};
 use serde::Serialize;
@@ -78,6 +79,11 @@ pub struct Facts {
     #[serde(rename = "service")]
     pub supervisor: SupervisorState,
     pub data: Data,
+    pub is_data_dir_missing: bool,
+    pub data_volume: Volume,
+    /// What the node itself reports. Decide by [`super::start_failure::StartFailure`], which also
+    /// knows the host.
+    pub start_error: Option<StartError>,
     /// Name of the backup in the data folder. The node loads and removes it at its first start.
     pub backup: Option<String>,
     /// Name of the backup that an interrupted run has not copied completely.
@@ -133,18 +139,14 @@ impl Facts {
         }
     }
 
-    /// Returns whether the folder of the inventory has nothing from which a node could start.
-    pub fn has_lost_data(&self) -> bool {
-        matches!(self.data, Data::Blank | Data::Broken { .. }) && self.data_left_in.is_none()
+    /// Returns whether the settings on the host name the data directory of the inventory.
+    pub fn has_data_dir_of(&self, host: &hosts::Host) -> bool {
+        let line = format!("data_dir = {}", toml::Value::from(host.data_dir.display().to_string()));
+        self.settings.lines().any(|found| found == line)
     }
 
-    pub fn refusal(&self) -> Option<&DataRefusal> {
-        self.crashes.as_ref()?.refusal.as_ref()
-    }
-
-    /// Returns whether the last process has stopped because its data is damaged or an older copy.
-    pub fn has_refused_damage(&self) -> bool {
-        self.refusal().is_some_and(|refusal| refusal.is_damage)
+    pub fn start_error_reason(&self) -> Option<Reason> {
+        self.start_error.as_ref().map(|error| error.reason)
     }
 
     /// Returns the release that the node runs, or that it would run after a start.
@@ -297,6 +299,7 @@ pub fn by_node(facts: &AllFacts) -> BTreeMap<u32, NodeReport> {
 /// Hints contain commands with words of the survey, so no word may have a meaning in a shell.
 fn validate(survey: Survey) -> Result<Facts, String> {
     let harmless_word = |text: String| harmless(&text);
+    let harmless_path = |path: &str| harmless(&format!("{path:.200}"));
     if let Some(name) = survey.releases.iter().find(|name| !digest::is_name(name)) {
         return Err(format!("the host names the invalid release {:?}", harmless_text(name)));
     }
@@ -324,6 +327,17 @@ fn validate(survey: Survey) -> Result<Facts, String> {
             Data::Broken { said } => Data::Broken { said: harmless_text(&said) },
             other => other,
         },
+        is_data_dir_missing: survey.data.is_missing,
+        data_volume: match survey.data_volume {
+            Volume::NotMounted { mount_point } => {
+                Volume::NotMounted { mount_point: harmless_path(&mount_point) }
+            }
+            Volume::Other { recorded, present } => Volume::Other {
+                recorded: harmless_path(&recorded),
+                present: harmless_path(&present),
+            },
+            other => other,
+        },
         backup: survey.data.backup.map(harmless_word),
         missing_backup: survey.data.missing_backup.map(harmless_word),
         replaced_by: survey.data.replaced_by.into_iter().map(harmless_word).collect(),
@@ -341,6 +355,10 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         crashes: survey.crashes.and_then(|json| parse_harmless(&json).ok()),
         ..Facts::default()
     };
+    facts.start_error = match survey.diagnosis {
+        Some(json) => parse_harmless(&json).unwrap_or_default(),
+        None => start_error_without_diagnosis(&facts),
+    };
     let texts = [(SETTINGS, &survey.settings), (layout::ACCESS, &survey.access)];
     for (name, text) in texts {
         if let Some(text) = text {
@@ -351,6 +369,14 @@ fn validate(survey: Survey) -> Result<Facts, String> {
         facts.set_node_toml(&(settings + &survey.access.unwrap_or_default()));
     }
     Ok(facts)
+}
+
+/// Returns what the other commands of a node reveal if `paxos-node diagnose` is not available.
+fn start_error_without_diagnosis(facts: &Facts) -> Option<StartError> {
+    if let Data::Broken { said } = &facts.data {
+        return Some(StartError::new(node_texts::reason_in(said), said));
+    }
+    facts.crashes.as_ref()?.refusal.as_ref().map(node_texts::from_refusal)
 }
 
 #[cfg(test)]
@@ -413,6 +439,13 @@ mod tests {
             let facts = format!("{:?}", with(place, json!(forged)).unwrap());
             assert!(facts.contains("x__rm_-r__HOME") && !facts.contains(forged), "{place}");
         }
+    }
+
+    #[test]
+    fn permission_error_of_release_0_3_is_no_corruption() {
+        let said = "error: cannot open /d/identity\n  caused by: Permission denied (os error 13)";
+        let facts = with("/data/content", json!({ "broken": { "said": said } })).unwrap();
+        assert_eq!(facts.start_error_reason(), Some(Reason::Permissions));
     }
 
     #[test]

@@ -15,6 +15,7 @@ use super::{
 use crate::error::{Error, Kind, Result};
 use crate::learn::cluster_state::NodeReport;
 use crate::learn::facts::{AllFacts, Data, Facts, Former};
+use crate::learn::start_failure::StartFailure;
 
 /// Returns the plan that starts the stopped nodes of `hosts`. Nodes that seem frozen get a note.
 pub fn start(inventory: &Inventory, hosts: &[&Host], facts: &AllFacts) -> Result<Plan> {
@@ -229,7 +230,14 @@ pub(super) fn check_installed(host: &Host, facts: &Facts) -> Result<()> {
         return Err(error("a `restore` or `recover` was interrupted on this host")
             .hint("run the interrupted command again; `paxosctl status` names it"));
     }
-    if !facts.has_settings() {
+    // With other failures the node may try, so that one broken node does not keep the others down.
+    if let Some(failure) = StartFailure::of(host, facts)
+        && (matches!(facts.data, Data::Blank | Data::NotNow { .. })
+            || matches!(failure, StartFailure::OtherNode { .. }))
+    {
+        return Err(failure.error(Kind::Guard, &format!("cannot start the {role}"), host, facts));
+    }
+    if !facts.has_settings() && (facts.current.is_none() || facts.changed_part().is_none()) {
         return Err(error(&format!("no {role} is installed on this host")));
     }
     if let Some(part) = facts.changed_part() {
@@ -240,7 +248,7 @@ pub(super) fn check_installed(host: &Host, facts: &Facts) -> Result<()> {
     if facts.supervisor.setup.is_none() {
         return Err(error(&format!("the watcher that runs the {role} is missing on this host")));
     }
-    if !preconditions::has_data_dir_of(host, facts) {
+    if !facts.has_data_dir_of(host) {
         return Err(error("the settings on this host name another data_dir than the inventory"));
     }
     if facts.data == Data::Blank {

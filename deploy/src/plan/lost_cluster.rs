@@ -9,14 +9,15 @@
 //!
 //! `destroy` removes all three. An interrupted first `up` leaves none of them.
 
-use hosts::Inventory;
-use paxos_host::protocol::Cause;
+use hosts::{Host, Inventory};
+use paxos_host::protocol::{Cause, Volume};
 
 use super::membership::has_members;
 use super::{Plan, Risk, RiskKind, Step};
 use crate::error::Error;
 use crate::layout;
 use crate::learn::facts::{AllFacts, Data, Facts};
+use crate::learn::start_failure::{DataState, StartFailure};
 
 /// Returns advice for the operator, if most of the `host_count` hosts were read and none holds data.
 pub fn advice(host_count: usize, facts: &AllFacts) -> Option<String> {
@@ -33,7 +34,9 @@ pub fn advice(host_count: usize, facts: &AllFacts) -> Option<String> {
     }
     if has_members(facts) || has_orphaned_boot_entry(facts) {
         let remedy = remedy(facts);
-        return Some(format!("the cluster has run on these hosts, but its data is gone: {remedy}"));
+        return Some(format!(
+            "the cluster has run on these hosts, but none has its data: {remedy}"
+        ));
     }
     Some(
         "no host holds data of a cluster. If the cluster has run before, `paxosctl restore FILE` \
@@ -47,11 +50,18 @@ pub fn advice(host_count: usize, facts: &AllFacts) -> Option<String> {
 /// `recover` can lose acknowledged writes. So a node does not count while it runs, because it still has its data
 /// in memory. A node with whole files does not count either, because another release may start from them.
 pub fn advice_for_majority(inventory: &Inventory, facts: &AllFacts) -> Option<String> {
-    let is_lost = |found: &&Facts| {
-        found.process.is_none() && (found.has_lost_data() || found.has_refused_damage())
+    let is_lost = |host: &&Host| {
+        let Some(found) = facts.get(&host.id).filter(|found| found.process.is_none()) else {
+            return false;
+        };
+        match StartFailure::of(host, found) {
+            Some(failure) => failure.data() == DataState::Lost,
+            // The host has no trace of a node, so it is new or was installed again.
+            None => found.data == Data::Blank,
+        }
     };
-    let lost = inventory.voters().filter_map(|host| facts.get(&host.id)).filter(is_lost);
-    (2 * lost.count() >= inventory.voters().count()).then(|| {
+    let lost_count = inventory.voters().filter(is_lost).count();
+    (2 * lost_count >= inventory.voters().count()).then(|| {
         "too few voters can start, so none of them can be rebuilt. If their data is lost or damaged, and you \
          cannot put it back, run `paxosctl stop --all`. Then `paxosctl recover` starts a new cluster from \
          the rest of all disks"
@@ -88,6 +98,7 @@ fn is_empty(found: &Facts) -> bool {
         && found.backup.is_none()
         && !found.files.contains_key(layout::WIPING)
         && found.troubles.iter().all(|trouble| trouble.cause != Cause::Unmounted)
+        && matches!(found.data_volume, Volume::Same | Volume::Unrecorded)
 }
 
 fn has_orphaned_boot_entry(facts: &AllFacts) -> bool {

@@ -19,7 +19,7 @@ use hosts::Host;
 use serde::Serialize;
 
 use super::preconditions::{
-    OTHER_FOLDER, TRY_LATER, free_id, move_data_away, replace_lost_disk, separate_machines,
+    OTHER_FOLDER, TRY_LATER, free_id, move_data_away, repair_of_empty_disk, separate_machines,
     unknown_files, usable_folders,
 };
 use super::up::{Cluster, host_plan, lacks_copy};
@@ -382,10 +382,10 @@ impl<'a> MembershipPlanner<'a> {
             ),
             (Data::Blank, _) if is_member => (
                 format!(
-                    "id {id} is a member, but {data_dir} holds no data of this node: the disk was \
-                     lost. With an empty disk, the node could vote twice"
+                    "id {id} is a member, but {data_dir} holds no data of this node. With an \
+                     empty disk, the node could vote twice"
                 ),
-                replace_lost_disk(host),
+                repair_of_empty_disk(host, facts).to_string(),
             ),
             (Data::Identity(identity), _) if identity.id != id => {
                 let is_ours = identity.cluster_uuid == *uuid;

@@ -7,7 +7,8 @@ use hosts::Host;
 use paxos_host::protocol::Machine;
 
 use super::cluster_settings::{self, ClusterSettings};
-use super::{DesiredState, Goal, Plan, Quorum, lost_cluster, member, service};
+use super::replaced_data::{self, Source};
+use super::{DesiredState, Goal, Plan, Quorum, Risk, lost_cluster, member, service};
 use crate::artifacts::backup_file::BackupFile;
 use crate::error::{Error, Kind, Result};
 use crate::learn::facts::AllFacts;
@@ -195,11 +196,21 @@ impl<'a> Request<'a> {
         }
         plan.find_risks(inventory, facts, self.named);
         let further_risks = match group {
-            Group::Nodes => Vec::from_iter(lost_cluster::risk(&plan, facts, self.is_recorded)),
+            Group::Nodes => self.data_risks(&plan, facts),
             Group::Service(host) => service::risks(self, host, &facts[&host.id], &plan.hosts[0]),
         };
         plan.risks.extend(further_risks);
         Ok(plan)
+    }
+
+    /// Returns the risks of a plan for the nodes that leaves existing data behind.
+    fn data_risks(&self, plan: &Plan, facts: &AllFacts) -> Vec<Risk> {
+        let source = match self.operation {
+            Operation::Member(MemberChange::Rebuild(_)) => Source::Peers,
+            Operation::Restore { .. } => Source::Backup,
+            _ => return Vec::from_iter(lost_cluster::risk(plan, facts, self.is_recorded)),
+        };
+        replaced_data::risks(plan, source, self.desired.inventory, facts)
     }
 
     pub(super) fn goal_of_stop(&self) -> Goal {

@@ -1,10 +1,11 @@
 //! Conditions that must hold before a plan can be made. Each error says how to fix the problem.
 
 use api::messages::Message;
+use api::start_error::Reason;
 use api::status::NodeStatus;
 use hosts::{Host, Inventory};
 use paxos_host::layout::UNFINISHED_BACKUP;
-use paxos_host::protocol::Boot;
+use paxos_host::protocol::{Boot, Volume};
 
 use super::lost_cluster;
 use super::membership::{has_members, has_started};
@@ -13,6 +14,7 @@ use crate::error::{Error, Kind, Result};
 use crate::layout;
 use crate::learn::facts::{self, AllFacts, Data, Facts, Identity};
 use crate::learn::machine;
+use crate::learn::start_failure::{DataState, StartFailure};
 use crate::reach::diagnosis;
 
 /// Returns an error if two nodes on the same machine would use the same port or folder.
@@ -41,12 +43,6 @@ pub(super) fn usable_folders(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
         }
     }
     Ok(())
-}
-
-/// Returns whether the settings on the host name the data folder of the inventory.
-pub(super) fn has_data_dir_of(host: &Host, facts: &Facts) -> bool {
-    let data_dir = format!("data_dir = {}", toml::Value::from(host.data_dir.display().to_string()));
-    facts.settings.lines().any(|line| line == data_dir)
 }
 
 /// Returns whether `restore` has prepared this host for a node that has never started.
@@ -115,6 +111,16 @@ pub(super) fn no_unfinished_wipe(inventory: &Inventory, facts: &AllFacts) -> Res
 /// Returns an error if a host has data that cannot be read, because it may be the only copy.
 pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
     for host in hosts {
+        if let Some(found) = facts.get(&host.id)
+            && matches!(found.data, Data::NotNow { .. } | Data::Broken { .. })
+            && let Some(failure) = StartFailure::of(host, found)
+            // `up` itself repairs the installation, and a running node repairs its corrupt files.
+            && !matches!(failure, StartFailure::Installation { .. })
+            && (found.process.is_none() || failure.data() != DataState::Lost)
+        {
+            let doing = format!("cannot read {}", host.data_dir.display());
+            return Err(failure.error(Kind::Guard, &doing, host, found));
+        }
         // If the folder has the wrong owner, this is the cause.
         let found = facts.get(&host.id).filter(|found| matches!(found.data, Data::NotNow { .. }));
         if let Some(trouble) = found.and_then(|found| found.troubles.last()) {
@@ -136,9 +142,8 @@ pub(super) fn readable_data(hosts: &[&Host], facts: &AllFacts) -> Result<()> {
             Some(Data::Broken { said }) => (
                 said.clone(),
                 format!(
-                    "nothing was changed; `paxosctl logs -n {name}` may show the reason. If the data \
-                     is damaged, `paxosctl check -n {name}` lets a running node repair it. For a node that \
-                     is down, run `paxosctl member rebuild {name}`"
+                    "nothing was changed. `paxosctl check -n {name}` lets a running node repair its \
+                     files. A node that is down repairs them in `paxosctl start -n {name}`"
                 ),
             ),
             _ => continue,
@@ -329,16 +334,14 @@ pub(super) fn no_lost_disk(
             lost.id
         ));
     }
-    let voters = || members.iter().copied().filter(|host| host.votes());
-    let majority_has_data = 2 * voters().filter(is_blank).count() < voters().count();
-    let error = error.hint(match majority_has_data {
-        true => replace_lost_disk(lost),
-        false => {
-            "if the data is on disks that are not mounted, mount them and run the command again. If a \
-             majority of the disks is lost permanently, `paxosctl recover` saves the remaining data"
-                .to_owned()
-        }
-    });
+    let found = &facts[&lost.id];
+    if let Some(failure) = StartFailure::of(lost, found) {
+        error = error.because(failure.cause(lost));
+    }
+    let error = match lost_cluster::advice_for_majority(inventory, facts) {
+        Some(advice) => error.hint(advice),
+        None => error.hint(repair_of_empty_disk(lost, found)),
+    };
     Err(lost_cluster::explain(error, inventory, facts))
 }
 
@@ -349,6 +352,11 @@ pub(super) fn can_start_again(host: &Host, facts: &AllFacts) -> Result<()> {
     if let Data::Broken { .. } = found.data {
         return readable_data(&[host], facts);
     }
+    if let Some(failure) = StartFailure::of(host, found)
+        && matches!(failure.reason(), Some(Reason::Permissions | Reason::ReadOnly))
+    {
+        return Err(failure.error(Kind::Guard, "cannot restart the node", host, found));
+    }
     let is_blank = found.data == Data::Blank && found.data_left_in.is_none();
     // The node also notices a lost journal, but a frozen node reports nothing.
     if !is_blank && !found.status.as_ref().is_some_and(|status| status.has_lost_data) {
@@ -358,17 +366,23 @@ pub(super) fn can_start_again(host: &Host, facts: &AllFacts) -> Result<()> {
     Err(Error::new(Kind::Guard, "cannot restart the node")
         .on(&*host.name)
         .because(format!(
-            "its data in {data_dir} is gone, so the node could not start again; it still runs"
+            "its data is no longer in {data_dir}, so the node could not start again; it still runs"
         ))
-        .hint(replace_lost_disk(host)))
+        .hint(repair_of_empty_disk(host, found)))
 }
 
-pub(super) fn replace_lost_disk(host: &Host) -> String {
-    format!(
-        "if the data is on a disk that is not mounted, mount it and run the command again. If it is lost, \
-         `paxosctl member rebuild {}` copies it from the other nodes",
-        host.name
-    )
+/// Returns the next step for a member whose data directory holds no node.
+pub(super) fn repair_of_empty_disk(host: &Host, facts: &Facts) -> Message {
+    match StartFailure::of(host, facts) {
+        Some(failure) => failure.repair(host, facts),
+        // The host has no trace of a node, as after a new installation of its operating system.
+        None => format!(
+            "if the data is on a disk that is not mounted, mount it and run the command again. If it is \
+             lost, `paxosctl member rebuild {}` copies it from the other nodes",
+            host.name
+        )
+        .into(),
+    }
 }
 
 /// Returns an id that was never used, as far as the reachable hosts know.
@@ -423,5 +437,9 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
     // After an interrupted `stop`, a running node can be marked as stopped. Its host would not
     // start this node again after a crash, so the supervisor must be installed again.
     let is_watched = !supervisor.is_stopped || facts.process.is_none();
-    Ok(!is_current || !is_watched || supervisor.boot != supervisor.offered)
+    // The setup records the volume, to which the data may have been moved on purpose.
+    let has_moved = facts.process.is_some()
+        && facts.identity().is_some()
+        && matches!(facts.data_volume, Volume::NotMounted { .. } | Volume::Other { .. });
+    Ok(!is_current || !is_watched || has_moved || supervisor.boot != supervisor.offered)
 }

@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 
 use api::messages::message;
+use api::start_error::Reason;
 use hosts::{Host, Inventory};
 
 use super::installed::check_installed;
 use super::preconditions::{is_prepared, move_data_away, unknown_files};
+use super::replaced_data::{self, Source};
 use super::up::{Cluster, host_plan, up};
 use super::{Activation, DesiredState, Plan, Quorum, Step, lost_cluster, stop};
 use crate::artifacts::backup_file::BackupFile;
@@ -15,6 +17,7 @@ use crate::error::{Error, Kind, Result};
 use crate::layout::is_of_restore;
 use crate::learn::differences::Values;
 use crate::learn::facts::{self, AllFacts, Data, Facts, Identity};
+use crate::learn::start_failure::{DataState, StartFailure};
 
 /// Returns the plan for `restore`. Existing data on the hosts is an error, unless `set_aside` is
 /// true: then the plan moves this data into another folder.
@@ -47,6 +50,8 @@ pub fn restore(
         }
         return Ok(plan);
     }
+    let hosts = Vec::from_iter(&desired.inventory.hosts);
+    replaced_data::refuse_inaccessible("cannot start a new cluster from a backup", &hosts, facts)?;
     let mut prepared = facts.clone();
     let (mut set_aside_ids, mut notes) = (Vec::new(), Vec::new());
     for host in &desired.inventory.hosts {
@@ -104,7 +109,8 @@ fn up_without_backup(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Pla
 
 /// Returns the plan that stops the remaining nodes, so that `recover` can read their disks. It also
 /// installs missing node programs. If the new cluster could not start later, this function returns
-/// an error now, before any node is stopped.
+/// an error now, before any node is stopped. The risks of the plan name the nodes whose data may
+/// be intact, although they cannot start.
 pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> {
     let holders = data_holders(desired.inventory, facts)?;
     let mut stopped = facts.clone();
@@ -135,6 +141,11 @@ pub fn read_disks(desired: &DesiredState<'_>, facts: &AllFacts) -> Result<Plan> 
         planned.release = full_install.release;
         planned.deployment = full_install.deployment;
         planned.node_toml = full_install.node_toml;
+    }
+    for host in &desired.inventory.hosts {
+        let found = facts.get(&host.id);
+        plan.risks
+            .extend(found.and_then(|it| replaced_data::risk(host, it, Source::RemainingDisks)));
     }
     Ok(plan)
 }
@@ -175,6 +186,7 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
             .because("the cluster has a leader, so a majority of the voters still has its data")
             .hint("`paxosctl member replace` replaces a node that has lost its disk"));
     }
+    replaced_data::refuse_inaccessible(DOING, &Vec::from_iter(&inventory.hosts), facts)?;
     let mut holders = Vec::new();
     let mut uuid: Option<&str> = None;
     for host in &inventory.hosts {
@@ -204,14 +216,17 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
             continue;
         }
         if let Some(folder) = &found.data_left_in {
-            let cause =
-                format!("the data of the node is in {folder}, not in {}", host.data_dir.display());
+            let cause = format!("its data is in {folder}, not in {}", host.data_dir.display());
             return Err(refused(&cause).hint(
                 "nothing was changed. Write the former data_dir of this host into the inventory, \
                  then run `paxosctl recover` again",
             ));
         }
         let (unreadable, remedy) = match &found.data {
+            Data::Blank if found.start_error_reason() == Some(Reason::Corrupt) => (
+                "the data directory has a journal, but no identity file".to_owned(),
+                move_data_away(host),
+            ),
             Data::Blank => continue,
             Data::Identity(identity) => {
                 let first = *uuid.get_or_insert(&identity.cluster_uuid);
@@ -243,16 +258,26 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
             Data::NotNow { why } => (why.clone(), IF_LOST.to_owned()),
             Data::Broken { said } => (said.clone(), IF_LOST.to_owned()),
         };
-        return Err(refused(&unreadable).hint(format!(
+        let mut error = refused(&unreadable);
+        if let Some(failure) = StartFailure::of(host, found)
+            && failure.data() == DataState::MayBeIntact
+        {
+            error = refused(&failure.cause(host)).hint(failure.repair(host, found));
+        }
+        return Err(error.and_hint(format!(
             "nothing was changed. This disk may hold the last writes: run the command again when its \
              data can be read. Otherwise, {remedy}"
         )));
     }
     if holders.is_empty() {
-        let restore = lost_cluster::restore_command(facts);
-        return Err(Error::new(Kind::Guard, DOING)
-            .because("no host of the inventory holds data of the cluster")
-            .hint(format!("{restore} starts a new cluster from a backup")));
+        let error = Error::new(Kind::Guard, DOING)
+            .because("no host of the inventory holds data of the cluster");
+        let repairs = replaced_data::repairs(inventory, facts);
+        if repairs.is_empty() {
+            let restore = lost_cluster::restore_command(facts);
+            return Err(error.hint(format!("{restore} starts a new cluster from a backup")));
+        }
+        return Err(repairs.into_iter().fold(error, Error::and_hint));
     }
     Ok(holders)
 }
@@ -271,6 +296,7 @@ fn without_data(found: &Facts) -> Facts {
         stored_versions: None,
         data_left_in: None,
         data: Data::Blank,
+        start_error: None,
         is_removed: false,
         enrolled: Vec::new(),
         ..found.clone()

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use hosts::Inventory;
 use serde::Serialize;
 
-use super::{Goal, HostPlan, Membership, Plan, Step, Undone, membership_of, preconditions};
+use super::{Goal, HostPlan, Membership, Plan, Step, Undone, membership_of};
 use crate::artifacts::certificates;
 use crate::layout;
 use crate::learn::differences::{Difference, Key, Values};
@@ -23,26 +23,32 @@ use crate::reach::diagnosis;
 pub enum RiskKind {
     Disconnect,
     EmptyCluster,
+    IntactData,
     Lockout,
     LessSecurity,
+    MissingData,
     NoBackups,
     OtherCluster,
     UndoOthers,
     UndoRollback,
     UndoStop,
+    UnmountedVolume,
     VolatileStorage,
 }
 
 config::words!(RiskKind {
     Disconnect = "disconnect",
     EmptyCluster = "empty-cluster",
+    IntactData = "intact-data",
     Lockout = "lockout",
     LessSecurity = "less-security",
+    MissingData = "missing-data",
     NoBackups = "no-backups",
     OtherCluster = "other-cluster",
     UndoOthers = "undo-others",
     UndoRollback = "undo-rollback",
     UndoStop = "undo-stop",
+    UnmountedVolume = "unmounted-volume",
     VolatileStorage = "volatile-storage"
 });
 
@@ -157,8 +163,7 @@ fn storage_risks(inventory: &Inventory, plan: &HostPlan, facts: &AllFacts) -> Ve
     let (Some(host), Some(found)) = (plan.host(inventory), facts.get(&plan.id)) else {
         return Vec::new();
     };
-    let changes_data_dir =
-        plan.activation().is_some() && !preconditions::has_data_dir_of(host, found);
+    let changes_data_dir = plan.activation().is_some() && !found.has_data_dir_of(host);
     let (verb, remedy) = if plan.reboots() {
         ("reboots", "first move the node to a disk, or select the other hosts with `-n`")
     } else if changes_data_dir || plan.steps.contains(&Step::Format) {

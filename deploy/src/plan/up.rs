@@ -284,7 +284,7 @@ fn can_return(host: &Host, facts: &Facts, node_toml: &str) -> bool {
         && !facts.has_changed_program()
         && !facts.has_changed_settings()
         && (is_same_member || !host.is_node())
-        && preconditions::has_data_dir_of(host, facts)
+        && facts.has_data_dir_of(host)
 }
 
 /// Returns whether the host lacks a current copy of the inventory or of its preset.

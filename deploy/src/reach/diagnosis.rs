@@ -44,11 +44,7 @@ pub(crate) fn explain(name: &str, path: &Path, trouble: &Trouble) -> Diagnosis {
             message!(
                 as_root(format!("mount -o remount,rw {safe_place}")),
                 ". If `dmesg` shows disk errors, the kernel has made the disk read-only: replace \
-                 the disk",
-                match trouble.folder {
-                    Folder::Data => message!(", and run ", Verb::MemberRebuild.with(name)),
-                    Folder::Deploy => Message::default(),
-                }
+                 the disk"
             ),
         ),
         Cause::NoExec => (

@@ -33,6 +33,10 @@ impl Hint {
         Hint { text: self.text.about(name), ..self }
     }
 
+    pub(super) fn is_about(&self, name: &str) -> bool {
+        self.text.subject.as_deref() == Some(name)
+    }
+
     pub(super) fn is_to_start(&self, name: &str) -> bool {
         self.started.as_deref() == Some(name)
     }

@@ -4,13 +4,27 @@ use api::messages::{Verb, message};
 use paxos_host::protocol::ReadLogs;
 
 use crate::error::{Error, Kind};
+use crate::learn::facts;
+use crate::learn::start_failure::StartFailure;
 use crate::reach::fleet::Member;
 use crate::reach::ssh::last_lines;
 
 const LAST_LINES: usize = 12;
 
-/// Returns the error for a process that has ended unexpectedly, with the end of its log.
+/// Returns the error for a node whose host knows why it cannot start.
+pub(crate) async fn failed_start(member: &Member) -> Option<Error> {
+    let found = facts::read(member).await.ok()?;
+    let failure = StartFailure::of(&member.host, &found)?;
+    let doing = format!("the {} cannot start", member.host.role());
+    Some(failure.error(Kind::Remote, &doing, &member.host, &found))
+}
+
+/// Returns the error for a process that has exited unexpectedly: the known reason, or else the end
+/// of its log.
 pub(crate) async fn exited(member: &Member) -> Error {
+    if let Some(error) = failed_start(member).await {
+        return error;
+    }
     let request = ReadLogs { lines: LAST_LINES, ..ReadLogs::default() };
     let log_end = member.session.collect("read the end of the log", request).await;
     let log_end = last_lines(&log_end.unwrap_or_default(), 2 * LAST_LINES);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use paxos_host::protocol::{Hold, STOP_BOUND, Start, Started, Stop, Stopped};
 
+use super::exit::failed_start;
 use crate::error::{Error, Kind, Result};
 use crate::execute::run::Run;
 use crate::learn::facts;
@@ -22,7 +23,12 @@ pub(crate) async fn start(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Re
         trial_seconds: run.trial_seconds(),
     };
     let doing = format!("{} the {}", if restarts { "restart" } else { "start" }, run.plan.role);
-    let Started { pid, is_new } = member.ask(&doing, request).await?;
+    let Started { pid, is_new } = match member.ask(&doing, request).await {
+        Err(error) if error.kind == Kind::Remote => {
+            return Err(failed_start(member).await.unwrap_or(error));
+        }
+        started => started?,
+    };
     run.progress.step(&plan.name, format!("{} {pid}", if is_new { "started" } else { "running" }));
     Ok(())
 }

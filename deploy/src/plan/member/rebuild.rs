@@ -2,17 +2,18 @@
 //! votes, so only its name and its addresses stay.
 
 use api::messages::{Verb, message};
-use api::node_texts::is_data_of_other_node;
+use api::start_error::Reason;
 use api::status::{NodeStatus, older_copies};
 use hosts::Host;
 
 use super::{MembershipPlanner, replacement};
-use crate::error::{Kind, Result};
+use crate::error::{Error, Kind, Result};
 use crate::layout;
 use crate::learn::cluster_state::NodeState;
 use crate::learn::facts::{AllFacts, Data, Facts, SETTINGS, statuses};
-use crate::plan::preconditions::{OTHER_FOLDER, TRY_LATER, free_id, has_data_dir_of};
-use crate::plan::{DesiredState, Plan, Step, guard};
+use crate::learn::start_failure::StartFailure;
+use crate::plan::preconditions::{OTHER_FOLDER, TRY_LATER, free_id};
+use crate::plan::{DesiredState, Plan, Step, guard, replaced_data};
 
 const WITHOUT_QUORUM: &str = "start the other nodes first. If a majority of the disks is lost, run `paxosctl recover`, \
                               which may need the old data of this node";
@@ -60,6 +61,7 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
     let Some(found) = facts.get(&host.id).filter(|found| !is_formatted_for_new_id(found)) else {
         return replacement(&planner, name, name);
     };
+    replaced_data::refuse_inaccessible(&format!("cannot rebuild {name}"), &[host], facts)?;
     refuse_other_data(&planner, host, found, former)?;
     refuse_without_quorum(&planner, name, former)?;
     let mut after_set_aside = facts.clone();
@@ -73,8 +75,7 @@ pub fn rebuild(desired: &DesiredState<'_>, facts: &AllFacts, name: &str) -> Resu
         .extend(found.process.as_ref().map(|process| Step::StopFormer { pid: process.pid }));
     // In a new data_dir, files belong to another program. `format` refuses them.
     new_node.steps.extend(
-        (has_data_dir_of(host, found) || found.identity().is_some())
-            .then_some(Step::SetAsideFormer),
+        (found.has_data_dir_of(host) || found.identity().is_some()).then_some(Step::SetAsideFormer),
     );
     Ok(plan)
 }
@@ -85,7 +86,14 @@ fn planner<'a>(
     name: &str,
 ) -> Result<MembershipPlanner<'a>> {
     MembershipPlanner::new(desired, facts, format!("rebuild {name}"))
-        .map_err(|error| error.hint(WITHOUT_QUORUM))
+        .map_err(|error| without_quorum(error, desired, facts))
+}
+
+/// Gives `error` the repairs that bring voters back. Mentions `recover` only if there are none.
+fn without_quorum(error: Error, desired: &DesiredState<'_>, facts: &AllFacts) -> Error {
+    let mut repairs = replaced_data::repairs(desired.inventory, facts).into_iter();
+    let error = error.hint(repairs.next().unwrap_or_else(|| WITHOUT_QUORUM.into()));
+    repairs.fold(error, Error::and_hint)
 }
 
 /// Returns the voter that has the name of the host, but another id.
@@ -107,14 +115,18 @@ fn refuse_other_data(
         |key, expected: &str| found.values.setting(key).is_some_and(|value| value != expected);
     let is_foreign = setting_differs("cluster_uuid", uuid)
         || setting_differs("name", &host.name)
-        || matches!(&found.data, Data::Broken { said } if is_data_of_other_node(said))
+        || found.start_error_reason() == Some(Reason::Foreign)
         || found.identity().is_some_and(|it| it.id != former || it.cluster_uuid != *uuid);
     let (cause, hint) = match &found.data {
         _ if is_foreign => ("the folders on this host belong to another node", OTHER_FOLDER),
         Data::NotNow { why } => (why.as_str(), TRY_LATER),
         _ => return Ok(()),
     };
-    Err(planner.error(Kind::Guard, &host.name, cause).hint(hint))
+    let error = planner.error(Kind::Guard, &host.name, cause);
+    Err(match StartFailure::of(host, found) {
+        Some(failure) => error.because(failure.cause(host)).hint(failure.repair(host, found)),
+        None => error.hint(hint),
+    })
 }
 
 /// Fails unless the healthy voters are a quorum without `former`, because they must add the new node.
@@ -128,12 +140,20 @@ fn refuse_without_quorum(planner: &MembershipPlanner<'_>, name: &str, former: u3
     }
     let cause =
         format!("a quorum needs {needed} other voters that have caught up, but there are {count}");
-    Err(planner.error(Kind::Guard, name, cause).hint(WITHOUT_QUORUM))
+    Err(without_quorum(planner.error(Kind::Guard, name, cause), planner.desired, planner.facts))
 }
 
 /// Returns the facts of a host after [`Step::SetAsideFormer`].
 fn without_node(found: &Facts) -> Facts {
     let mut files = found.files.clone();
     files.retain(|name, _| ![SETTINGS, layout::ACCESS, layout::MEMBERS].contains(&name.as_str()));
-    Facts { files, current: None, process: None, status: None, data: Data::Blank, ..found.clone() }
+    Facts {
+        files,
+        current: None,
+        process: None,
+        status: None,
+        data: Data::Blank,
+        start_error: None,
+        ..found.clone()
+    }
 }

@@ -1,0 +1,316 @@
+//! The reason why an installed node cannot start, with its repair.
+//!
+//! `status`, `start`, `up`, `member rebuild`, `recover` and `restore` all use [`StartFailure::of`],
+//! so they name the same cause. The repair is always one that loses no data. A command that replaces
+//! data is suggested only if [`StartFailure::data`] says that the data is lost.
+
+use api::format::harmless;
+use api::messages::{Command, Message, Verb, message};
+use api::start_error::{Reason, StartError};
+use hosts::Host;
+use paxos_host::layout;
+use paxos_host::protocol::{Cause, Folder, NODE_ACCOUNT, Trouble, Volume};
+
+use crate::error::{Error, Kind};
+use crate::learn::facts::{Data, Facts};
+use crate::reach::diagnosis;
+
+const GUIDE: &str = "\"A node does not start\" in deploy/OPERATIONS.md";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StartFailure {
+    /// The host cannot use one of its two directories, for example on a read-only file system.
+    Directory(Trouble),
+    /// The host has the settings of the node with this name, as a clone of another host does.
+    OtherNode { name: String },
+    /// The inventory names a new `data_dir`, but the data is still in the `previous` one.
+    DataDirChanged { previous: String },
+    /// The volume on which the node last ran is not mounted.
+    NotMounted { mount_point: String },
+    /// The data directory holds no node, and is on another volume than when the node last ran.
+    OtherVolume { recorded: String, present: String },
+    /// The data directory holds no node, and the host has no record of its volume.
+    UnknownVolume,
+    /// The data directory does not exist, although its volume is mounted.
+    MissingDirectory,
+    /// The data directory is empty, although its volume is mounted: it was wiped or replaced.
+    EmptyDirectory,
+    /// This part of the installation was changed or deleted.
+    Installation { part: &'static str },
+    /// The node has reported the error itself.
+    Node(StartError),
+}
+
+/// What a [`StartFailure`] says about the data of the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DataState {
+    /// The data is intact, or nothing shows that it is not.
+    MayBeIntact,
+    /// The node must not vote with this data again, and needs a rebuild.
+    Lost,
+    /// The data is intact, but differs from that of other nodes. An operator must choose.
+    Diverged,
+}
+
+impl StartFailure {
+    /// Returns the root cause. `None` if no problem is known, or if the host has no node that has
+    /// ever been able to start. A running node has a failure if it could not start again.
+    pub fn of(host: &Host, facts: &Facts) -> Option<StartFailure> {
+        if let Some(trouble) = facts.troubles.iter().find(|it| diagnosis::prevents_start(it)) {
+            return Some(StartFailure::Directory(trouble.clone()));
+        }
+        let has_had_node =
+            facts.files.contains_key(layout::MEMBERS) || facts.has_orphaned_boot_entry;
+        let is_given_up = facts.is_removed || facts.files.contains_key(layout::WIPING);
+        if !host.is_node() || !has_had_node || is_given_up {
+            return None;
+        }
+        if let Some(name) = facts.values.setting("name").filter(|name| *name != host.name)
+            && facts.identity().is_some_and(|identity| identity.id != host.id)
+        {
+            return Some(StartFailure::OtherNode { name: harmless(name) });
+        }
+        if let Some(previous) = &facts.data_left_in {
+            return Some(StartFailure::DataDirChanged { previous: previous.clone() });
+        }
+        of_location(facts)
+            .or_else(|| of_owner(facts))
+            .or_else(|| of_installation(host, facts))
+            .or_else(|| facts.start_error.clone().map(StartFailure::Node))
+    }
+
+    pub fn reason(&self) -> Option<Reason> {
+        match self {
+            StartFailure::Node(error) => Some(error.reason),
+            _ => None,
+        }
+    }
+
+    pub fn data(&self) -> DataState {
+        match (self, self.reason()) {
+            (StartFailure::MissingDirectory | StartFailure::EmptyDirectory, _)
+            | (_, Some(Reason::Corrupt | Reason::Fenced)) => DataState::Lost,
+            (_, Some(Reason::Diverged)) => DataState::Diverged,
+            _ => DataState::MayBeIntact,
+        }
+    }
+
+    /// Returns whether the data directory of the inventory may not be where the data is.
+    pub fn is_about_location(&self) -> bool {
+        use StartFailure::*;
+        matches!(
+            self,
+            NotMounted { .. }
+                | OtherVolume { .. }
+                | UnknownVolume
+                | MissingDirectory
+                | EmptyDirectory
+        )
+    }
+
+    /// Returns the sentence that names the node and the cause.
+    pub fn headline(&self, host: &Host) -> Message {
+        message!(&host.name, " cannot start: ", self.cause(host)).about(&host.name)
+    }
+
+    /// Says what is wrong, as a clause that can follow "n1 cannot start: ".
+    pub fn cause(&self, host: &Host) -> String {
+        let dir = host.data_dir.display();
+        match self {
+            StartFailure::Directory(trouble) => diagnosis::of(host, trouble).cause,
+            StartFailure::OtherNode { name } => {
+                format!("the settings and the data on its host belong to another node, {name}")
+            }
+            StartFailure::DataDirChanged { previous } => {
+                format!("its data is in {previous}, but the inventory names {dir}")
+            }
+            StartFailure::NotMounted { mount_point } => {
+                format!("the volume that holds {dir} is not mounted at {mount_point}")
+            }
+            StartFailure::OtherVolume { recorded, present } => format!(
+                "{dir} holds no data, and is on the volume mounted at {present}, but the node last \
+                 ran on the volume mounted at {recorded}"
+            ),
+            StartFailure::UnknownVolume => format!(
+                "{dir} holds no data, and the cause is unknown, because the host has no record of \
+                 its volume"
+            ),
+            StartFailure::MissingDirectory => format!("its data directory {dir} does not exist"),
+            StartFailure::EmptyDirectory => {
+                format!("{dir} holds no data, although its volume is mounted")
+            }
+            StartFailure::Installation { part } => {
+                format!("its {part} was changed or deleted after the installation")
+            }
+            StartFailure::Node(StartError { reason, message }) => {
+                format!("{} ({message})", summary(*reason))
+            }
+        }
+    }
+
+    /// Says what to do. `facts` are those for which [`StartFailure::of`] has returned this failure.
+    pub fn repair(&self, host: &Host, facts: &Facts) -> Message {
+        let (name, dir) = (&host.name, host.data_dir.display());
+        let then_start = || message!(", then run ", Verb::Start.on(name));
+        let if_gone = format!(". If the data is gone for good, see {GUIDE}");
+        match self {
+            StartFailure::Directory(trouble) => {
+                message!(diagnosis::of(host, trouble).remedy, ". Then run ", Verb::Start.on(name))
+            }
+            StartFailure::OtherNode { .. } => message!(
+                "check the address of {name} in the inventory. If the host is a clone, see {GUIDE}"
+            ),
+            StartFailure::DataDirChanged { .. } => message!(
+                "write the previous data_dir into the inventory. To move the data instead, ",
+                Verb::Up.on(name),
+                " shows the steps"
+            ),
+            StartFailure::NotMounted { .. } => message!("mount the volume", then_start(), if_gone),
+            StartFailure::OtherVolume { .. } => message!(
+                "restore the previous mounts and symbolic links, or move the data to {dir}",
+                then_start(),
+                if_gone
+            ),
+            StartFailure::UnknownVolume => message!(
+                "if the data is on a volume that is not mounted, mount it",
+                then_start(),
+                if_gone
+            ),
+            StartFailure::MissingDirectory | StartFailure::EmptyDirectory => {
+                message!("if the data was only moved, move it back. Otherwise ", rebuild(name))
+            }
+            StartFailure::Installation { .. } => message!(Verb::Up.on(name), " updates the host"),
+            StartFailure::Node(error) => repair_of(error.reason, host, facts),
+        }
+    }
+
+    /// Returns the error of a command that cannot continue. `doing` is its headline.
+    pub fn error(&self, kind: Kind, doing: &str, host: &Host, facts: &Facts) -> Error {
+        let error = Error::new(kind, doing).on(&*host.name).because(self.cause(host));
+        error.hint(self.repair(host, facts))
+    }
+}
+
+/// Finds out why the data directory holds no node, or only a stale copy below a mount point.
+fn of_location(facts: &Facts) -> Option<StartFailure> {
+    let reason = facts.start_error_reason();
+    // With a journal but no identity file, the node itself reports a corrupt data directory.
+    let holds_no_node =
+        matches!(facts.data, Data::Blank | Data::Unread { .. }) && reason != Some(Reason::Corrupt);
+    let may_hide_volume =
+        matches!(facts.data, Data::NotNow { .. }) || reason == Some(Reason::Fenced);
+    Some(match facts.data_volume.clone() {
+        Volume::NotMounted { mount_point } if holds_no_node || may_hide_volume => {
+            StartFailure::NotMounted { mount_point }
+        }
+        _ if !holds_no_node => return None,
+        Volume::Other { recorded, present } => StartFailure::OtherVolume { recorded, present },
+        Volume::Same if facts.is_data_dir_missing => StartFailure::MissingDirectory,
+        Volume::Same => StartFailure::EmptyDirectory,
+        Volume::Unrecorded | Volume::NotMounted { .. } => StartFailure::UnknownVolume,
+    })
+}
+
+/// Reports a data directory that belongs to another account. The node may not even see its files.
+fn of_owner(facts: &Facts) -> Option<StartFailure> {
+    let is_about_owner = |trouble: &Trouble| {
+        trouble.folder == Folder::Data
+            && matches!(trouble.cause, Cause::DataOfOtherAccount | Cause::Unwritable)
+    };
+    let is_usable = facts.identity().is_some() && facts.start_error.is_none();
+    (facts.troubles.iter().any(is_about_owner) && !is_usable).then(|| {
+        let message =
+            "the account of the node does not own the data directory, or cannot write to it";
+        StartFailure::Node(StartError::new(Reason::Permissions, message))
+    })
+}
+
+fn of_installation(host: &Host, facts: &Facts) -> Option<StartFailure> {
+    let has_new_data_dir = facts.has_settings() && !facts.has_data_dir_of(host);
+    let part = facts.changed_part().or(has_new_data_dir.then_some("data_dir"))?;
+    Some(StartFailure::Installation { part })
+}
+
+fn summary(reason: Reason) -> &'static str {
+    match reason {
+        Reason::Unformatted => "its data directory is not formatted",
+        Reason::Permissions => "its files have the wrong owner or mode",
+        Reason::ReadOnly => "a file system is read-only",
+        Reason::DiskFull => "its disk is full",
+        Reason::Corrupt => "its data is corrupt",
+        Reason::Fenced => "it has forgotten votes",
+        Reason::Foreign => "the files in its data directory belong to another node",
+        Reason::Diverged => "it has diverged",
+        Reason::ReplayMismatch => "its release cannot replay the journal",
+        Reason::UnsupportedFormat => "its data needs another release",
+        Reason::Removed => "it was removed from the cluster",
+        Reason::PortInUse => "a port is in use",
+        Reason::AddressUnavailable => "its host does not have the listen address",
+        Reason::Settings => "its settings are invalid",
+        Reason::Other => "its last process has failed",
+    }
+}
+
+fn repair_of(reason: Reason, host: &Host, facts: &Facts) -> Message {
+    let (name, dir) = (&host.name, host.data_dir.display());
+    let then_start = message!(", then run ", Verb::Start.on(name));
+    match reason {
+        // The slash lets both commands follow a data_dir that is a symbolic link.
+        Reason::Permissions => message!(
+            format!(
+                "run `chown -hR {}: {dir}/ && chmod -R u+rwX,go= {dir}/` as root on the host",
+                account(host, facts)
+            ),
+            then_start
+        ),
+        Reason::ReadOnly => message!("mount it read-write", then_start),
+        Reason::DiskFull => message!("free space or inodes on the disk of {dir}", then_start),
+        Reason::Corrupt => rebuild(name),
+        Reason::Fenced => message!(
+            "if {name} has not served from this directory, you can put the newest one back. \
+             Otherwise ",
+            rebuild(name)
+        ),
+        Reason::Foreign => message!(
+            "check that the right volume is mounted at {dir}",
+            then_start,
+            ". If the files are a copy, see {GUIDE}"
+        ),
+        Reason::Diverged => message!("keep {dir}, and see {GUIDE}"),
+        Reason::ReplayMismatch | Reason::UnsupportedFormat => message!(
+            "install the release that last ran on this data, with its own ",
+            Verb::Up.on(name)
+        ),
+        Reason::PortInUse => message!(
+            "stop the process that uses the port",
+            then_start,
+            ". ",
+            Verb::Check.on(name),
+            " names the process"
+        ),
+        Reason::AddressUnavailable => message!(
+            "give the host its address again",
+            then_start,
+            ". If the address has changed, correct the inventory, and run ",
+            Command::from(Verb::Up)
+        ),
+        Reason::Settings => message!(Verb::Up.on(name), " writes them again"),
+        Reason::Unformatted | Reason::Removed | Reason::Other => {
+            message!(Verb::Logs.on(name), " shows more. Correct the cause", then_start)
+        }
+    }
+}
+
+fn rebuild(name: &str) -> Message {
+    message!(Verb::MemberRebuild.with(name), " copies the data from the other nodes")
+}
+
+/// Returns the account of the node for a command that root runs. A host must not choose its words,
+/// so the name comes from the inventory.
+fn account<'a>(host: &'a Host, facts: &Facts) -> &'a str {
+    match host.ssh.user.as_deref() {
+        _ if facts.user == "root" || facts.user == NODE_ACCOUNT => NODE_ACCOUNT,
+        Some(login) if login == facts.user => login,
+        _ => "ACCOUNT",
+    }
+}

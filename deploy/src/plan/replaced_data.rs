@@ -1,0 +1,92 @@
+//! Guards the commands that give a node a new data directory: `member rebuild`, `recover` and
+//! `restore`. If the node is down only because its data is inaccessible, they must not continue
+//! until the operator has overridden this finding.
+
+use api::messages::{Message, message};
+use api::start_error::Reason;
+use hosts::{Host, Inventory};
+
+use super::{Plan, Risk, RiskKind, Step};
+use crate::error::{Error, Kind, Result};
+use crate::learn::facts::{AllFacts, Facts};
+use crate::learn::start_failure::{DataState, StartFailure};
+
+/// Where the data of the new node comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    /// `member rebuild`: from a quorum, which has all acknowledged writes.
+    Peers,
+    /// `recover`: from the disks that can be read now.
+    RemainingDisks,
+    /// `restore`: from a backup. Replacing intact data is the purpose of this command.
+    Backup,
+}
+
+/// Returns one risk for each host on which `plan` formats a new node although the data of the
+/// previous one may be intact.
+pub(super) fn risks(
+    plan: &Plan,
+    source: Source,
+    inventory: &Inventory,
+    facts: &AllFacts,
+) -> Vec<Risk> {
+    let mut risks = Vec::new();
+    for planned in plan.hosts.iter().filter(|it| it.steps.contains(&Step::Format)) {
+        if let (Some(host), Some(found)) = (planned.host(inventory), facts.get(&planned.id)) {
+            risks.extend(risk(host, found, source));
+        }
+    }
+    risks
+}
+
+pub(super) fn risk(host: &Host, facts: &Facts, source: Source) -> Option<Risk> {
+    let failure = StartFailure::of(host, facts)?;
+    let kind = match &failure {
+        StartFailure::NotMounted { .. } => RiskKind::UnmountedVolume,
+        StartFailure::OtherVolume { .. } | StartFailure::UnknownVolume => RiskKind::MissingData,
+        // A renamed directory looks the same as a deleted one.
+        StartFailure::MissingDirectory if source != Source::Peers => RiskKind::MissingData,
+        StartFailure::Node(_) | StartFailure::DataDirChanged { .. }
+            if failure.data() == DataState::MayBeIntact && source != Source::Backup =>
+        {
+            RiskKind::IntactData
+        }
+        _ => return None,
+    };
+    let effect =
+        format!("gives up the data of {}, which may be intact: {}", host.name, failure.cause(host));
+    let remedy = match failure {
+        StartFailure::MissingDirectory => "if the directory was only moved, move it back".into(),
+        _ => failure.repair(host, facts),
+    };
+    Some(kind.risk(effect, format!("to keep the data of {}: {remedy}", host.name)))
+}
+
+/// Fails if the account of a node cannot access its own files. No option overrides this, because the
+/// same account has to read these files or move them aside.
+pub(super) fn refuse_inaccessible(doing: &str, hosts: &[&Host], facts: &AllFacts) -> Result<()> {
+    let mut errors = Vec::new();
+    for host in hosts {
+        if let Some(found) = facts.get(&host.id)
+            && let Some(failure) = StartFailure::of(host, found)
+            && matches!(failure.reason(), Some(Reason::Permissions | Reason::ReadOnly))
+        {
+            errors.push(failure.error(Kind::Guard, doing, host, found));
+        }
+    }
+    Error::merge(errors)
+}
+
+/// Returns the cause and the repair for each voter that is down although its data may be intact.
+pub(super) fn repairs(inventory: &Inventory, facts: &AllFacts) -> Vec<Message> {
+    let mut repairs = Vec::new();
+    for host in inventory.voters() {
+        if let Some(found) = facts.get(&host.id).filter(|found| found.status.is_none())
+            && let Some(failure) = StartFailure::of(host, found)
+            && failure.data() == DataState::MayBeIntact
+        {
+            repairs.push(message!(failure.headline(host), ": ", failure.repair(host, found)));
+        }
+    }
+    repairs
+}
