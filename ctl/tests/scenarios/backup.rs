@@ -72,7 +72,7 @@ fn hidden_majority_is_not_lost(site: &Site, inventory: &Path) {
 fn refused_recover_leaves_the_last_node_running(site: &Site, inventory: &Path) {
     let recover = || {
         eventually("the cluster has no leader", || {
-            let said = site.ctl(inventory, &["recover", "--yes"]);
+            let said = site.ctl(inventory, &["recover", "--yes", "--allow=missing-data"]);
             (!said.stderr.contains("has a leader")).then_some(said)
         })
     };
@@ -197,7 +197,7 @@ fn data_comes_back_after_a_wipe_and_after_the_loss_of_a_majority() {
     fs::write(inventory, tables.join("[[host]]")).unwrap();
     // Kill the first run after it has moved the old data away. When the same command runs again, it
     // must finish the work.
-    let recover = ["recover", "--yes", "--accept-data-loss", &name];
+    let recover = ["recover", "--yes", "--accept-data-loss", &name, "--allow=missing-data"];
     let ended = site.kill_at(inventory, &recover, |line| line.contains("copy the backup"));
     assert!(ended.is_none(), "{ended:?}");
     assert_eq!(next_step_of_unfinished_restore(&site, inventory), "restore --set-aside FILE");

@@ -179,7 +179,7 @@ async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
     let said = cluster.ctl(&["up"]).expect(7);
     said.says("error[GUARD] n2").says(" member rebuild n2`");
     let said = cluster.ctl(&["member", "add", "n2", "--yes"]).expect(7);
-    said.says("the disk was lost").says(" member rebuild n2`");
+    said.says("could vote twice").says(" member rebuild n2`");
     assert!(!lab.run("n2", "test -e /var/lib/paxos/identity").unwrap().status.success());
 
     // Give the host the new name n6 and the new id 6 in the inventory. Then one command replaces

@@ -137,7 +137,14 @@ fn restore_and_recover(kinds: &[HostKind], breaks: Breaks) {
     eventually("n3 no longer leads", || {
         (hosts.ctl(&["recover", "--dry-run"]).code == 0).then_some(())
     });
-    net.start_new_cluster(&["recover", "--yes", "--accept-data-loss", hosts.site().lab.name()]);
+    let name = hosts.site().lab.name();
+    net.start_new_cluster(&[
+        "recover",
+        "--yes",
+        "--accept-data-loss",
+        name,
+        "--allow=missing-data",
+    ]);
 }
 
 struct Net {

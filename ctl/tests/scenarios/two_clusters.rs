@@ -82,7 +82,7 @@ fn clusters_of_one_name_change_nothing_of_each_other() {
     staging.write_files();
     staging.ctl("stop --all --yes").expect(0);
     site.lab.output("n3", "rm -r /var/lib/paxos /opt/paxos").unwrap();
-    staging.ctl("recover --yes --accept-data-loss demo").expect(0);
+    staging.ctl("recover --yes --accept-data-loss demo --allow missing-data").expect(0);
     // The recovered cluster has a new identity, so the backup from before the disaster stays.
     assert_eq!(staging.ctl("backup bk --keep 1 -o json").expect(0).json()["deleted"], 0);
     staging.ctl("destroy --yes-destroy demo").expect(0);

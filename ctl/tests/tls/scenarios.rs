@@ -128,6 +128,6 @@ async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart(
         cluster.site.lab.output(lost, "rm -r /var/lib/paxos /opt/paxos").unwrap();
     }
     let name = cluster.site.lab.name();
-    cluster.ctl(&format!("recover --yes --accept-data-loss {name}")).expect(0);
+    cluster.ctl(&format!("recover --yes --accept-data-loss {name} --allow missing-data")).expect(0);
     cluster.ctl("call -n n1 GET city").expect(0).says("Gouda");
 }
