@@ -216,6 +216,10 @@ table! {
         "All inodes of the file system that holds the node's data; 0 if it creates them on demand.");
     DATA_LOST = gauge("paxos_data_folder_lost",
         "1 if the identity or the journal of the running node is no longer in its data folder.");
+    LAST_COPY_SAVED = gauge("paxos_last_copy_saved",
+        "1 while the node has a saved state that may hold acknowledged writes which the cluster does not have.");
+    SNAPSHOT_INSTALL_BLOCKED = gauge("paxos_snapshot_install_blocked",
+        "1 while the node does not install a snapshot, because it cannot save its own state first.");
     DAMAGED_FILES = gauge("paxos_damaged_files",
         "Files in which the last scrub has found damage. The node may not start again before their repair.");
     REPAIRED_FILES = counter("paxos_repaired_files_total",

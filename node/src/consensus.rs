@@ -40,7 +40,7 @@ use self::own_batches::OwnBatches;
 use self::read_rounds::ReadRounds;
 use self::replay_check::ReplayCheck;
 use self::service::Lag;
-pub use self::snapshots::RestoredState;
+pub use self::snapshots::{AcceptedTail, RestoredState};
 use crate::exchange::{ConsensusStatus, Event, Report, State, ToConsensus, ToData};
 use crate::log::order::{BatchName, ProcessId};
 use crate::{settings, wire};

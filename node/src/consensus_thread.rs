@@ -210,6 +210,8 @@ impl ConsensusThread {
         self.consensus.evict();
         let journal_bytes = self.log_writer.state.written_bytes.load(Relaxed);
         self.setup.scrubber.tick(now, &mut self.snapshots, &self.consensus.replica);
+        let (stale, links) = (self.links.take_stale_peers(), &self.links);
+        self.snapshots.note_peers(&self.consensus, stale, |peer| links.is_connected(peer));
         self.snapshots.tick(now, &mut self.consensus, &self.links, journal_bytes);
         if now.mono_us >= self.tracker.next_publish_us {
             self.publish(now);

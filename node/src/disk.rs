@@ -12,6 +12,7 @@ pub mod recent_starts;
 pub mod retired;
 pub mod skipped;
 pub mod small_file;
+pub mod stale_peers;
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;

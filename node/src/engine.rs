@@ -4,12 +4,14 @@
 use std::ops::{Deref, DerefMut};
 
 use config::Behaviour;
-use paxos::{Now, Output, Replica, Slot};
+use paxos::{Now, OnDisk, Output, Replica, Slot};
 
 use crate::consensus::replay_check::ReplayCheck;
-use crate::consensus::{Consensus, Effects, RestoredState};
+use crate::consensus::{AcceptedTail, Consensus, Effects, RestoredState};
 use crate::data::{self, Data};
 use crate::log::order::ProcessId;
+use crate::os::crash;
+use crate::settings::settings;
 
 pub struct Engine {
     pub consensus: Consensus,
@@ -51,6 +53,21 @@ impl Engine {
             Engine { consensus, data: Data::new(below, store, behaviour, !process.nonce) };
         engine.turn_data(now, &mut data::Effects::default());
         engine
+    }
+
+    /// Returns `state` with `tail` applied to it. The running node is not affected.
+    pub(crate) fn apply_tail(state: RestoredState, tail: AcceptedTail, now: Now) -> RestoredState {
+        let AcceptedTail { records, node, behaviour } = tail;
+        if records.is_empty() {
+            return state;
+        }
+        let on_disk = OnDisk { snapshot_below: state.below, records, ..OnDisk::default() };
+        let (settings, mut output) = (settings(&behaviour, node, 1), Output::default());
+        let configuration = state.configuration.clone();
+        let replica = Replica::start(settings, configuration, on_disk, now, &mut output);
+        crash::unrecorded(|| {
+            Engine::new(replica, state, behaviour, ProcessId::default(), output, now).snapshot()
+        })
     }
 
     /// Runs one iteration of the data half. Returns true if the consensus half has new work.

@@ -34,6 +34,7 @@ mod inbound;
 mod lane;
 mod members;
 mod outbound;
+mod rejections;
 mod reports;
 
 use std::cell::{Cell, RefCell};
@@ -54,6 +55,7 @@ use tokio::task::JoinSet;
 use self::duplicates::DuplicateCheck;
 use self::lane::OutLane;
 use self::members::{Member, Peer};
+use self::rejections::Rejections;
 use self::reports::Reports;
 use crate::disk::identity::{Identity, Process};
 use crate::os::clock;
@@ -154,6 +156,7 @@ struct Shared {
     tls: Option<PeerTls>,
     peers: RefCell<BTreeMap<NodeId, Rc<Peer>>>,
     reports: Reports,
+    rejections: Rejections,
     /// The disks of current and former members, by node id and incarnation.
     disks: RefCell<BTreeMap<(NodeId, u64), Rc<DiskHistory>>>,
     twins: RefCell<DuplicateCheck>,
@@ -214,6 +217,7 @@ impl Links {
                 led: None,
             },
             reports: Reports { durable: Cell::new(settings.remembered), ..Reports::default() },
+            rejections: Rejections::default(),
             settings,
             tls,
             peers: RefCell::default(),

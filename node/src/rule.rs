@@ -122,4 +122,7 @@ rules::names! {
     FenceSurvivesRestart,
     OnlyActiveProcessIsRemembered,
     StartIsCountedTwice,
+    LastCopyIsSaved,
+    LastCopyHasAcceptedEntries,
+    StalePeerSurvivesRestart,
 }

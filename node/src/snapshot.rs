@@ -14,6 +14,7 @@ pub mod backup;
 mod durable;
 mod file;
 mod lagging;
+mod last_copy;
 mod log_share;
 mod partial_file;
 mod receiver;
@@ -33,6 +34,7 @@ use paxos::{Message, NodeId, Now, Replica, Slot};
 use rules::rule;
 
 use self::lagging::LaggingPeer;
+use self::last_copy::LastCopy;
 use self::log_share::{LogShare, Pace};
 use self::receiver::Incoming;
 use self::schedule::{Schedule, Sizes};
@@ -47,6 +49,7 @@ pub use self::file::{
     Found, SnapshotError, load_newest, newest_on, set_aside_after, store_versions_on,
     verify_checksums,
 };
+pub use self::last_copy::{Outcome as LastCopyOutcome, Task as LastCopyTask};
 pub use self::worker::{Done, Files, Job, Jobs, NewSnapshot};
 
 /// If the disk is full, the node writes a snapshot only if the log has at least this many bytes.
@@ -99,6 +102,7 @@ pub struct Snapshots {
     lagging: BTreeMap<NodeId, LaggingPeer>,
     pub log_share: LogShare,
     incoming: Option<Incoming>,
+    last_copy: LastCopy,
     /// This node ignores the offers of a peer until this time, because a transfer has failed.
     paused_until_us: BTreeMap<NodeId, u64>,
     /// Why the node must stop: a sync failed, or a received snapshot could not be loaded.
@@ -157,6 +161,7 @@ impl Snapshots {
         let newest = kept.last_key_value().map_or(Slot::ZERO, |(below, _)| *below);
         let unreadable = file::skipped(&*disk, newest);
         let snapshots = Snapshots {
+            last_copy: LastCopy::found_on(&*disk),
             disk,
             jobs,
             done,
@@ -240,10 +245,11 @@ impl Snapshots {
         while let Ok(done) = self.done.try_recv() {
             self.on_done(now, done, consensus, links);
         }
+        self.tick_last_copy(now, consensus, links);
         self.follow_data_thread(now, consensus);
         // Begin no snapshot while a peer sends one. The received file covers more slots, and the
         // snapshot thread must be free to write its parts.
-        if !self.receives(now) {
+        if !self.receives(now) && !self.last_copy.awaits_store() {
             self.begin_if_due(now, consensus);
         }
         self.tick_incoming(now, &consensus.replica, links);
@@ -358,6 +364,7 @@ impl Snapshots {
                 tracing::error!(error, "cannot sync or load a snapshot: this node stops");
                 self.failure = Some(error);
             }
+            Done::LastCopy(outcome) => self.on_last_copy_done(now, outcome, consensus, links),
             Done::Verified { file, configuration } => {
                 if consensus.give_up_store(now, file.below, &configuration) {
                     tracing::info!(below = %file.below, "replacing the data with a snapshot from a peer");

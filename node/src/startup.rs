@@ -180,7 +180,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let every_bytes = config.behaviour.snapshot_every_bytes;
     let (snapshots, jobs) =
         Snapshots::new(Arc::clone(&snapshot_disk), every_bytes, snapshots, metrics);
-    jobs.start_thread(snapshot_disk, Arc::clone(&wake))?;
+    jobs.start_thread(Arc::clone(&snapshot_disk), Arc::clone(&wake))?;
     let mut snapshots =
         snapshots.behind(uncovered_bytes).within(log_bytes_max).founded_with(members.store_version);
     scrubber.repair(damaged, &mut snapshots, &engine.replica);
@@ -197,6 +197,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let reachable = membership.reachable(engine.configuration());
     let (links, link_events) =
         Links::start(peer_port, &identity, process, &reachable, link_settings)?;
+    links.record_stale_peers_in(snapshot_disk);
     while_loading(links.ask_witnesses(), &mut admin, &latest_status).await;
     if let Some(reason) = links.fence_reason() {
         bail!(retired::fence(&config.data_dir, &config.name, &reason));

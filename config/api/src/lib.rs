@@ -15,6 +15,7 @@ pub mod backup;
 pub mod backup_job;
 pub mod crash;
 pub mod format;
+pub mod last_copy;
 pub mod messages;
 pub mod node_texts;
 pub mod receivers;

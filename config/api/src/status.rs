@@ -124,6 +124,13 @@ pub struct NodeStatus {
     /// `None` for release 0.1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scrub: Option<ScrubStatus>,
+    /// The path of a backup file with this node's state from before it installed a snapshot. It may
+    /// hold acknowledged writes that the cluster does not have. Set until the operator removes the file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_copy_file: Option<String>,
+    /// Set while this node does not install a snapshot, because it cannot write such a file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub install_blocker: Option<crate::last_copy::InstallBlocker>,
     /// Names the lagging peers for which the leader slows down clients that write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub writers_slowed: Option<String>,

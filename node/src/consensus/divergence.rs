@@ -132,6 +132,12 @@ impl DivergenceCheck {
         self.opponents.contains(&peer)
     }
 
+    /// Whether `peer` has reported the same hash as this node for this node's newest slot.
+    pub fn shares_newest_state(&self, peer: NodeId) -> bool {
+        let both = self.newest_own().zip(self.peers.get(&peer));
+        both.is_some_and(|(own, heard)| heard.contains(&own))
+    }
+
     pub fn newest_own(&self) -> Option<State> {
         self.own.back().copied()
     }

@@ -4,7 +4,8 @@
 //! crashes in between, it starts from the snapshot file. Without a store, this node still votes.
 //! But it applies nothing, does not lead, and lets the requests of its clients wait.
 
-use paxos::{Configuration, Now, Slot, Trimmed};
+use config::Behaviour;
+use paxos::{Configuration, NodeId, Now, Record, Slot, Trimmed, Value};
 use rules::rule;
 
 use super::{ChosenLog, Consensus};
@@ -33,11 +34,41 @@ impl RestoredState {
     }
 }
 
+/// The entries that directly follow the applied slots. A leader may have acknowledged their writes,
+/// although this node does not know that they are chosen.
+pub struct AcceptedTail {
+    /// The entries, marked as chosen.
+    pub(crate) records: Vec<Record>,
+    pub(crate) node: NodeId,
+    pub(crate) behaviour: Behaviour,
+}
+
 impl Consensus {
+    /// The order of batches below [`Consensus::first_unpassed`].
+    pub(crate) fn order(&self) -> &Order {
+        &self.log.order
+    }
+
+    /// Returns the entries from [`Consensus::first_unpassed`] up to the first gap. A configuration
+    /// ends them too, because it decides how later entries are applied.
+    pub(crate) fn accepted_tail(&self) -> AcceptedTail {
+        let (mut records, mut slot) = (Vec::new(), self.log.next);
+        while let Some(value @ (Value::Batch { .. } | Value::Noop)) = self.replica.value_at(slot) {
+            records.push(Record::Chosen { slot, value: value.clone() });
+            slot = slot.next();
+        }
+        let records = rule!(LastCopyHasAcceptedEntries, records);
+        AcceptedTail { records, node: self.replica.id(), behaviour: self.behaviour.clone() }
+    }
+
+    pub(crate) fn can_begin_snapshot(&self) -> bool {
+        self.replica.has_store() && self.copy.is_none()
+    }
+
     /// Asks the data half for the state below [`Consensus::first_unpassed`].
     /// [`Consensus::take_snapshot`] returns it later.
     pub fn begin_snapshot(&mut self) {
-        let is_ready = self.replica.has_store() && self.copy.is_none();
+        let is_ready = self.can_begin_snapshot();
         assert!(is_ready, "a snapshot needs a store, and must wait for the snapshot before it");
         let mut state = RestoredState::nothing(self.log.configuration.clone());
         (state.below, state.order) = (self.log.next, self.log.order.clone());

@@ -99,6 +99,8 @@ impl ConsensusThread {
             journal_is_blocked: self.log_writer.state.is_blocked(),
             is_read_only: replica.leading().is_some() && replica.lacks_space(now),
             scrub: Some(self.setup.scrubber.status(now)),
+            last_copy_file: self.snapshots.last_copy_file().map(|path| path.display().to_string()),
+            install_blocker: self.snapshots.install_blocker(),
             has_lost_data,
             alone,
             refused: self.refused(),

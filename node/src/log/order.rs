@@ -95,6 +95,18 @@ impl Order {
         is_next
     }
 
+    /// Whether applying more slots can turn this order into `later`. If not, the two orders belong to
+    /// different histories.
+    pub fn can_precede(&self, later: &Order) -> bool {
+        let is_continued = |own: &BatchName| {
+            later.next_of(own.node).is_some_and(|next| match next.process == own.process {
+                true => next.number >= own.number,
+                false => next.process.start > own.process.start,
+            })
+        };
+        later.ballot >= self.ballot && self.next.values().all(is_continued)
+    }
+
     /// Only for `paxosctl recover`: some slots are lost for ever, so the next numbers are unknown.
     /// Each node continues with its first batch after them, because clients may have got replies.
     pub fn skip_lost_slots(&mut self) {

@@ -57,6 +57,19 @@ static RECORDER: OnceLock<Recorder> = OnceLock::new();
 
 thread_local! {
     static APPLIES_REQUESTS: Cell<bool> = const { Cell::new(false) };
+    static IS_UNRECORDED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `work`, which applies requests to a copy of the store. The file describes only the real store.
+pub(crate) fn unrecorded<T>(work: impl FnOnce() -> T) -> T {
+    IS_UNRECORDED.set(true);
+    let result = work();
+    IS_UNRECORDED.set(false);
+    result
+}
+
+fn recorder() -> Option<&'static Recorder> {
+    RECORDER.get().filter(|_| !IS_UNRECORDED.get())
 }
 
 /// While this value lives, the file names a request.
@@ -65,7 +78,7 @@ pub(crate) struct Applying(&'static Page);
 impl Applying {
     /// `time_ms` is the wall time of the log entry.
     pub(crate) fn begin(position: Position, time_ms: u64, command: &[u8]) -> Option<Applying> {
-        let page = RECORDER.get()?.page;
+        let page = recorder()?.page;
         APPLIES_REQUESTS.set(true);
         let Position { slot, node, start, batch, index } = position;
         for (word, value) in page.details.iter().zip([node, start, batch, index, time_ms]) {
@@ -93,7 +106,7 @@ impl Drop for Applying {
 
 /// Call this when the store contains `slot`, before any client can see its effects.
 pub(crate) fn note_applied(slot: u64) {
-    let Some(Recorder { page, file, crashed_slot, .. }) = RECORDER.get() else { return };
+    let Some(Recorder { page, file, crashed_slot, .. }) = recorder() else { return };
     if slot > page.applied_slot.load(Relaxed) {
         page.applied_slot.store(slot, Release);
     }

@@ -148,6 +148,7 @@ impl Shared {
                     && let Some(peer) = self.peer(hello.id)
                 {
                     peer.older_copy.replace(Some(refusal.clone()));
+                    self.rejections.record(peer.id).await;
                 }
                 channel.refuse(&refusal).await;
                 Err(LinkError::Refused(refusal))

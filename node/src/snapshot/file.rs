@@ -377,7 +377,7 @@ fn checksum(number: u64, kind: u8, bytes: &[u8]) -> u32 {
 /// A snapshot file that is being written. If this value is dropped before [`Writer::finish`] has
 /// succeeded, the file is removed, because the disk may be full (PITFALLS 11, 59).
 pub(super) struct Writer {
-    pub(super) below: Slot,
+    final_name: String,
     file: Growing,
     number: u64,
     is_finished: bool,
@@ -392,7 +392,19 @@ impl Writer {
         configuration: &Configuration,
         pace: Option<DiskPacing>,
     ) -> io::Result<Writer> {
-        let name = name_of(below) + UNFINISHED;
+        Writer::create_as(disk, &name_of(below), below, head, configuration, pace)
+    }
+
+    /// Like [`Writer::create`], for a file with another name than that of a snapshot.
+    pub(super) fn create_as(
+        disk: &Arc<dyn Disk>,
+        final_name: &str,
+        below: Slot,
+        head: &(SnapshotHead, Order),
+        configuration: &Configuration,
+        pace: Option<DiskPacing>,
+    ) -> io::Result<Writer> {
+        let (name, final_name) = (format!("{final_name}{UNFINISHED}"), final_name.to_owned());
         remove_if_there(&**disk, &name)?;
         let file = match disk.open(SPARE) {
             Err(error) if error.kind() == ErrorKind::NotFound => disk.create(&name)?,
@@ -403,7 +415,7 @@ impl Writer {
             }
         };
         let file = Growing::new(disk, name, file, 0, pace);
-        let mut writer = Writer { below, file, number: 0, is_finished: false };
+        let mut writer = Writer { final_name, file, number: 0, is_finished: false };
         // Sync the new name before the old content is overwritten. Otherwise, after a power cut,
         // the new data could be in a file with the old name.
         sync_names(&**disk)?;
@@ -421,7 +433,7 @@ impl Writer {
         self.frame(END, &[])?;
         self.file.end()?;
         verify(&*self.file.disk, &self.file.name).map_err(io::Error::other)?;
-        self.file.publish(&name_of(self.below))?;
+        self.file.publish(&self.final_name)?;
         self.is_finished = true;
         Ok(self.file.length)
     }

@@ -12,6 +12,7 @@ use rules::rule;
 
 use super::durable::{Growing, sync_names};
 use super::file::{self, INCOMING, UNFINISHED, name_of};
+use crate::log::order::Order;
 use crate::wire::FileId;
 
 pub(super) struct PartialFile {
@@ -66,6 +67,12 @@ impl PartialFile {
         disk.remove(&self.here.name)?;
         Ok(Err(bad))
     }
+}
+
+/// Reads the order of batches from the head of a received file. `None` if the head is not valid.
+pub(super) fn order_in(disk: &dyn Disk, file: FileId) -> Option<Order> {
+    let (_, below, _, (_, order)) = file::open(disk, &name_of_incoming(&file)).ok()?;
+    (below == file.below).then_some(order)
 }
 
 fn name_of_incoming(file: &FileId) -> String {

@@ -51,7 +51,7 @@ enum Stage {
     Asked { first_us: u64, last_us: u64 },
     /// The snapshot thread writes a part.
     Writing,
-    /// The snapshot thread checks and loads the whole file.
+    /// The whole file has arrived. The node saves its state if necessary, then checks and loads the file.
     Loading,
 }
 
@@ -91,6 +91,10 @@ impl Snapshots {
             Stage::Asked { first_us, .. } => now.mono_us < first_us + PATIENCE_US_MIN,
             _ => true,
         })
+    }
+
+    pub(super) fn is_loading(&self, file: FileId) -> bool {
+        self.incoming.as_ref().is_some_and(|it| it.file == file && it.stage == Stage::Loading)
     }
 
     fn incoming_of(&mut self, file: FileId) -> Option<&mut Incoming> {
@@ -177,7 +181,8 @@ impl Snapshots {
         incoming.have = have;
         if have == file.bytes {
             incoming.stage = Stage::Loading;
-            return self.order(Job::Verify(file));
+            let from = incoming.from;
+            return self.last_copy.on_received(file, from);
         }
         incoming.stage = Stage::Asked { first_us: now.mono_us, last_us: now.mono_us };
         incoming.fetch(incoming.from, incoming.part_bytes, links);

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use super::durable::{DiskPacing, is_failed_sync};
 use super::file::{self, Writer, name_of};
 use super::partial_file::{self, PartialFile};
+use super::{LastCopyOutcome, LastCopyTask};
 use crate::consensus::RestoredState;
 use crate::os::{memory, threads};
 use crate::wire::FileId;
@@ -48,6 +49,8 @@ pub enum Job {
     Load(FileId),
     /// Remove partially received files that cover only slots below `below`.
     Forget { below: Slot },
+    /// Work on a copy of the state that a received snapshot replaces.
+    LastCopy(LastCopyTask),
 }
 
 impl Job {
@@ -77,6 +80,8 @@ pub enum Done {
     /// A checked file could not be loaded. The old store is already freed, so the node stops. After
     /// a restart it uses the previous snapshot.
     LoadFailed { error: String },
+    /// The result of [`Job::LastCopy`].
+    LastCopy(LastCopyOutcome),
     /// A sync failed, so the content of the disk is unknown. The node stops.
     SyncFailed { error: String },
 }
@@ -207,6 +212,13 @@ impl Files {
             Job::Forget { below } => {
                 self.incoming.take_if(|incoming| incoming.file.below <= below);
                 self.forget(Some(below))
+            }
+            Job::LastCopy(task) => {
+                let outcome = task.run(&self.disk);
+                Some(match outcome.error.as_ref().filter(|error| is_failed_sync(error)) {
+                    Some(error) => Done::SyncFailed { error: error.to_string() },
+                    None => Done::LastCopy(outcome),
+                })
             }
         }
     }

@@ -247,6 +247,11 @@ impl Replica {
         self.acceptor.last_slot().max((!evicted.is_empty()).then(|| evicted.end.previous()))
     }
 
+    /// Returns the accepted or chosen value of a slot, if it is in memory.
+    pub fn value_at(&self, slot: Slot) -> Option<&Value> {
+        self.acceptor.entry(slot).map(|entry| &entry.value)
+    }
+
     pub fn configuration(&self) -> &Configuration {
         &self.configuration
     }

@@ -1,0 +1,30 @@
+//! Records which peers this node has rejected as stale copies. A rejected peer is fenced and never
+//! connects again, so after a restart only this record shows that the history may have forked
+//! (`snapshot/last_copy.rs`).
+//!
+//! Each record is an empty file in the snapshot directory. It needs no space on a full disk, and
+//! release 0.3 ignores it.
+
+use std::io::{self, ErrorKind};
+
+use journal::Disk;
+use paxos::NodeId;
+
+const PREFIX: &str = "stale-peer-";
+
+/// Creates the record durably, unless it exists.
+pub fn record(snapshots: &dyn Disk, peer: NodeId) -> io::Result<()> {
+    match snapshots.create(&name_of(peer)) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+        _ => snapshots.sync_dir(),
+    }
+}
+
+pub(crate) fn name_of(peer: NodeId) -> String {
+    format!("{PREFIX}{}", peer.0)
+}
+
+/// Returns `None` if `name` is not the name of a record.
+pub(crate) fn peer_of(name: &str) -> Option<NodeId> {
+    name.strip_prefix(PREFIX)?.parse().ok().map(NodeId)
+}

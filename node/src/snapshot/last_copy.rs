@@ -1,0 +1,313 @@
+//! Saves the state of this node before a peer's snapshot replaces it, if it may be the last copy of
+//! acknowledged writes. That is so after a *fork*: a node with a stale disk has formed a quorum while
+//! this node was away, and other values were chosen for the same slots (`design/fencing.md`).
+//!
+//! - With **evidence** of a fork, the state goes into a backup file, which the status reports until
+//!   the operator removes it. If it cannot be saved, the snapshot is not installed.
+//! - While a voter is **unreachable**, the evidence may still come. The state then goes into a
+//!   provisional file, if there is space. It is reported if that voter is rejected or removed, and
+//!   deleted when the voter connects.
+//!
+//! A restart loads the newest snapshot file. So all this happens before the received file gets its
+//! final name.
+
+mod files;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use api::last_copy::InstallBlocker;
+use journal::Disk;
+use paxos::{NodeId, Now, Slot};
+use rules::rule;
+
+use self::files::{Action, Listing, Provisional, Save, Target, saved_name};
+pub use self::files::{Outcome, Task};
+use super::{Job, PartSender, RETRY_US, Snapshots, partial_file};
+use crate::consensus::{AcceptedTail, Consensus};
+use crate::disk::stale_peers;
+use crate::wire::FileId;
+
+/// Interval at which the node looks whether the operator has removed a saved state.
+const LIST_EVERY_US: u64 = 1_000_000;
+
+#[derive(Default)]
+pub(super) struct LastCopy {
+    /// The files after the last task.
+    files: Listing,
+    /// The peers that were rejected as stale. Each counts as evidence until a majority confirms a state
+    /// after its slot, which was this node's last one. The slot is `None` until the next tick.
+    stale_peers: BTreeMap<NodeId, Option<Slot>>,
+    /// The members with which this node has no connection.
+    unreachable: BTreeSet<NodeId>,
+    /// A completely received snapshot, and its sender. It waits until the state is saved.
+    received: Option<(FileId, NodeId)>,
+    /// The last snapshot before which a provisional copy was attempted.
+    provisional_for: Option<FileId>,
+    work: Work,
+    /// Why no snapshot is installed, and the first unapplied slot at that time.
+    blocked: Option<(InstallBlocker, Slot)>,
+    /// When the directory is listed next. `None` until this process has seen a saved state.
+    list_us: Option<u64>,
+    /// After a failed task, files are renamed or removed again only from this time on.
+    retry_us: u64,
+}
+
+/// At most one task runs at a time, so that each decision sees the result of the previous one.
+#[derive(Default)]
+enum Work {
+    #[default]
+    Idle,
+    /// The data thread copies the store.
+    Copying(Target, Box<AcceptedTail>),
+    /// The snapshot thread writes a file that the install needs.
+    Saving,
+    /// The snapshot thread runs any other task.
+    Running,
+}
+
+impl LastCopy {
+    pub(super) fn found_on(disk: &dyn Disk) -> LastCopy {
+        // The start has just listed this directory, and would have failed after an error.
+        let files = Listing::read(disk).unwrap_or_default();
+        let recorded = files.stale_peers.iter().map(|peer| (*peer, None));
+        LastCopy {
+            stale_peers: rule!(StalePeerSurvivesRestart, recorded.collect()),
+            list_us: (!files.saved.is_empty()).then_some(0),
+            files,
+            ..LastCopy::default()
+        }
+    }
+
+    /// Whether the next copy of the store is for this module, and not for a snapshot.
+    pub(super) fn awaits_store(&self) -> bool {
+        matches!(self.work, Work::Copying(..))
+    }
+
+    pub(super) fn on_received(&mut self, file: FileId, from: NodeId) {
+        self.received = Some((file, from));
+    }
+
+    /// Returns the task that resolves the provisional copy, if its voters are no longer unknown.
+    fn settle_provisional(&self, consensus: &Consensus) -> Option<Action> {
+        let provisional = self.files.provisional.as_ref()?;
+        // The disk of a removed member can never be checked.
+        let is_suspect = |peer: &NodeId| {
+            self.stale_peers.contains_key(peer)
+                || !consensus.configuration_in_effect().contains(*peer)
+        };
+        if provisional.unreachable.iter().any(is_suspect) {
+            return Some(Action::Report(provisional.clone()));
+        }
+        let is_obsolete = provisional.unreachable.is_disjoint(&self.unreachable);
+        (is_obsolete || consensus.is_full()).then(|| Action::Remove(vec![provisional.name()]))
+    }
+
+    /// Forgets the rejections for whose slot `is_over` is true. Returns the task that removes their records.
+    fn forget_stale_peers(&mut self, is_over: impl Fn(Option<Slot>) -> bool) -> Option<Action> {
+        let over = self.stale_peers.iter().filter(|(_, slot)| is_over(**slot));
+        let names = Vec::from_iter(over.map(|(peer, _)| stale_peers::name_of(*peer)));
+        self.stale_peers.retain(|_, slot| !is_over(*slot));
+        (!names.is_empty()).then_some(Action::Remove(names))
+    }
+
+    /// Returns the next task that does not depend on a received snapshot.
+    fn upkeep(&mut self, now: Now, consensus: &Consensus) -> Option<Action> {
+        if now.mono_us < self.retry_us {
+            return None;
+        }
+        if let Some(action) = self.settle_provisional(consensus) {
+            return Some(action);
+        }
+        // Hashes from the journal do not count, because they may have been confirmed before the fork.
+        let confirmed = consensus.divergence.confirmed().map(|(slot, _)| slot);
+        if let Some(action) = self.forget_stale_peers(|slot| slot.is_some() && confirmed > slot) {
+            return Some(action);
+        }
+        let due_us = self.list_us.as_mut().filter(|due_us| now.mono_us >= **due_us)?;
+        *due_us = now.mono_us + LIST_EVERY_US;
+        Some(Action::List)
+    }
+
+    /// Returns the provisional copy that is needed before a snapshot from `sender` is installed.
+    fn provisional(&self, sender: NodeId, consensus: &Consensus) -> Option<Provisional> {
+        let (configuration, below) =
+            (consensus.configuration_in_effect(), consensus.first_unpassed());
+        let voters = self.unreachable.iter().copied().filter(|id| configuration.is_voter(*id));
+        let unreachable = BTreeSet::from_iter(voters);
+        let is_needed = !unreachable.is_empty()
+            && below > Slot::FIRST
+            && configuration.is_voter(consensus.replica.id())
+            && !consensus.divergence.shares_newest_state(sender);
+        let is_possible =
+            self.files.provisional.is_none() && self.files.saved.is_empty() && !consensus.is_full();
+        (is_needed && is_possible).then_some(Provisional { below, unreachable })
+    }
+}
+
+impl Snapshots {
+    /// Call this before each [`Snapshots::tick`]. `stale` are the peers that this node has rejected as
+    /// stale copies since the last call.
+    pub fn note_peers(
+        &mut self,
+        consensus: &Consensus,
+        stale: BTreeSet<NodeId>,
+        is_connected: impl Fn(NodeId) -> bool,
+    ) {
+        for peer in stale {
+            self.last_copy.stale_peers.entry(peer).or_default();
+        }
+        let members = consensus.configuration_in_effect().members.keys().copied();
+        let peers = members.filter(|id| *id != consensus.replica.id());
+        self.last_copy.unreachable = peers.filter(|peer| !is_connected(*peer)).collect();
+    }
+
+    /// Returns the path of a saved state that the operator has not removed yet.
+    pub fn last_copy_file(&self) -> Option<PathBuf> {
+        self.last_copy.files.saved.first().map(|name| self.disk.path(name))
+    }
+
+    /// Returns why this node does not install the snapshot that it needs.
+    pub fn install_blocker(&self) -> Option<InstallBlocker> {
+        self.last_copy.blocked.map(|(blocker, _)| blocker)
+    }
+
+    pub(super) fn tick_last_copy(
+        &mut self,
+        now: Now,
+        consensus: &mut Consensus,
+        links: &dyn PartSender,
+    ) {
+        let below = consensus.first_unpassed();
+        self.last_copy.blocked.take_if(|(_, blocked_below)| *blocked_below != below);
+        for slot in self.last_copy.stale_peers.values_mut().filter(|slot| slot.is_none()) {
+            *slot = Some(consensus.replica.last_slot().unwrap_or_default().max(below.previous()));
+            // An idle cluster would never confirm a later slot.
+            consensus.want_entry();
+        }
+        match std::mem::take(&mut self.last_copy.work) {
+            Work::Idle => match self.last_copy.upkeep(now, consensus) {
+                Some(action) => self.start_task(action),
+                None => self.pass_on_received(now, consensus, links),
+            },
+            Work::Copying(target, tail) => match consensus.take_snapshot() {
+                Some(state) => {
+                    let save = Save { target, state, tail: *tail, now };
+                    self.start_task(Action::Save(Box::new(save)));
+                }
+                None => self.last_copy.work = Work::Copying(target, tail),
+            },
+            busy => self.last_copy.work = busy,
+        }
+    }
+
+    fn start_task(&mut self, action: Action) {
+        self.last_copy.work = match &action {
+            Action::Save(save) if matches!(save.target, Target::Reported(_)) => Work::Saving,
+            _ => Work::Running,
+        };
+        self.order(Job::LastCopy(Task(action)));
+    }
+
+    /// Lets the install of a received snapshot continue, or first begins to save the state.
+    fn pass_on_received(&mut self, now: Now, consensus: &mut Consensus, links: &dyn PartSender) {
+        let Some((file, sender)) = self.last_copy.received else { return };
+        if !self.is_loading(file) {
+            self.last_copy.received = None;
+            return;
+        }
+        let below = consensus.first_unpassed();
+        let saved = &self.last_copy.files.saved;
+        let target = if saved.contains(&saved_name(below)) {
+            // The evidence is about the saved state. It must not block the next install.
+            if let Some(action) = self.last_copy.forget_stale_peers(|_| true) {
+                self.start_task(action);
+            }
+            None
+        } else if self.has_evidence_of_fork(file, consensus) {
+            if !saved.is_empty() {
+                return self.block_install(now, InstallBlocker::EarlierFile, below, links);
+            }
+            Some(Target::Reported(below))
+        } else if self.last_copy.provisional_for == Some(file) {
+            None
+        } else {
+            self.last_copy.provisional(sender, consensus).map(Target::Provisional)
+        };
+        match rule!(LastCopyIsSaved, target) {
+            None => {
+                (self.last_copy.received, self.last_copy.blocked) = (None, None);
+                self.order(Job::Verify(file));
+            }
+            Some(target) if consensus.can_begin_snapshot() => {
+                self.last_copy.provisional_for = Some(file);
+                self.last_copy.work = Work::Copying(target, Box::new(consensus.accepted_tail()));
+                consensus.begin_snapshot();
+            }
+            // A snapshot of this node still waits for its copy of the store.
+            Some(_) => {}
+        }
+    }
+
+    /// Whether this node has data, and has rejected a stale peer or has applied batches that are
+    /// missing in the received snapshot.
+    fn has_evidence_of_fork(&self, file: FileId, consensus: &Consensus) -> bool {
+        let has_data = consensus.first_unpassed() > Slot::FIRST
+            || consensus.replica.value_at(Slot::FIRST).is_some();
+        // If the head cannot be read, the check of the whole file rejects it.
+        let contradicts = || {
+            partial_file::order_in(&*self.disk, file)
+                .is_some_and(|order| !consensus.order().can_precede(&order))
+        };
+        has_data && (!self.last_copy.stale_peers.is_empty() || contradicts())
+    }
+
+    /// Ends the transfer. The received file stays on disk, and a later offer resumes with it.
+    fn block_install(
+        &mut self,
+        now: Now,
+        blocker: InstallBlocker,
+        below: Slot,
+        links: &dyn PartSender,
+    ) {
+        let Some((file, _)) = self.last_copy.received.take() else { return };
+        tracing::error!(
+            "not installing a snapshot: this node must first save its state, which may hold \
+             acknowledged writes that the cluster does not have, but {blocker}. It tries again; \
+             `paxosctl status` shows what to do"
+        );
+        self.last_copy.blocked = Some((blocker, below));
+        self.on_receive_failed(now, file, false, links);
+    }
+
+    pub(super) fn on_last_copy_done(
+        &mut self,
+        now: Now,
+        outcome: Outcome,
+        consensus: &Consensus,
+        links: &dyn PartSender,
+    ) {
+        let (work, blocker) = (std::mem::take(&mut self.last_copy.work), outcome.blocker());
+        if let Some(error) = &outcome.error {
+            tracing::warn!(%error, "cannot write, rename or remove a copy of this node's state");
+        }
+        match (work, blocker) {
+            (_, None) => {}
+            (Work::Saving, Some(blocker)) => {
+                self.block_install(now, blocker, consensus.first_unpassed(), links);
+            }
+            (_, Some(_)) => self.last_copy.retry_us = now.mono_us + RETRY_US,
+        }
+        let listing = outcome.listing.unwrap_or_default();
+        for name in listing.saved.difference(&self.last_copy.files.saved) {
+            tracing::warn!(
+                file = %self.disk.path(name).display(),
+                "saved this node's previous state, because the cluster may have continued from a \
+                 stale disk. The file may hold acknowledged writes that the cluster does not have; \
+                 `paxosctl status` shows what to do"
+            );
+            self.last_copy.list_us.get_or_insert(now.mono_us + LIST_EVERY_US);
+        }
+        self.last_copy.files = listing;
+    }
+}

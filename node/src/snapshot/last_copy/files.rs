@@ -1,0 +1,163 @@
+//! The files of `last_copy.rs`: their names, and the work on them, which the snapshot thread does.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use api::last_copy::InstallBlocker;
+use journal::Disk;
+use paxos::{NodeId, Now, Slot};
+
+use crate::consensus::{AcceptedTail, RestoredState};
+use crate::disk::stale_peers;
+use crate::engine::Engine;
+use crate::snapshot::durable::sync_names;
+use crate::snapshot::file::{Writer, remove_if_there};
+
+const SAVED_PREFIX: &str = "last-copy-";
+const PROVISIONAL_PREFIX: &str = "provisional-";
+const EXTENSION: &str = ".paxos";
+/// A provisional copy is written only if this many would fit, so that snapshots still have space.
+const PROVISIONAL_SPACE_FACTOR: u64 = 4;
+
+/// Returns the name of a saved state. `below` is the first slot that the node had not applied.
+pub(super) fn saved_name(below: Slot) -> String {
+    format!("{SAVED_PREFIX}{}{EXTENSION}", below.0)
+}
+
+/// A state that was saved only because some voters were unreachable. It is not reported.
+#[derive(Clone, Debug)]
+pub(super) struct Provisional {
+    pub(super) below: Slot,
+    pub(super) unreachable: BTreeSet<NodeId>,
+}
+
+impl Provisional {
+    pub(super) fn name(&self) -> String {
+        let ids = String::from_iter(self.unreachable.iter().map(|id| format!("-{}", id.0)));
+        format!("{PROVISIONAL_PREFIX}{}{ids}{EXTENSION}", self.below.0)
+    }
+
+    fn parse(name: &str) -> Option<Provisional> {
+        let mut parts = name.strip_prefix(PROVISIONAL_PREFIX)?.strip_suffix(EXTENSION)?.split('-');
+        let below = Slot(parts.next()?.parse().ok()?);
+        let unreachable = parts.map(|id| id.parse().ok().map(NodeId)).collect::<Option<_>>()?;
+        Some(Provisional { below, unreachable })
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    pub(super) saved: BTreeSet<String>,
+    pub(super) provisional: Option<Provisional>,
+    pub(super) stale_peers: BTreeSet<NodeId>,
+}
+
+impl Listing {
+    pub(super) fn read(disk: &dyn Disk) -> io::Result<Listing> {
+        let mut listing = Listing::default();
+        for name in disk.list()? {
+            if let Some(peer) = stale_peers::peer_of(&name) {
+                listing.stale_peers.insert(peer);
+            } else if let Some(provisional) = Provisional::parse(&name) {
+                listing.provisional = Some(provisional);
+            } else if name.starts_with(SAVED_PREFIX) && name.ends_with(EXTENSION) {
+                listing.saved.insert(name);
+            }
+        }
+        Ok(listing)
+    }
+}
+
+/// The file in which a state is saved.
+pub(super) enum Target {
+    Reported(Slot),
+    Provisional(Provisional),
+}
+
+pub struct Task(pub(super) Action);
+
+pub(super) enum Action {
+    List,
+    Save(Box<Save>),
+    /// Gives a provisional copy the name of a reported one.
+    Report(Provisional),
+    Remove(Vec<String>),
+}
+
+pub(super) struct Save {
+    pub(super) target: Target,
+    pub(super) state: RestoredState,
+    pub(super) tail: AcceptedTail,
+    pub(super) now: Now,
+}
+
+/// The result of a [`Task`].
+pub struct Outcome {
+    /// The files after the task. `None` if the directory cannot be read.
+    pub(super) listing: Option<Listing>,
+    pub(in crate::snapshot) error: Option<io::Error>,
+}
+
+impl Outcome {
+    pub(super) fn blocker(&self) -> Option<InstallBlocker> {
+        match &self.error {
+            Some(error) if journal::is_full(error) => Some(InstallBlocker::NoSpace),
+            None if self.listing.is_some() => None,
+            _ => Some(InstallBlocker::WriteFailed),
+        }
+    }
+}
+
+impl Task {
+    pub(in crate::snapshot) fn run(self, disk: &Arc<dyn Disk>) -> Outcome {
+        let result = match self.0 {
+            Action::List => Ok(()),
+            Action::Save(save) => save.write(disk),
+            Action::Report(provisional) => report(&**disk, &provisional),
+            Action::Remove(names) => {
+                let removed = names.iter().try_for_each(|name| remove_if_there(&**disk, name));
+                removed.and_then(|()| sync_names(&**disk))
+            }
+        };
+        Outcome { listing: Listing::read(&**disk).ok(), error: result.err() }
+    }
+}
+
+impl Save {
+    fn write(self, disk: &Arc<dyn Disk>) -> io::Result<()> {
+        let (name, factor) = match &self.target {
+            Target::Reported(below) => (saved_name(*below), 1),
+            Target::Provisional(provisional) => (provisional.name(), PROVISIONAL_SPACE_FACTOR),
+        };
+        if disk.list()?.contains(&name) {
+            return Ok(());
+        }
+        let state = Engine::apply_tail(self.state, self.tail, self.now);
+        // An attempt that fills the disk would also stop the journal.
+        let (needed, free) = (factor * state.store.memory_bytes() as u64, disk.free_bytes()?);
+        if free < needed {
+            let text = format!("{name} needs {needed} bytes of free space, but there are {free}");
+            return Err(io::Error::new(io::ErrorKind::StorageFull, text));
+        }
+        // The install waits for this file, so it is written without pauses.
+        let (below, head) = (state.below, state.head());
+        let mut writer = Writer::create_as(disk, &name, below, &head, &state.configuration, None)?;
+        state.store.snapshot_chunks(|chunk| writer.chunk(chunk))?;
+        writer.finish().map(drop)
+    }
+}
+
+fn report(disk: &dyn Disk, provisional: &Provisional) -> io::Result<()> {
+    let name = saved_name(provisional.below);
+    if disk.list()?.contains(&name) {
+        // Both files hold the state at the same slot.
+        remove_if_there(disk, &provisional.name())?;
+    } else {
+        match disk.rename(&provisional.name(), &name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            renamed => renamed?,
+        }
+    }
+    sync_names(disk)
+}
