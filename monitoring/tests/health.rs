@@ -1,6 +1,7 @@
 //! Snapshots of the output of `paxosctl status` for clusters in many conditions. Each test has its
 //! own snapshot file with the first line, the table, the hints and the exit code.
 
+use api::last_copy::InstallBlocker;
 use api::status::{
     Ballot, Configuration, LoopLoad, Member, MemberRole, NodeStatus, Peer, Refused, Role, StateHash,
 };
@@ -367,6 +368,13 @@ golden! {
         status(s, LEADER).is_read_only = true;
     };
     a_leader_without_its_data_folder: 3, |s| status(s, LEADER).has_lost_data = true;
+    a_saved_state_is_reported_but_is_no_degradation: 3, |s| {
+        status(s, 3).last_copy_file = Some("/var/lib/paxos/snapshots/last-copy-104.paxos".into());
+    };
+    a_node_without_space_to_save_its_state_is_no_redundancy: 3, |s| {
+        status(s, 3).install_blocker = Some(InstallBlocker::NoSpace);
+        status(s, 3).store_bytes = 300 << 20;
+    };
     a_frozen_node: 3, |s| failed(s, 3, Failure::Frozen);
     another_version_is_drift: 3, |s| status(s, 3).version = "0.4.0".into();
     a_learner_that_catches_up_is_no_degradation: 4, |s| {

@@ -246,6 +246,24 @@ groups:
           command: "paxosctl status"
           runbook_url: "monitoring/RUNBOOK.md#paxosdiskdamaged"
 
+      - alert: PaxosLastCopySaved
+        expr: paxos_last_copy_saved == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} has saved a state that may hold writes which the cluster does not have"
+          description: "Clients may miss acknowledged writes, or {{ $labels.node }} was only lagging. The cluster may have continued from a stale disk while {{ $labels.node }} was away, so {{ $labels.node }} saved its state before it installed a snapshot. `paxosctl status` names the file. The alert ends when the file is deleted or moved."
+          command: "paxosctl status"
+          runbook_url: "monitoring/RUNBOOK.md#paxoslastcopysaved"
+
+      - alert: PaxosSnapshotInstallBlocked
+        expr: paxos_snapshot_install_blocked == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} does not catch up, because it cannot save its state"
+          description: "Clients of the other nodes notice nothing while these form a quorum. The state of {{ $labels.node }} may hold acknowledged writes that the cluster does not have, so {{ $labels.node }} must save it before it installs a snapshot. `paxosctl status` says what prevents this."
+          command: "paxosctl status"
+          runbook_url: "monitoring/RUNBOOK.md#paxossnapshotinstallblocked"
+
       - alert: PaxosScrubOverdue
         expr: paxos_scrub_age_seconds > 3 * 24 * 3600
         labels: {severity: warning}

@@ -2,6 +2,7 @@
 //! the operator can do. A comment names the alert that has the same limit.
 
 use api::format::{counted, duration, mebibytes, millis, used_percent};
+use api::last_copy::InstallBlocker;
 use api::messages::{Message, Verb, message};
 use api::status::{CERTIFICATE_WARNING_DAYS, NodeStatus, RESTARTS_WITHIN_MS};
 
@@ -79,7 +80,18 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// Returns the findings about one member.
 pub(super) fn of_node(status: &NodeStatus) -> impl Iterator<Item = Finding> {
-    let checks = [lost_data, damage, stuck, restarts, disk, slow_sync, resignation, certificate];
+    let checks = [
+        lost_data,
+        damage,
+        blocked_install,
+        stuck,
+        restarts,
+        disk,
+        last_copy,
+        slow_sync,
+        resignation,
+        certificate,
+    ];
     checks.into_iter().filter_map(|check| check(status))
 }
 
@@ -151,6 +163,51 @@ fn damage(status: &NodeStatus) -> Option<Finding> {
             Verb::DamageLogs.on(name),
             " names the files"
         ),
+    })
+}
+
+/// Reports a saved state (PaxosLastCopySaved). The node itself is healthy, so this is only advice,
+/// and does not block restarts or upgrades.
+fn last_copy(status: &NodeStatus) -> Option<Finding> {
+    let (name, file) = (&status.name, status.last_copy_file.as_ref()?);
+    Some(Finding {
+        severity: Severity::Advice,
+        what: message!(
+            "{name} saved its previous state in {file}, because the cluster may have continued from \
+             a stale disk while {name} was away. The file may hold acknowledged writes that the \
+             cluster does not have"
+        ),
+        needs_up: false,
+        next_step:
+            "copy it to this machine, open it with `paxosctl run --from FILE`, and import the \
+                    keys that you need. Then delete it on the host"
+                .into(),
+    })
+}
+
+/// Reports a node that cannot save its state before it catches up (PaxosSnapshotInstallBlocked).
+fn blocked_install(status: &NodeStatus) -> Option<Finding> {
+    let (name, blocker) = (&status.name, status.install_blocker?);
+    let next_step = match blocker {
+        InstallBlocker::NoSpace => {
+            let needed = mebibytes(status.store_bytes.saturating_add(1 << 20));
+            message!("make sure that {needed} are free, and {name} continues by itself")
+        }
+        InstallBlocker::EarlierFile => {
+            message!("move that file out of the data directory, and {name} continues by itself")
+        }
+        InstallBlocker::WriteFailed | InstallBlocker::Other => {
+            message!(Verb::Logs.on(name), " shows the error")
+        }
+    };
+    Some(Finding {
+        severity: Severity::Unreliable,
+        what: message!(
+            "{name} does not catch up: it must first save its state, which may hold acknowledged \
+             writes that the cluster does not have, but {blocker}"
+        ),
+        needs_up: false,
+        next_step,
     })
 }
 

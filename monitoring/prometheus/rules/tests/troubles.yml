@@ -212,6 +212,48 @@ tests:
               command: 'paxosctl status'
               runbook_url: 'monitoring/RUNBOOK.md#paxosdiskdamaged'
 
+  - name: 'PaxosLastCopySaved fires at once, and ends with its cause'
+    interval: 1m
+    input_series:
+      - {series: 'paxos_last_copy_saved{cluster="demo",node="n2"}', values: '0 0 1 1 0'}
+    alert_rule_test:
+      - alertname: PaxosLastCopySaved
+        eval_time: 1m
+        exp_alerts: []
+      - alertname: PaxosLastCopySaved
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n2}
+            exp_annotations:
+              summary: 'demo: n2 has saved a state that may hold writes which the cluster does not have'
+              description: 'Clients may miss acknowledged writes, or n2 was only lagging. The cluster may have continued from a stale disk while n2 was away, so n2 saved its state before it installed a snapshot. `paxosctl status` names the file. The alert ends when the file is deleted or moved.'
+              command: 'paxosctl status'
+              runbook_url: 'monitoring/RUNBOOK.md#paxoslastcopysaved'
+      - alertname: PaxosLastCopySaved
+        eval_time: 4m
+        exp_alerts: []
+
+  - name: 'PaxosSnapshotInstallBlocked fires at once, and ends with its cause'
+    interval: 1m
+    input_series:
+      - {series: 'paxos_snapshot_install_blocked{cluster="demo",node="n2"}', values: '0 0 1 1 0'}
+    alert_rule_test:
+      - alertname: PaxosSnapshotInstallBlocked
+        eval_time: 1m
+        exp_alerts: []
+      - alertname: PaxosSnapshotInstallBlocked
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: demo, node: n2}
+            exp_annotations:
+              summary: 'demo: n2 does not catch up, because it cannot save its state'
+              description: 'Clients of the other nodes notice nothing while these form a quorum. The state of n2 may hold acknowledged writes that the cluster does not have, so n2 must save it before it installs a snapshot. `paxosctl status` says what prevents this.'
+              command: 'paxosctl status'
+              runbook_url: 'monitoring/RUNBOOK.md#paxossnapshotinstallblocked'
+      - alertname: PaxosSnapshotInstallBlocked
+        eval_time: 4m
+        exp_alerts: []
+
   - name: 'PaxosScrubOverdue fires after three days'
     interval: 1m
     input_series:
