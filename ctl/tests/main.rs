@@ -22,6 +22,7 @@ mod handover;
 mod inventory;
 mod kill_rounds;
 mod lab_site;
+mod last_copy;
 mod local_cluster;
 mod locks;
 mod long_writes;

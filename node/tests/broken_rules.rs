@@ -19,8 +19,8 @@ use crate::exactly_once::{
 };
 #[cfg(feature = "mutants")]
 use crate::{
-    follower_reads, peers::fencing, rules, rules::owners, rules::repair, rules::replay,
-    rules::shared_tables, survivors,
+    follower_reads, peers::fencing, rules, rules::last_copy, rules::owners, rules::repair,
+    rules::replay, rules::shared_tables, survivors,
 };
 #[cfg(feature = "mutants")]
 use gateway_core::Rule as GatewayRule;
@@ -170,6 +170,11 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     WelcomeIsFinal: fencing::restart_and_peer_with_a_wrong_memory_fence_nobody,
     OnlyMembersFence: fencing::removed_member_and_key_of_another_member_fence_nobody,
     OnlyActiveProcessIsRemembered: fencing::right_folder_is_welcome_after_a_copy_that_only_asked,
+    LastCopyIsSaved: last_copy::node_that_rejected_a_peer_before_its_restart_saves_its_state,
+    StalePeerSurvivesRestart:
+        last_copy::node_that_rejected_a_peer_before_its_restart_saves_its_state,
+    LastCopyHasAcceptedEntries:
+        last_copy::saved_state_has_accepted_writes_that_are_not_known_to_be_chosen,
     LeaderReportsItsVotes: fencing::proposal_reports_the_earlier_votes_of_the_leader,
 });
 

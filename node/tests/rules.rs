@@ -4,6 +4,7 @@
 //! that each test fails when its rule is broken.
 
 pub(crate) mod follower;
+pub(crate) mod last_copy;
 pub(crate) mod owners;
 pub(crate) mod repair;
 pub(crate) mod replay;

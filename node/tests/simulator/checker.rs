@@ -17,6 +17,8 @@ type Digest = u128;
 #[derive(Default)]
 pub struct Checker {
     pub violation: Option<String>,
+    /// Turns all checks off. A script sets it when it forks the history on purpose (`forks.rs`).
+    pub allows_fork: bool,
     /// The chosen configurations, ordered by number. The first one is the initial configuration of
     /// the cluster.
     configurations: Vec<Configuration>,
@@ -79,7 +81,9 @@ impl Checker {
     }
 
     pub fn fail(&mut self, text: String) {
-        self.violation.get_or_insert(text);
+        if !self.allows_fork {
+            self.violation.get_or_insert(text);
+        }
     }
 
     pub fn first_unchosen(&self) -> Slot {

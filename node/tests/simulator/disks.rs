@@ -169,7 +169,10 @@ impl Simulation {
             Done::WriteFailed { error, .. }
             | Done::ReceiveFailed { error, .. }
             | Done::LoadFailed { error } => (Rare::SnapshotFailed, format!("failed: {error}")),
-            Done::Checked { result: Ok(_), .. } | Done::Received { .. } | Done::Verified { .. } => {
+            Done::Checked { result: Ok(_), .. }
+            | Done::LastCopy(_)
+            | Done::Received { .. }
+            | Done::Verified { .. } => {
                 return;
             }
             Done::SyncFailed { error } => {

@@ -1,11 +1,12 @@
 //! The links of a process, without sockets. The configuration that the process knows decides which
 //! peers it can reach. The code of the real node decides which peers it accepts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use node::consensus_thread::membership::Membership;
+use node::disk::stale_peers;
 use node::peers::{self, DiskHistory, Fence, KnownPeer, Remembered, admit};
-use node::wire::{Hello, PeerDisk, PeerDisks, Refusal};
+use node::wire::{Hello, PeerDisk, PeerDisks, Refusal, RefusalCode};
 use paxos::{Configuration, Member, Message, NodeId, Now, Slot};
 
 use super::coverage::Rare;
@@ -28,6 +29,8 @@ pub struct Links {
     /// The handshake message of each connected peer. The two processes have accepted each other.
     open: BTreeMap<NodeId, Hello>,
     pub fence: Fence,
+    /// The peers that were rejected as stale copies since the last tick.
+    pub stale_peers: BTreeSet<NodeId>,
     pub durable: Remembered,
     told_us: u64,
 }
@@ -54,6 +57,7 @@ impl Links {
         Links {
             own,
             fence,
+            stale_peers: BTreeSet::new(),
             membership,
             reachable,
             disks,
@@ -83,6 +87,10 @@ impl Links {
 
     pub fn reaches(&self, peer: NodeId) -> bool {
         self.reachable.contains(peer)
+    }
+
+    pub fn is_open(&self, peer: NodeId) -> bool {
+        self.open.contains_key(&peer)
     }
 
     /// Call this when the link to `peer` was closed. The next process of this peer must send a new
@@ -205,6 +213,11 @@ impl Simulation {
     fn judge_hello(&mut self, from: NodeId, to: NodeId) -> Result<(), Refusal> {
         let hello = self.listening(from).links.hello(to);
         let Err(refusal) = self.listening(to).links.admits(&hello) else { return Ok(()) };
+        if refusal.code == RefusalCode::OlderCopy {
+            self.listening(to).links.stale_peers.insert(from);
+            // A real node only logs this error.
+            let _ = stale_peers::record(&self.machines[&to].snapshots, from);
+        }
         let fence = &mut self.listening(from).links.fence;
         fence.on_refusal(to, &refusal);
         if fence.reason().is_some() && !self.right_folders.contains_key(&from) {

@@ -115,7 +115,7 @@ pub struct Process {
     was_happy_with: Option<NodeId>,
     /// When the process sends its state hashes next.
     next_states_us: u64,
-    snapshots: Snapshots,
+    pub snapshots: Snapshots,
     pub links: Links,
     decoder: FrameDecoder,
     outbox: Outbox,

@@ -29,6 +29,7 @@ mod experiments;
 mod faults;
 mod feed;
 mod fencing;
+mod forks;
 mod gateways;
 mod identities;
 mod links;

@@ -293,8 +293,13 @@ pub fn missing_commands(seed: u64) -> BTreeSet<String> {
 
 impl Simulation {
     fn new(run: Run) -> Simulation {
+        Simulation::with_plan(run, |_| {})
+    }
+
+    pub(super) fn with_plan(run: Run, change: fn(&mut Plan)) -> Simulation {
         let mut chance = Chance::new(run.seed);
-        let plan = Plan::of(run.seed, run.broken, &run.less, &mut chance);
+        let mut plan = Plan::of(run.seed, run.broken, &run.less, &mut chance);
+        change(&mut plan);
         let mut configuration = configuration(plan.nodes);
         // These runs begin like a cluster whose update is not finished.
         if run.seed % 11 < 3 {

@@ -130,6 +130,8 @@ impl Process {
         if !self.appender.journal.reader().take_damaged().is_empty() {
             self.snapshots.renew(&self.node.replica);
         }
+        let (stale, links) = (std::mem::take(&mut self.links.stale_peers), &self.links);
+        self.snapshots.note_peers(&self.node, stale, |peer| links.is_open(peer));
         self.snapshots.tick(now, &mut self.node, &self.outbox, journal_bytes);
         if now.mono_us >= self.next_states_us {
             self.next_states_us = now.mono_us + 100 * crate::MS;

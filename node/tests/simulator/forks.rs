@@ -1,0 +1,296 @@
+//! Scripted runs in which n1 gets a stale disk while n2 is away, and n2 then needs a snapshot. The
+//! seed varies the timing and the settings. Random runs never fork, because their checker forbids it.
+
+use api::last_copy::InstallBlocker;
+use bytes::Bytes;
+use journal::Disk;
+use node::snapshot::backup;
+use paxos::NodeId;
+use proof::history::Action;
+
+use super::identities::Backup;
+use super::machine::{Machine, Process};
+use super::plan::{Plan, TRAITS};
+use super::seeds::Less;
+use super::simulation::{Run, Simulation};
+use super::{MS, SECOND};
+
+const STALE: NodeId = NodeId(1);
+const WITNESS: NodeId = NodeId(2);
+const THIRD: NodeId = NodeId(3);
+const SEEDS: u64 = 4;
+/// The number of keys that the witness has when it goes away.
+const KEYS: u64 = 20;
+
+/// What happens when the witness returns to a cluster that has forked.
+#[derive(Clone, Copy, Debug)]
+enum Return {
+    Plain,
+    /// The witness loses its power after it has rejected the stale node, which is then gone.
+    PowerCutAfterRejection,
+    /// The witness reaches the stale node only after it has installed the snapshot.
+    SnapshotBeforeHandshake,
+    /// At first, the witness has space for the snapshot, but not for its own state.
+    WithoutSpace,
+}
+
+fn three_quiet_nodes(plan: &mut Plan) {
+    (plan.nodes, plan.spares, plan.clients, plan.gateways) = (3, 0, 1, 0);
+    (plan.has_single_faults, plan.hints, plan.bulk_bytes_per_s) = (false, true, 0);
+    (plan.sync_us, plan.file_us, plan.patience_us) = ((80, 2_000), (50, 5_000), SECOND);
+    plan.behaviour.snapshot_every_bytes = 16 << 10;
+    plan.behaviour.redirect = false;
+}
+
+impl Simulation {
+    fn scripted(seed: u64) -> Simulation {
+        let less = Less::parse(&format!("without={}", TRAITS.join(","))).expect("it is valid");
+        let run = Run { seed, less, ..Run::default() };
+        let mut simulation = Simulation::with_plan(run, three_quiet_nodes);
+        simulation.clients_work = false;
+        simulation.bring_up(&[STALE, WITNESS, THIRD]);
+        simulation.write("first", 1);
+        simulation.until("all nodes have caught up", Simulation::is_level);
+        simulation
+    }
+
+    #[track_caller]
+    fn until(&mut self, what: &str, holds: impl Fn(&Simulation) -> bool) {
+        let end_us = self.time_us + 20 * SECOND;
+        self.run_while(|simulation| simulation.time_us < end_us && !holds(simulation));
+        assert_eq!(self.checker.violation, None, "seed {}", self.seed);
+        assert!(holds(self), "seed {}: timed out waiting until {what}", self.seed);
+    }
+
+    fn machine(&mut self, node: NodeId) -> &mut Machine {
+        self.machines.get_mut(&node).expect("a node")
+    }
+
+    fn witness(&self) -> &Process {
+        self.process(WITNESS).expect("the witness runs")
+    }
+
+    fn take_down(&mut self, node: NodeId) {
+        self.power_cut(node);
+        self.machine(node).refused = Some("the script has stopped it".to_owned());
+    }
+
+    fn bring_up(&mut self, nodes: &[NodeId]) {
+        for node in nodes {
+            self.machine(*node).refused = None;
+            self.start(*node);
+        }
+        self.until("the nodes run", |it| nodes.iter().all(|node| it.process(*node).is_some()));
+    }
+
+    fn set_cut(&mut self, a: NodeId, b: NodeId) {
+        self.cut.extend([(a, b), (b, a)]);
+    }
+
+    /// Writes `count` keys, and waits until each write is acknowledged.
+    fn write(&mut self, prefix: &str, count: u64) {
+        for number in 0..count {
+            let key = Bytes::from(format!("{prefix}{number}"));
+            let before = self.clients.acknowledged_count;
+            for attempt in 0.. {
+                assert!(attempt < 20, "seed {}: no write is acknowledged", self.seed);
+                self.until("a node leads", |it| it.leaders().len() == 1);
+                let value = format!("{:01000}", self.time_us);
+                self.ask_leader(&key, Action::Set(value.into()));
+                self.until("the client has a reply", |it| !it.clients.waits(0));
+                if self.clients.acknowledged_count > before {
+                    break;
+                }
+                self.pass(200 * MS);
+            }
+        }
+    }
+
+    /// Writes until the other nodes have trimmed the entries that the witness is missing. Then restarts
+    /// the third node, which so forgets the state hashes of those slots.
+    fn leave_witness_behind(&mut self) {
+        let last_slot = self.process(THIRD).expect("it runs").node.first_unapplied().0 + 2 * KEYS;
+        let is_trimmed = |it: &Process| it.node.replica.first_available().0 > last_slot;
+        for round in 0.. {
+            assert!(round < 100, "seed {}: the log is not trimmed", self.seed);
+            self.write("later", 10);
+            if self.up().all(|(_, process)| is_trimmed(process)) {
+                break;
+            }
+        }
+        self.pass(SECOND);
+        self.take_down(THIRD);
+        self.bring_up(&[THIRD]);
+        self.write("later", 1);
+    }
+
+    /// Lets the cluster continue without writes that only the witness, which is down, still has.
+    fn fork(&mut self) {
+        self.take_down(THIRD);
+        let copy = self.machines[&STALE].backup();
+        self.write("lost", KEYS - 1);
+        // The witness has accepted the last write, but may not know that it is chosen.
+        self.take_down(STALE);
+        self.take_down(WITNESS);
+        self.checker.allows_fork = true;
+        self.machine(STALE).restore(copy);
+        self.bring_up(&[STALE, THIRD]);
+        self.leave_witness_behind();
+    }
+
+    /// Returns a copy of n1's disk, which the witness knows to be stale. The witness is down, and
+    /// only lags.
+    fn lag(&mut self) -> Backup {
+        let copy = self.machines[&STALE].backup();
+        self.write("kept", KEYS - 1);
+        self.pass(2 * SECOND);
+        self.take_down(WITNESS);
+        self.leave_witness_behind();
+        copy
+    }
+
+    /// Waits until the running stale node is rejected, and lets it exit as a real node does.
+    fn await_fence(&mut self) {
+        let is_fenced = |process: &Process| process.links.fence.reason().is_some();
+        self.until("the stale node is fenced", |it| it.process(STALE).is_some_and(is_fenced));
+        self.take_down(STALE);
+    }
+
+    fn await_install(&mut self) {
+        self.until("the witness has the later writes", |it| {
+            !it.witness().node.data.store.peek(b"later0").is_empty()
+        });
+    }
+
+    /// Returns the number of keys in the file that the witness reports.
+    fn saved_keys(&self) -> Option<u64> {
+        let reported = self.witness().snapshots.last_copy_file()?;
+        let name = reported.file_name()?.to_str()?;
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join(name);
+        std::fs::write(&path, self.machines[&WITNESS].snapshots.contents(name)).expect("write");
+        Some(backup::check(&path).expect("it is a valid backup").facts.keys)
+    }
+}
+
+/// Returns the number of keys that the witness has saved.
+fn run_fork(seed: u64, course: Return) -> Option<u64> {
+    let mut simulation = Simulation::scripted(seed);
+    simulation.fork();
+    match course {
+        Return::Plain => {}
+        Return::PowerCutAfterRejection => simulation.set_cut(WITNESS, THIRD),
+        Return::SnapshotBeforeHandshake => simulation.set_cut(WITNESS, STALE),
+        Return::WithoutSpace => {
+            let largest = |node| {
+                let disk = &simulation.machines[&node].snapshots;
+                disk.list().expect("list").iter().map(|name| disk.contents(name).len()).max()
+            };
+            let snapshot_bytes = largest(THIRD).expect("a snapshot") as u64;
+            let disk = &simulation.machines[&WITNESS].snapshots;
+            disk.set_capacity(Some(disk.used_bytes() + snapshot_bytes + (8 << 10)));
+        }
+    }
+    // The witness must get its snapshot from the third node.
+    simulation.at(STALE, |process, now| _ = process.node.hand_over(now, Some(THIRD)));
+    simulation.pass(SECOND);
+    simulation.bring_up(&[WITNESS]);
+    if let Return::SnapshotBeforeHandshake = course {
+        simulation.await_install();
+        simulation.heal_links();
+    }
+    simulation.await_fence();
+    if let Return::PowerCutAfterRejection = course {
+        simulation.take_down(WITNESS);
+        simulation.heal_links();
+        simulation.bring_up(&[WITNESS]);
+    }
+    if let Return::WithoutSpace = course {
+        simulation.until("the install is blocked", |it| {
+            it.witness().snapshots.install_blocker() == Some(InstallBlocker::NoSpace)
+        });
+        simulation.pass(10 * SECOND);
+        assert!(!simulation.witness().node.data.store.peek(b"lost0").is_empty(), "seed {seed}");
+        simulation.space_again(WITNESS);
+    }
+    simulation.await_install();
+    simulation.write("last", 1);
+    simulation.pass(SECOND);
+    assert!(simulation.witness().node.data.store.peek(b"lost0").is_empty(), "it has not forked");
+    assert_eq!(simulation.witness().snapshots.install_blocker(), None);
+    simulation.saved_keys()
+}
+
+#[test]
+fn witness_of_a_fork_saves_all_acknowledged_writes() {
+    use Return::*;
+    for course in [Plain, PowerCutAfterRejection, SnapshotBeforeHandshake, WithoutSpace] {
+        for seed in 0..SEEDS {
+            assert_eq!(run_fork(seed, course), Some(KEYS), "{course:?}, seed {seed}");
+        }
+    }
+}
+
+#[cfg(feature = "mutants")]
+#[test]
+fn mutants_of_the_last_copy_are_detected() {
+    for rule in [node::Rule::LastCopyIsSaved, node::Rule::LastCopyHasAcceptedEntries] {
+        node::break_rules(&[rule]);
+        let found = (0..SEEDS).find(|seed| run_fork(*seed, Return::Plain) != Some(KEYS));
+        node::break_rules(&[]);
+        let seed = found.unwrap_or_else(|| panic!("{rule:?} is not found"));
+        let name = format!("{rule:?} (whole node)");
+        eprintln!("mutant: {name:36} seed {seed}: acknowledged writes are on no disk");
+    }
+}
+
+/// The checker stays on, so this run also shows that no write is lost.
+#[test]
+fn witness_that_only_lags_saves_its_state_and_keeps_the_cluster_available() {
+    for seed in 0..SEEDS {
+        let mut simulation = Simulation::scripted(seed);
+        let copy = simulation.lag();
+        simulation.take_down(STALE);
+        let right = simulation.machines[&STALE].backup();
+        simulation.right_folders.insert(STALE, right);
+        simulation.machine(STALE).restore(copy);
+        // Otherwise the third node could fence the stale one before the witness sees it.
+        simulation.set_cut(STALE, THIRD);
+        for node in [WITNESS, STALE] {
+            simulation.machine(node).refused = None;
+            simulation.start(node);
+        }
+        simulation.until("the stale node is fenced", |it| it.right_folders.is_empty());
+        simulation.take_down(STALE);
+        simulation.until("the witness runs", |it| it.process(WITNESS).is_some());
+        simulation.await_install();
+        simulation.write("last", 3);
+        assert!(!simulation.witness().node.data.store.peek(b"kept0").is_empty());
+        assert_eq!(simulation.saved_keys(), Some(KEYS), "seed {seed}");
+
+        let file = simulation.witness().snapshots.last_copy_file().expect("it is reported");
+        let name = file.file_name().and_then(|name| name.to_str()).expect("a name");
+        simulation.machines[&WITNESS].snapshots.remove(name).expect("remove");
+        simulation.until("the report ends", |it| it.witness().snapshots.last_copy_file().is_none());
+    }
+}
+
+#[test]
+fn node_that_catches_up_while_a_peer_is_down_reports_and_keeps_nothing() {
+    for seed in 0..SEEDS {
+        let mut simulation = Simulation::scripted(seed);
+        simulation.lag();
+        simulation.take_down(STALE);
+        simulation.bring_up(&[WITNESS]);
+        simulation.await_install();
+        simulation.write("last", 3);
+        assert_eq!(simulation.saved_keys(), None, "seed {seed}");
+        let has_copy = |it: &Simulation| {
+            let names = it.machines[&WITNESS].snapshots.list().expect("list");
+            names.iter().any(|name| name.ends_with(".paxos"))
+        };
+        assert!(has_copy(&simulation), "seed {seed}");
+        simulation.bring_up(&[STALE]);
+        simulation.until("the provisional copy is deleted", |it| !has_copy(it));
+    }
+}
