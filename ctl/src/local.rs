@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use api::admin::{MemberChange, Request, Settings};
 use api::status::{self, NodeStatus};
 use config::{
     Behaviour, ClientSecurity, Listen, MemberConfig, Members, NodeConfig, PeerSecurity, Role,
@@ -243,12 +244,13 @@ impl LocalCluster {
         let is_finished = |it: &NodeStatus| it.store_version_on_disk >= it.store_version_newest;
         let unfinished = self.statuses().await.into_iter().flatten().find(|it| !is_finished(it));
         let Some(version) = unfinished.map(|it| it.store_version_newest) else { return Ok(None) };
-        let raise_version = format!("admin member settings --store-version {version}");
+        let settings = Settings { store_version: Some(version), ..Settings::default() };
+        let raise_version = Request::ChangeMembers(MemberChange::Settings(settings));
         self.wait(within, "the update was not finished", |seen| {
             let Observation { nodes, leader, statuses, .. } = seen;
             if statuses.iter().flatten().all(|it| it.configuration.store_version < version) {
                 // The leader refuses this request until all members have connected.
-                let _ = nodes[leader as usize - 1].command(&raise_version);
+                let _ = nodes[leader as usize - 1].admin(&raise_version);
             }
             statuses.iter().all(|status| status.as_ref().is_some_and(is_finished))
         })

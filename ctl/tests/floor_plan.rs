@@ -51,7 +51,7 @@ const CRATES: [(&str, &str, &[&str]); 26] = [
     ("ctl/dev/wait", "wait", &[]),
     ("deploy", "deploy", &["api", "hosts", "config", "certificate", "monitoring", "paxos-host"]),
     ("node/service", "service", &["api", "gateway", "config", "certificate", "monitoring"]),
-    ("deploy/host", "paxos-host", &["config"]),
+    ("deploy/host", "paxos-host", &["api", "config"]),
     (
         "node",
         "node",

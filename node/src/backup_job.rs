@@ -14,6 +14,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail};
+use api::admin::Request;
 use api::backup_job::{Failure, FailureKind, Report, Settings, Success};
 use api::status::{Member, NodeStatus};
 use config::NodeConfig;
@@ -174,7 +175,7 @@ impl Job<'_> {
         let goal = self.await_service()?.first_unchosen;
         let (began, mut moved, mut percent) = (Instant::now(), Instant::now(), 0);
         loop {
-            match self.ask::<Coverage>(&["snapshot", &goal.to_string()]) {
+            match self.ask::<Coverage>(&Request::Snapshot { below: goal }) {
                 Ok(Coverage { below, .. }) if below >= goal => {
                     let folder = self.config.data_dir.join(SNAPSHOT_DIR);
                     let owner = disk::identity::load(self.config)?.owner();
@@ -206,7 +207,7 @@ impl Job<'_> {
     fn await_service(&self) -> Result<NodeStatus> {
         let began = Instant::now();
         loop {
-            let why_not = match self.ask::<NodeStatus>(&["status"]) {
+            let why_not = match self.ask::<NodeStatus>(&Request::Status) {
                 Ok(NodeStatus { cannot_serve: Some(why), .. }) => why,
                 Ok(status) => return Ok(status),
                 Err(error) => format!("{error:#}"),
@@ -218,8 +219,8 @@ impl Job<'_> {
         }
     }
 
-    fn ask<T: DeserializeOwned>(&self, words: &[&str]) -> Result<T> {
-        let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+    fn ask<T: DeserializeOwned>(&self, request: &Request) -> Result<T> {
+        let words = request.words();
         Ok(serde_json::from_value(admin::call(&self.config.data_dir, &words, ANSWER_WITHIN)?)?)
     }
 }

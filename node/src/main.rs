@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use api::admin::Request;
 use api::crash::{DataRefusal, Position};
 use clap::{Parser, Subcommand};
 use config::NodeConfig;
@@ -51,7 +52,7 @@ enum Verb {
     Identity,
     /// Send a request to the running node. The exit code is 3 if the node would refuse the same
     /// request again.
-    #[command(after_help = admin::USAGE)]
+    #[command(after_help = api::admin::USAGE)]
     Admin {
         /// One of the requests below.
         #[arg(value_name = "REQUEST")]
@@ -79,14 +80,6 @@ enum Verb {
         /// The position from the log of a crashing node, such as 4711.2.1.30.0.
         position: Position,
     },
-}
-
-/// The requests of [`Verb::Admin`] that a gateway or a monitor answers.
-#[derive(Parser)]
-#[command(no_binary_name = true)]
-enum ServiceRequest {
-    Reload,
-    TestAlert { seconds: u64 },
 }
 
 #[derive(Subcommand)]
@@ -184,15 +177,13 @@ fn run_service(runner: &Runner, verb: Option<Verb>, only_checks: bool) -> Result
         Some(Verb::Format) => runner.format()?,
         Some(Verb::Identity) => say(runner.identity()?),
         Some(Verb::Get { page }) if page == "/status" => say(&runner.status()?),
-        Some(Verb::Admin { verb, args }) => {
-            match ServiceRequest::try_parse_from([vec![verb], args].concat()) {
-                Ok(ServiceRequest::Reload) => runner.await_reload()?,
-                Ok(ServiceRequest::TestAlert { seconds }) => {
-                    say(&runner.send_test_alert(Duration::from_secs(seconds))?);
-                }
-                Err(_) => bail!(NEEDS_NODE),
+        Some(Verb::Admin { verb, args }) => match Request::parse(&[vec![verb], args].concat()) {
+            Ok(Request::Reload { file: None }) => runner.await_reload()?,
+            Ok(Request::TestAlert { seconds }) => {
+                say(&runner.send_test_alert(Duration::from_secs(seconds))?);
             }
-        }
+            _ => bail!(NEEDS_NODE),
+        },
         Some(_) => bail!(NEEDS_NODE),
     }
     Ok(())
@@ -233,9 +224,10 @@ fn run(cli: Cli) -> Result<ExitCode> {
         }
         Some(Verb::Admin { verb, args }) => {
             let mut words = [vec![verb], args].concat();
-            if words == ["reload"] {
+            if Request::parse(&words) == Ok(Request::Reload { file: None }) {
                 // Send an absolute path: the running node may have another working directory.
-                words.push(std::path::absolute(&path)?.display().to_string());
+                let file = Some(std::path::absolute(&path)?.display().to_string());
+                words = Request::Reload { file }.words();
             }
             let answer = admin::call(&config.data_dir, &words, ANSWERED_WITHIN)?;
             say(&serde_json::to_string_pretty(&answer)?);

@@ -420,7 +420,7 @@ fn stop_on_signals(requests: mpsc::Sender<admin::AdminRequest>) -> Result<()> {
             _ = terminate.recv() => tracing::info!("SIGTERM"),
             _ = interrupt.recv() => tracing::info!("SIGINT"),
         }
-        admin::submit(vec!["stop".to_owned()], &requests).await
+        admin::submit(api::admin::Request::Stop, &requests).await
     });
     Ok(())
 }

@@ -2,6 +2,7 @@
 //! The two sides can be of different releases, so the names of all fields must stay.
 //!
 //! - [`status`]: the page `/status` of a node. [`users`]: the list of users.
+//! - [`admin`]: the requests of the admin socket, and their words.
 //! - [`backup`]: the reports about backups and disks. [`backup_job`]: the job that sends backups.
 //! - [`crash`]: the report about a request that crashes a node.
 //! - [`node_texts`]: the messages of a node on which the toolkit acts.
@@ -10,6 +11,7 @@
 //! - [`format`](mod@format): formats values for people, and makes the texts of a host safe to show.
 //! - [`messages`]: problems and hints, with the commands that they suggest.
 
+pub mod admin;
 pub mod alertmanager;
 pub mod backup;
 pub mod backup_job;

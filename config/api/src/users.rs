@@ -47,3 +47,14 @@ pub struct User {
 pub fn fingerprint(digest: &str) -> String {
     digest.chars().take(16).collect()
 }
+
+/// A change of one user.
+/// `digest` is the SHA-256 digest of a new password. `rules` has one space between two rules.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Edit {
+    Add { digest: String, rules: String },
+    SetRules { rules: String },
+    AddPassword { digest: String },
+    DropOldPassword,
+    Remove,
+}

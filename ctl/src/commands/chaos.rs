@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use api::admin::{self, Request};
 use api::format::{counted, grouped};
 use ctl::agreement::{ballots_led, compare_states};
 use deploy::poll::Poll;
@@ -349,8 +350,8 @@ impl Run<'_> {
         let index = self.strikes.len() % self.cluster.nodes.len();
         if let Some(status) = &self.cluster.statuses().await[index] {
             // Ignore an error: the next fault finds a node that has ended.
-            let _ = self.cluster.nodes[index]
-                .command(&format!("admin snapshot {}", status.applied_slot));
+            let _ =
+                self.cluster.nodes[index].admin(&Request::Snapshot { below: status.applied_slot });
         }
     }
 
@@ -376,7 +377,7 @@ impl Run<'_> {
         for node in &mut self.cluster.nodes {
             node.resume();
             // Ignore an error: the node has ended, or it ends its faults by itself.
-            let _ = node.command("admin chaos heal");
+            let _ = node.admin(&Request::Chaos(admin::Fault::Heal));
         }
     }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use api::admin::Request;
 use api::status::NodeStatus;
 use config::Listen;
 use deploy::{Error, Kind, Result};
@@ -69,6 +70,11 @@ impl LocalNode {
     /// Runs `paxos-node` with the settings of this node and these arguments.
     pub fn command(&self, words: &str) -> Result<String> {
         run_node_program(&self.binary, words, &self.config_path())
+    }
+
+    /// Sends an admin request whose words contain no spaces, and returns the response.
+    pub fn admin(&self, request: &Request) -> Result<String> {
+        self.command(&request.arguments().join(" "))
     }
 
     /// Starts the node process, and appends its stderr to the log file.

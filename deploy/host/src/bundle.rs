@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use api::admin::Request;
+
 use crate::failure::{Context, Result, fail};
 use crate::files::system_text;
 use crate::layout::{self, FORMER_OUTPUT, OUTPUT};
@@ -21,6 +23,8 @@ const ITEM_BYTES_MAX: u64 = 4 << 20;
 pub enum Source {
     /// The node's program with these arguments.
     Node(&'static str),
+    /// The node's response to this admin request.
+    Admin(&'static Request),
     /// A program of the system with its arguments. The words `DEPLOY`, `DATA` and `UNIT` stand for
     /// the two folders and the systemd unit.
     Tool(&'static str),
@@ -38,7 +42,7 @@ pub const ITEMS: [(&str, &[Source]); 21] = [
     ("status.json", &[Node("get /status")]),
     ("metrics.txt", &[Node("get /metrics")]),
     ("ready.txt", &[Node("get /readyz"), Node("get /healthz")]),
-    ("members.json", &[Node("admin members")]),
+    ("members.json", &[Source::Admin(&Request::ListMembers)]),
     ("trace.log", &[Trace]),
     ("node.out", &[Data(FORMER_OUTPUT), Data(OUTPUT)]),
     ("node.toml", &[Settings, Deploy(layout::ACCESS)]),
@@ -118,6 +122,10 @@ fn read_part(site: &Site, source: Source) -> Result<Output> {
         |name: &str| data.read_end(name, ITEM_BYTES_MAX).cannot(data.doing("read", name));
     let stdout = match source {
         Node(words) => return node::ask(site, &Vec::from_iter(words.split(' ')), WITHIN),
+        Source::Admin(request) => {
+            let arguments = request.arguments();
+            return node::ask(site, &Vec::from_iter(arguments.iter().map(String::as_str)), WITHIN);
+        }
         Tool(words) => return run_tool(site, words),
         Deploy(name) => read_deploy(name)?,
         Data(name) => site.as_node(|| read_data(name))?,

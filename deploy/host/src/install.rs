@@ -285,7 +285,9 @@ pub(crate) fn write_access(site: &mut Site, text: &str, reloads: bool) -> Result
     let before = site.deploy.read(layout::ACCESS)?;
     site.deploy.write(layout::ACCESS, readers, text)?;
     let Some(running) = node::running(site)?.filter(|_| reloads) else { return Ok(()) };
-    let reloaded = node::demand(site, &["admin", "reload"], NODE_ANSWERS_WITHIN);
+    let reload = api::admin::Request::Reload { file: None }.arguments();
+    let reload = Vec::from_iter(reload.iter().map(String::as_str));
+    let reloaded = node::demand(site, &reload, NODE_ANSWERS_WITHIN);
     // A node that has ended meanwhile reads the new file at its start.
     if reloaded.is_ok() || node::running(site)?.is_none_or(|now| now.pid != running.pid) {
         return Ok(());

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use api::admin::Request;
 use api::format::counted;
 use api::messages::{Verb, message};
 use api::status::ScrubStatus;
@@ -85,7 +86,7 @@ pub(crate) async fn before_stop(run: &Run<'_>, member: &Member) -> Result<()> {
 async fn scrub(member: &Member, within: Duration) -> Result<Option<Scrubbed>> {
     let poll = Poll::within(within, BETWEEN_READINGS);
     let Some(before) = read(member).await? else { return Ok(None) };
-    let answer = admin::request(member, &["scrub"]).await?.ok();
+    let answer = admin::request(member, &Request::Scrub).await?.ok();
     let Some(awaited_count) = answer.and_then(|it| it["finished_count"].as_u64()) else {
         return Ok(None);
     };

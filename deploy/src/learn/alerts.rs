@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api::admin::Request;
 use api::format::{harmless_text, parse_harmless};
 use api::receivers::hide_secrets_of_urls;
 use api::service::Delivery;
@@ -83,7 +84,7 @@ pub(crate) async fn has_amtool(member: &Member) -> Result<bool> {
 pub async fn send_test(member: &Member, within: Duration) -> Result<Vec<Delivery>> {
     let doing = "send a test alert";
     let seconds = within.as_secs();
-    let arguments = vec!["admin".to_owned(), "test-alert".to_owned(), seconds.to_string()];
+    let arguments = Request::TestAlert { seconds }.arguments();
     let output = member.ask(doing, AskNode { arguments, seconds: seconds + 60 }).await?;
     parse_harmless(&output.stdout).map_err(|_| {
         member.session.error(Kind::Remote, doing).because(harmless_text(output.stderr.trim()))

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use api::admin::{MemberChange, Request};
 use api::format::harmless_text;
 use api::status::{Configuration, NodeStatus};
 use config::Members;
@@ -44,26 +45,16 @@ impl Refusal {
 }
 
 /// Sends a command to a node's admin socket. Returns `Ok(Err(refusal))` if the node refuses it.
-pub async fn request(member: &Member, words: &[&str]) -> Result<Result<Value, Refusal>> {
-    request_with(member, words, &[]).await
-}
-
-/// Like [`request`], with options of this program. `words` may contain names and addresses from
-/// another host, so none of them may be an option.
-async fn request_with(
-    member: &Member,
-    words: &[&str],
-    options: &[String],
-) -> Result<Result<Value, Refusal>> {
+pub async fn request(member: &Member, request: &Request) -> Result<Result<Value, Refusal>> {
+    let words = request.operands();
     let doing = format!("send `{}` to the node", words[..words.len().min(2)].join(" "));
+    // The request may contain names and addresses from another host. None may act as an option.
     if let Some(word) = words.iter().find(|word| word.starts_with('-') && **word != "-") {
         let cause =
             format!("a host has sent the name or address {word:?}, which would be an option");
         return Err(member.session.error(Kind::Guard, &doing).because(cause));
     }
-    let words = words.iter().copied().chain(options.iter().map(String::as_str));
-    let arguments = ["admin"].into_iter().chain(words).map(str::to_owned).collect();
-    let request = AskNode { arguments, seconds: ANSWER_WITHIN.as_secs() };
+    let request = AskNode { arguments: request.arguments(), seconds: ANSWER_WITHIN.as_secs() };
     let output = member.ask(&doing, request).await?;
     if let Some(refusal) = Refusal::of(&output) {
         return Ok(Err(refusal));
@@ -87,16 +78,16 @@ pub async fn await_leader(fleet: &Fleet, doing: &str) -> Result<(Member, NodeSta
     }
 }
 
-/// Sends the command `words` with `options` to the leader until `is_done` accepts the leader's
+/// Sends `change` to the leader until `is_done` accepts the leader's
 /// configuration. If the leader accepts the command, it must show the change within `shown_within`.
 pub async fn change(
     fleet: &Fleet,
     shown_within: Duration,
     doing: &str,
     is_done: impl Fn(&Configuration) -> bool,
-    words: &[&str],
-    options: &[String],
+    change: MemberChange,
 ) -> Result<NodeStatus> {
+    let change = Request::ChangeMembers(change);
     let mut refusal: Option<(Instant, Refusal)> = None;
     let mut first_accepted: Option<Instant> = None;
     loop {
@@ -122,7 +113,7 @@ pub async fn change(
                 .because("the leader has accepted this change, but does not show it")
                 .hint("`paxosctl status -o wide` shows the current state"));
         }
-        let Err(new_refusal) = request_with(&leader, words, options).await? else {
+        let Err(new_refusal) = request(&leader, &change).await? else {
             first_accepted.get_or_insert_with(Instant::now);
             refusal = None;
             continue;
@@ -139,7 +130,7 @@ pub async fn change(
 pub async fn members(leader: &Member) -> Result<Members> {
     let doing = "read the membership from the leader";
     let error = || leader.session.error(Kind::Remote, doing);
-    let answer = request(leader, &["member", "export"]).await?;
+    let answer = request(leader, &Request::ExportMembers).await?;
     let answer = answer.map_err(|refusal| error().because(refusal.said))?;
     let text = answer["members_toml"].as_str().unwrap_or_default();
     // The error quotes parts of the answer, and an attacker may control the host.
@@ -178,9 +169,8 @@ pub async fn transfer_leadership(
         if is_done {
             return Ok(Transfer { from, to: leader_name, took_ms: None });
         }
-        let id = to.map(|to| to.to_string());
-        let words: Vec<&str> = ["transfer"].into_iter().chain(id.as_deref()).collect();
-        let refusal = match request(&leader, &words).await? {
+        let transfer = Request::Transfer { to: to.map(|to| to.to_string()) };
+        let refusal = match request(&leader, &transfer).await? {
             Ok(answer) => {
                 let new_leader = answer["leader"].as_u64().and_then(|id| id.try_into().ok());
                 if to.is_none_or(|to| new_leader == Some(to)) {

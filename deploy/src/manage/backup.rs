@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use api::admin::Request;
 use api::backup::BackupFacts;
 use api::messages::{Verb, message};
 use api::status::NodeStatus;
@@ -133,7 +134,7 @@ async fn acknowledged_below(leader: &Member, doing: &str) -> Result<u64> {
     let poll = Poll::within(READY_WITHIN, PAUSE);
     loop {
         // Ask the admin socket, because the status page may show an older state.
-        let answer = admin::request(leader, &["status"]).await?;
+        let answer = admin::request(leader, &Request::Status).await?;
         let answer = answer.map_err(|refusal| error(Kind::Remote).because(refusal.said))?;
         let status: NodeStatus = leader.parse(doing, &answer.to_string())?;
         if status.leader == Some(status.id) && status.is_ready_to_serve {
@@ -159,27 +160,25 @@ async fn snapshot(source: &Member, below: u64, progress: &Progress) -> Result<u6
     let mut pause = PAUSE;
     let (began, mut progressed_at) = (Instant::now(), Instant::now());
     loop {
-        let (percent, why_unfinished) =
-            match admin::request(source, &["snapshot", &below.to_string()]).await? {
-                Ok(answer) => {
-                    let snapshot_end = answer["below"].as_u64().unwrap_or(0);
-                    if snapshot_end >= below {
-                        return Ok(snapshot_end);
-                    }
-                    let percent = answer["percent"].as_u64().unwrap_or(0);
-                    progress.tick(name, format!("write a snapshot {percent} %"));
-                    (
-                        percent,
-                        "the node has not finished the snapshot; its disk may be full".to_owned(),
-                    )
+        let (percent, why_unfinished) = match admin::request(source, &Request::Snapshot { below })
+            .await?
+        {
+            Ok(answer) => {
+                let snapshot_end = answer["below"].as_u64().unwrap_or(0);
+                if snapshot_end >= below {
+                    return Ok(snapshot_end);
                 }
-                Err(refusal) if refusal.is_final => {
-                    return Err(error()
-                        .because(refusal.said)
-                        .hint("`paxosctl logs` shows the log file of the node"));
-                }
-                Err(refusal) => (0, refusal.said),
-            };
+                let percent = answer["percent"].as_u64().unwrap_or(0);
+                progress.tick(name, format!("write a snapshot {percent} %"));
+                (percent, "the node has not finished the snapshot; its disk may be full".to_owned())
+            }
+            Err(refusal) if refusal.is_final => {
+                return Err(error()
+                    .because(refusal.said)
+                    .hint("`paxosctl logs` shows the log file of the node"));
+            }
+            Err(refusal) => (0, refusal.said),
+        };
         if last_percent != Some(percent) && began.elapsed() < WRITTEN_WITHIN {
             progressed_at = Instant::now();
         }

@@ -12,6 +12,7 @@ mod on_host;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use api::admin::Request;
 use api::format::{counted, harmless_text};
 use api::users::{UserList, UsersAtNode};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -19,7 +20,8 @@ use paxos_host::protocol::Output;
 
 use crate::error::{Error, Kind, Result};
 use crate::manage::admin::Refusal;
-pub use change::{Change, Edit};
+pub use api::users::Edit;
+pub use change::Change;
 pub use connections::Connections;
 pub use on_host::HostNode;
 
@@ -166,7 +168,7 @@ async fn attempt(node: &impl Node, change: &Change) -> Result<Verdict> {
     if let Some(verdict) = judge(change, &before) {
         return Ok(verdict);
     }
-    let answer = request(node, change.words(before.revision)).await?;
+    let answer = request(node, change.request(before.revision)).await?;
     // A refusal says little, because the same change may have come first through another node.
     let after = match &answer {
         Ok(after) => after.list.clone(),
@@ -195,13 +197,13 @@ async fn list(node: &impl Node) -> Result<UserList> {
 }
 
 async fn users_at(node: &impl Node) -> Result<UsersAtNode> {
-    let answer = request(node, vec!["list".to_owned()]).await?;
+    let answer = request(node, Request::ListUsers).await?;
     answer.map_err(|refusal| Error::new(Kind::Unavailable, refusal.said))
 }
 
-/// Runs `paxos-node admin user` with `words`. Returns `Ok(Err(refusal))` if the node refuses.
-async fn request(node: &impl Node, words: Vec<String>) -> Result<Result<UsersAtNode, Refusal>> {
-    let output = node.run([vec!["admin".to_owned(), "user".to_owned()], words].concat()).await?;
+/// Sends a request about users. Returns `Ok(Err(refusal))` if the node refuses.
+async fn request(node: &impl Node, request: Request) -> Result<Result<UsersAtNode, Refusal>> {
+    let output = node.run(request.arguments()).await?;
     if let Some(refusal) = Refusal::of(&output) {
         return Ok(Err(refusal));
     }

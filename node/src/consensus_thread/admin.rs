@@ -1,4 +1,4 @@
-//! The admin socket `<data_dir>/admin.sock`, which `paxos-node admin …` uses. `admin/usage.txt`
+//! The admin socket `<data_dir>/admin.sock`, which `paxos-node admin …` uses. [`Request`]
 //! lists the requests. A request is one line of JSON with its words. The answer is one line too:
 //!
 //! ```text
@@ -11,7 +11,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
-use std::ops::RangeInclusive;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net as std_net;
@@ -20,7 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use api::users::{User, UserList, UsersAtNode, fingerprint};
+use api::admin::Request;
+use api::users::{Edit, User, UserList, UsersAtNode, fingerprint};
 use config::NodeConfig;
 use hex::FromHex;
 use paxos::{Now, Slot};
@@ -45,10 +45,8 @@ const CONNECTIONS_MAX: usize = 16;
 /// Time limit for receiving a request, and for sending its answer. The execution has no limit.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-pub const USAGE: &str = include_str!("admin/usage.txt");
-
 pub struct AdminRequest {
-    pub words: Vec<String>,
+    pub request: Request,
     pub reply: Reply,
 }
 
@@ -140,7 +138,7 @@ pub fn call(data_dir: &Path, words: &[String], timeout: Duration) -> Result<Valu
 /// Lets the node repair its files now, because another process has failed to read one. A stopped node
 /// finds the damage at its start.
 pub fn request_scrub(data_dir: &Path) {
-    let _ = call(data_dir, &["scrub".to_owned()], Duration::from_secs(5));
+    let _ = call(data_dir, &Request::Scrub.words(), Duration::from_secs(5));
 }
 
 /// Serves one connection after the other.
@@ -169,40 +167,22 @@ async fn execute(line: &str, requests: &mpsc::Sender<AdminRequest>) -> Result<Va
     if !line.ends_with('\n') && line.len() as u64 >= LINE_LEN_MAX {
         bail!("the request is too long: it may have at most {LINE_LEN_MAX} bytes");
     }
-    submit(serde_json::from_str(line).context("invalid request")?, requests).await
+    let words: Vec<String> = serde_json::from_str(line).context("invalid request")?;
+    submit(Request::parse(&words)?, requests).await
 }
 
 /// Gives a request to the event loop, and waits for its answer.
-pub async fn submit(words: Vec<String>, requests: &mpsc::Sender<AdminRequest>) -> Result<Value> {
-    // A digest can follow `user VERB REVISION NAME`.
-    let shown_max = if words.first().is_some_and(|verb| verb == "user") { 4 } else { usize::MAX };
-    tracing::info!(words = ?&words[..words.len().min(shown_max)], "admin request");
+pub async fn submit(request: Request, requests: &mpsc::Sender<AdminRequest>) -> Result<Value> {
+    tracing::info!(words = ?request.redacted_words(), "admin request");
     let (reply, mut replied) = mpsc::unbounded_channel();
     // Ignore an error: the event loop has ended, and the next line returns an error to the client.
-    let _ = requests.send(AdminRequest { words, reply }).await;
+    let _ = requests.send(AdminRequest { request, reply }).await;
     replied.recv().await.unwrap_or_else(|| Err(try_again("the node is stopping")))
 }
 
-/// Returns the error for invalid words after `verb`. It quotes the lines of [`USAGE`] for this verb.
-pub(super) fn invalid(verb: &str) -> anyhow::Error {
-    let requests = USAGE.lines().filter_map(|line| line.strip_prefix("  "));
-    let forms: Vec<_> = requests.filter(|form| form.split(' ').next() == Some(verb)).collect();
-    if verb.is_empty() || forms.is_empty() {
-        return anyhow!("unknown verb `{verb}`: `paxos-node admin --help` lists all requests");
-    }
-    anyhow!("invalid arguments: expected `{}`", forms.join("` or `"))
-}
-
-pub(super) fn number(name: &str, text: &str, range: RangeInclusive<u64>) -> Result<u64> {
-    let number = text.parse().ok().filter(|number| range.contains(number));
-    let (min, max) = range.into_inner();
-    number.with_context(|| format!("{name} = `{text}` is not a number from {min} to {max}"))
-}
-
 impl ConsensusThread {
-    pub(super) fn administer(&mut self, AdminRequest { words, reply }: AdminRequest) {
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        if let Some(answer) = self.execute(clock::now(), &words, &reply).transpose() {
+    pub(super) fn administer(&mut self, AdminRequest { request, reply }: AdminRequest) {
+        if let Some(answer) = self.execute(clock::now(), request, &reply).transpose() {
             // Ignore an error, because it only means that the administrator has disconnected.
             let _ = reply.send(answer);
         }
@@ -232,37 +212,45 @@ impl ConsensusThread {
     }
 
     /// Returns the answer, or `None` if it is sent later through a copy of `reply`.
-    fn execute(&mut self, now: Now, words: &[&str], reply: &Reply) -> Result<Option<Value>> {
-        Ok(Some(match *words {
-            ["status"] => json!(self.status(now)),
-            ["members"] | ["member", "list"] => json!(self.configuration_status()),
-            ["member", "export"] => json!(self.exported()),
-            ["member", "import", text] => self.import(text)?,
-            ["member", "meet", ref node @ ..] => self.meet(node)?,
-            ["member", ref change @ ..] => return self.change(now, change, reply).map(|()| None),
-            ["transfer"] => return self.transfer(now, None, reply).map(|()| None),
-            ["transfer", node] => {
-                return self.transfer(now, Some(self.member_id(node)?), reply).map(|()| None);
+    fn execute(&mut self, now: Now, request: Request, reply: &Reply) -> Result<Option<Value>> {
+        Ok(Some(match request {
+            Request::Status => json!(self.status(now)),
+            Request::ListMembers => json!(self.configuration_status()),
+            Request::ExportMembers => json!(self.exported()),
+            Request::ImportMembers { exported } => self.import(&exported)?,
+            Request::Meet(node) => self.meet(node)?,
+            Request::ChangeMembers(change) => {
+                return self.change(now, change, reply).map(|()| None);
             }
-            ["version"] => json!({
+            Request::Transfer { to } => {
+                let to = to.map(|to| self.member_id(&to)).transpose()?;
+                return self.transfer(now, to, reply).map(|()| None);
+            }
+            Request::Version => json!({
                 "version": crate::VERSION,
                 "git_sha": crate::GIT_SHA,
                 "wire": crate::wire::WIRE_VERSION,
             }),
-            ["log-level", filter] => {
-                crate::status::logging::set_filter(filter)?;
+            Request::LogLevel { filter } => {
+                crate::status::logging::set_filter(&filter)?;
                 json!({ "filter": filter })
             }
-            ["reload", path] => {
-                return self.reload(path.as_ref(), reply.clone()).map(|()| None);
+            Request::Reload { file } => {
+                let file = file.context("`reload` needs the path of the settings file")?;
+                return self.reload(file.as_ref(), reply.clone()).map(|()| None);
             }
-            ["user", ref request @ ..] => {
-                self.setup.mailboxes.order(users_order(request, reply.clone())?);
+            Request::ListUsers => {
+                self.setup.mailboxes.order(users_order(UsersRequest::List, reply.clone()));
                 return Ok(None);
             }
-            ["chaos", ref fault @ ..] => self.inject(now, fault)?,
-            ["snapshot", slot] => {
-                let below = Slot(number("SLOT", slot, 0..=u64::MAX)?);
+            Request::ChangeUser { revision, name, edit } => {
+                let change = user_change(revision, &name, edit)?;
+                self.setup.mailboxes.order(users_order(change, reply.clone()));
+                return Ok(None);
+            }
+            Request::Chaos(fault) => self.inject(now, &fault)?,
+            Request::Snapshot { below } => {
+                let below = Slot(below);
                 let first_unapplied = self.consensus.first_unapplied();
                 if first_unapplied < below {
                     return Err(try_again(format!(
@@ -272,23 +260,23 @@ impl ConsensusThread {
                 }
                 json!(self.snapshots.cover(below))
             }
-            ["scrub"] => json!({ "finished_count": self.setup.scrubber.request() }),
-            ["scrub", "slowly"] => {
+            Request::Scrub => json!({ "finished_count": self.setup.scrubber.request() }),
+            Request::ScrubSlowly => {
                 self.setup.scrubber.advance();
                 json!({ "scrubbing": true })
             }
-            ["stop"] => {
+            Request::Stop => {
                 self.begin_shutdown(now);
                 json!({ "stopping": true })
             }
-            _ => return Err(invalid(words.first().unwrap_or(&""))),
+            Request::TestAlert { .. } => bail!("only a monitor can send a test alert"),
         }))
     }
 }
 
-/// Returns the order for the `words` after the verb `user`. The data thread sends it through the log,
+/// Returns the order for a request about users. The data thread sends it through the log,
 /// and answers it.
-fn users_order(words: &[&str], reply: Reply) -> Result<Order> {
+fn users_order(request: UsersRequest, reply: Reply) -> Order {
     let answer = UsersAnswer::new(move |outcome| {
         // Ignore an error, because it only means that the administrator has disconnected.
         let _ = reply.send(match outcome {
@@ -297,23 +285,21 @@ fn users_order(words: &[&str], reply: Reply) -> Result<Order> {
             Err(UsersRefusal::Invalid(why)) => Err(anyhow!(why)),
         });
     });
-    Ok(Order::Users(users_request(words)?, answer))
+    Order::Users(request, answer)
 }
 
-fn users_request(words: &[&str]) -> Result<UsersRequest> {
-    if words == ["list"] {
-        return Ok(UsersRequest::List);
-    }
-    let [verb, revision, name, rest @ ..] = words else { return Err(invalid("user")) };
-    let change = match (*verb, rest) {
-        ("add", [hex, text]) => UserChange::Add { digest: digest(hex)?, rules: rules(text)? },
-        ("rules", [text]) => UserChange::SetRules(rules(text)?),
-        ("add-password", [hex]) => UserChange::AddPassword(digest(hex)?),
-        ("drop-old-password", []) => UserChange::DropOldPassword,
-        ("remove", []) => UserChange::Remove,
-        _ => return Err(invalid("user")),
+/// Validates a change of a user.
+fn user_change(revision: u64, name: &str, edit: Edit) -> Result<UsersRequest> {
+    let change = match edit {
+        Edit::Add { digest: hex, rules: text } => {
+            UserChange::Add { digest: digest(&hex)?, rules: rules(&text)? }
+        }
+        Edit::SetRules { rules: text } => UserChange::SetRules(rules(&text)?),
+        Edit::AddPassword { digest: hex } => UserChange::AddPassword(digest(&hex)?),
+        Edit::DropOldPassword => UserChange::DropOldPassword,
+        Edit::Remove => UserChange::Remove,
     };
-    let revision = number("REVISION", revision, 0..=u32::MAX.into())?.try_into()?;
+    let revision = revision.try_into()?;
     let name = config::validate::word(name).map_err(|why| anyhow!("invalid NAME: {why}"))?;
     Ok(UsersRequest::Change { revision, name, change })
 }

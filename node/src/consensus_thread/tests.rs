@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use api::admin::Request;
 use config::{Listen, PeerSecurity};
 use faulty_disk::{FailedSync, FaultyDisk};
 use journal::{Disk, Journal, Options};
@@ -135,14 +136,14 @@ impl Alone {
     }
 
     pub(crate) async fn administer(&self, verb: &str, args: &[&str]) -> Result<Value> {
-        let words = [verb].into_iter().chain(args.iter().copied()).map(str::to_owned);
-        admin::submit(words.collect(), &self.admin).await
+        let words = [verb].into_iter().chain(args.iter().copied());
+        admin::submit(Request::parse(&Vec::from_iter(words))?, &self.admin).await
     }
 
     /// Tells the node to stop, and does not let it run in the meantime.
     pub(crate) fn stop(&self) {
-        let (words, reply) = (vec!["stop".to_owned()], mpsc::unbounded_channel().0);
-        self.admin.try_send(AdminRequest { words, reply }).expect("the node runs");
+        let (request, reply) = (Request::Stop, mpsc::unbounded_channel().0);
+        self.admin.try_send(AdminRequest { request, reply }).expect("the node runs");
     }
 
     /// Accepts clients on a new port, and returns its address.

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use api::admin::Request;
 use bench::relay::Relay;
 use config::{Members, PeerSecurity};
 use monitoring::metrics::{JOURNAL_SYNC_DURATION, SNAPSHOT_SLOT};
@@ -151,10 +152,10 @@ impl Running {
     ) -> speed::Result<(T, u64)> {
         let (cluster, leader) = self.paxos.as_ref().ok_or("only a Paxos cluster has a scrub")?;
         let node = &cluster.nodes[*leader as usize - 1];
-        let ask = |words| node.command(words).map_err(|error| error.to_string());
-        ask("admin scrub slowly")?;
+        let ask = |request| node.admin(&request).map_err(|error| error.to_string());
+        ask(Request::ScrubSlowly)?;
         let result = work.await;
-        let answer: serde_json::Value = serde_json::from_str(&ask("admin scrub")?)?;
+        let answer: serde_json::Value = serde_json::from_str(&ask(Request::Scrub)?)?;
         while node
             .status()
             .await

@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::{fs, io};
 
+use api::admin::{self, Request};
 use ctl::faults::{FIRST_GROUP_OFFSET, Fault, topology};
 
 use super::report::Harm;
@@ -13,10 +14,10 @@ use crate::error::Result;
 use crate::local::LocalCluster;
 
 /// How much longer each sync of a slow disk takes.
-const SLOWER_MS: u32 = 700;
+const SLOWER_MS: u64 = 700;
 /// If this program is killed, the nodes end with it. If it hangs, a node ends its fault after this
 /// time, in seconds.
-const SECONDS_MAX: u32 = 30;
+const SECONDS_MAX: u64 = 30;
 
 /// A fault, and the nodes that it hits.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,8 +74,8 @@ impl Hit {
                 Harm::Frozen => cluster.node(*id).pause(),
                 Harm::CutOff => {}
                 Harm::SlowDisk => {
-                    let disk = format!("admin chaos disk {SLOWER_MS} {SECONDS_MAX}");
-                    cluster.node(*id).command(&disk)?;
+                    let disk = admin::Fault::Disk { slower_ms: SLOWER_MS, seconds: SECONDS_MAX };
+                    cluster.node(*id).admin(&Request::Chaos(disk))?;
                 }
                 Harm::DamagedDisk => {
                     let folder = cluster.node(*id).data_dir().join("journal");
@@ -83,9 +84,9 @@ impl Hit {
             }
         }
         for (to, from) in &self.deaf {
-            let from: Vec<String> = from.iter().map(u32::to_string).collect();
-            let partition = format!("admin chaos partition {} {SECONDS_MAX}", from.join(","));
-            cluster.node(*to).command(&partition)?;
+            let from = from.iter().copied().collect();
+            let partition = admin::Fault::Partition { from, seconds: SECONDS_MAX };
+            cluster.node(*to).admin(&Request::Chaos(partition))?;
         }
         Ok(())
     }
@@ -97,12 +98,14 @@ impl Hit {
                 Harm::Killed => cluster.node(*id).start()?,
                 Harm::Frozen => cluster.node(*id).resume(),
                 Harm::CutOff => {}
-                Harm::SlowDisk => drop(cluster.node(*id).command("admin chaos heal")?),
-                Harm::DamagedDisk => drop(cluster.node(*id).command("admin scrub")?),
+                Harm::SlowDisk => {
+                    drop(cluster.node(*id).admin(&Request::Chaos(admin::Fault::Heal))?)
+                }
+                Harm::DamagedDisk => drop(cluster.node(*id).admin(&Request::Scrub)?),
             }
         }
         for id in self.deaf.keys() {
-            cluster.node(*id).command("admin chaos heal")?;
+            cluster.node(*id).admin(&Request::Chaos(admin::Fault::Heal))?;
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::admin::{MemberChange, Node, Settings};
 use api::status::{Configuration, NodeStatus};
 
 use crate::error::{Kind, Result};
@@ -14,48 +15,43 @@ use crate::plan::cluster_settings::ClusterSettings;
 use crate::plan::{HostPlan, Step};
 use crate::reach::fleet::Member;
 
-/// Sends the admin command `words` to the leader, and waits until the configuration satisfies `is_done`.
+/// Sends `change` to the leader, and waits until the configuration satisfies `is_done`.
 /// Returns the status of the leader after the change.
 async fn ask_leader(
     run: &Run<'_>,
     doing: &str,
     is_done: impl Fn(&Configuration) -> bool,
-    words: &[&str],
-    options: &[String],
+    change: MemberChange,
 ) -> Result<NodeStatus> {
-    admin::change(run.fleet, run.healthy_within, doing, is_done, words, options).await
+    admin::change(run.fleet, run.healthy_within, doing, is_done, change).await
 }
 
 pub(crate) async fn add_learner(run: &Run<'_>, member: &Member, plan: &HostPlan) -> Result<()> {
     let doing = "add the node as a learner";
     let identity = members_toml::identity(member).await?;
     let host = &member.host;
-    let mut words = vec![
-        "member".to_owned(),
-        "add".to_owned(),
-        host.id.to_string(),
-        host.name.clone(),
-        identity.incarnation.clone(),
-        identity.public_key.clone(),
-        host.peer_endpoint(),
-        host.client_endpoint(),
-        host.http_endpoint(),
-    ];
+    let node = Node {
+        id: host.id,
+        name: host.name.clone(),
+        incarnation: identity.incarnation.clone(),
+        public_key: identity.public_key.clone(),
+        addresses: api::admin::Addresses {
+            peer: host.peer_endpoint(),
+            client: host.client_endpoint(),
+            http: host.http_endpoint(),
+        },
+    };
     // Name the voter that this node replaces. Otherwise, the leader refuses a new node with the
     // same name or address.
-    for step in &plan.steps {
-        if let Step::ReplaceVoter { old, .. } = step {
-            words.push(old.to_string());
-        }
-    }
+    let in_place_of = plan.steps.iter().find_map(|step| match step {
+        Step::ReplaceVoter { old, .. } => Some(old.to_string()),
+        _ => None,
+    });
     // Leave out the store version if it is 1, because every release supports it.
-    let mut options = Vec::new();
-    if let Some(newest) = identity.store_version_newest.filter(|newest| *newest > 1) {
-        options.extend(["--store-version-newest".to_owned(), newest.to_string()]);
-    }
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    let store_version_newest = identity.store_version_newest.filter(|newest| *newest > 1);
+    let change = MemberChange::Add { node, in_place_of, store_version_newest };
     let is_done = |c: &Configuration| c.member(plan.id).is_some();
-    let leader = ask_leader(run, doing, is_done, &words, &options).await?;
+    let leader = ask_leader(run, doing, is_done, change).await?;
     // Another run may have added a member with the same id but with another disk. Report this as an
     // error.
     if let Some(leader) = run.fleet.member(leader.id) {
@@ -78,9 +74,10 @@ pub(crate) async fn change_settings(
     plan: &HostPlan,
     settings: &ClusterSettings,
 ) -> Result<()> {
-    let (words, options) = (["member", "settings"], settings.flags());
+    let ClusterSettings { lease_ms, drift_percent } = *settings;
+    let change = MemberChange::Settings(Settings { lease_ms, drift_percent, store_version: None });
     let is_done = |c: &Configuration| settings.are_in_effect(c);
-    let leader = ask_leader(run, "change cluster settings", is_done, &words, &options).await?;
+    let leader = ask_leader(run, "change cluster settings", is_done, change).await?;
     let number = leader.configuration.number;
     let text = format!("cluster settings changed: {settings} (configuration {number})");
     run.progress.step(&plan.name, text);
@@ -88,9 +85,10 @@ pub(crate) async fn change_settings(
 }
 
 pub(crate) async fn raise_store_version(run: &Run<'_>, to: u32) -> Result<()> {
-    let options = ["--store-version".to_owned(), to.to_string()];
+    let change =
+        MemberChange::Settings(Settings { store_version: Some(to), ..Settings::default() });
     let is_done = |c: &Configuration| c.store_version >= to;
-    ask_leader(run, "raise the store version", is_done, &["member", "settings"], &options).await?;
+    ask_leader(run, "raise the store version", is_done, change).await?;
     run.progress.step("cluster", format!("store version {to} is in effect"));
     Ok(())
 }
@@ -119,17 +117,18 @@ pub(crate) async fn change_addresses(
 /// and use the new addresses after the restart of this member.
 pub(super) async fn set_addresses(run: &Run<'_>, plan: &HostPlan, to: &Addresses) -> Result<()> {
     let is_done = |c: &Configuration| c.member(plan.id).is_some_and(|member| to.are_of(member));
-    let words = ["member", "move", &plan.id.to_string(), &to.peer, &to.client, &to.http];
-    ask_leader(run, "change addresses of members in the log", is_done, &words, &[]).await?;
+    let addresses = api::admin::Addresses::new(&to.peer, &to.client, &to.http);
+    let change = MemberChange::Move { member: plan.id.to_string(), to: addresses };
+    ask_leader(run, "change addresses of members in the log", is_done, change).await?;
     run.progress.step(&plan.name, format!("clients now find this node at {}", to.client));
     Ok(())
 }
 
 pub(crate) async fn promote(run: &Run<'_>, plan: &HostPlan) -> Result<()> {
     run.check_quorum_after_change(1, &BTreeSet::new()).await?;
-    let words = ["member", "promote", &plan.id.to_string()];
+    let change = MemberChange::Promote(plan.id.to_string());
     let is_done = |c: &Configuration| c.is_voter(plan.id);
-    ask_leader(run, "make the node a voter", is_done, &words, &[]).await?;
+    ask_leader(run, "make the node a voter", is_done, change).await?;
     run.progress.step(&plan.name, "is a voter now");
     Ok(())
 }
@@ -143,9 +142,9 @@ pub(crate) async fn replace_voter(
 ) -> Result<()> {
     run.check_quorum_after_change(1, &BTreeSet::from([old])).await?;
     transfer_leadership_from(run, old, old_name).await?;
-    let words = ["member", "replace", &old.to_string(), &plan.id.to_string()];
+    let change = MemberChange::Replace { old: old.to_string(), new: plan.id.to_string() };
     let is_done = |c: &Configuration| c.is_voter(plan.id) && c.member(old).is_none();
-    ask_leader(run, "replace the old voter with the new node", is_done, &words, &[]).await?;
+    ask_leader(run, "replace the old voter with the new node", is_done, change).await?;
     let text = format!("is a voter now; {old_name} (id {old}) is no longer a member");
     run.progress.step(&plan.name, text);
     Ok(())
@@ -156,9 +155,9 @@ pub(crate) async fn remove_member(run: &Run<'_>, plan: &HostPlan) -> Result<()> 
         run.check_quorum_after_change(0, &BTreeSet::from([plan.id])).await?;
         transfer_leadership_from(run, plan.id, &plan.name).await?;
     }
-    let words = ["member", "remove", &plan.id.to_string()];
+    let change = MemberChange::Remove(plan.id.to_string());
     let is_done = |c: &Configuration| c.member(plan.id).is_none();
-    let leader = ask_leader(run, "remove the node from the cluster", is_done, &words, &[]).await?;
+    let leader = ask_leader(run, "remove the node from the cluster", is_done, change).await?;
     let number = leader.configuration.number;
     run.progress.step(&plan.name, format!("is no longer a member (configuration {number})"));
     Ok(())

@@ -12,6 +12,7 @@ use crate::execute::run::Run;
 use crate::learn::cluster_state::{self, NodeReport};
 use crate::manage::admin;
 use crate::reach::fleet::Member;
+use api::admin::{Addresses, Node, Request};
 use api::status::{Ballot, NodeStatus, Role};
 
 /// Helps running nodes that have an old membership and no contact with a leader. They get the address of
@@ -96,19 +97,14 @@ pub(super) async fn announce_addresses(run: &Run<'_>, moved: &BTreeMap<u32, Stri
 /// Tells the node on `to` the `address` of `peer`. Returns `Ok(Err(reason))` if the node refuses
 /// it.
 async fn introduce(to: &Member, peer: &MemberConfig, address: &str) -> Result<Result<(), String>> {
-    let id = peer.id.to_string();
-    let words = [
-        "member",
-        "meet",
-        &id,
-        &peer.name,
-        &peer.incarnation,
-        if peer.public_key.is_empty() { "-" } else { &peer.public_key },
-        address,
-        &peer.client,
-        &peer.http,
-    ];
-    Ok(admin::request(to, &words).await?.map(drop).map_err(|refusal| refusal.said))
+    let meet = Request::Meet(Node {
+        id: peer.id,
+        name: peer.name.clone(),
+        incarnation: peer.incarnation.clone(),
+        public_key: peer.public_key.clone(),
+        addresses: Addresses::new(address, &peer.client, &peer.http),
+    });
+    Ok(admin::request(to, &meet).await?.map(drop).map_err(|refusal| refusal.said))
 }
 
 #[cfg(test)]

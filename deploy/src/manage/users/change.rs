@@ -2,19 +2,10 @@
 
 use std::fmt;
 
-use api::users::{User, UserList, fingerprint};
+use api::admin::Request;
+use api::users::{Edit, User, UserList, fingerprint};
 
 use crate::error::{Error, Kind, Result};
-
-/// `digest` is the SHA-256 digest of a new password. `rules` has one space between two rules.
-#[derive(Clone, Debug)]
-pub enum Edit {
-    Add { digest: String, rules: String },
-    SetRules { rules: String },
-    AddPassword { digest: String },
-    DropOldPassword,
-    Remove,
-}
 
 #[derive(Clone, Debug)]
 pub struct Change {
@@ -77,16 +68,8 @@ impl Change {
         )
     }
 
-    /// Returns the arguments of `paxos-node admin user`.
-    pub(super) fn words(&self, revision: u64) -> Vec<String> {
-        let (verb, values) = match self.edit.clone() {
-            Edit::Add { digest, rules } => ("add", vec![digest, rules]),
-            Edit::SetRules { rules } => ("rules", vec![rules]),
-            Edit::AddPassword { digest } => ("add-password", vec![digest]),
-            Edit::DropOldPassword => ("drop-old-password", Vec::new()),
-            Edit::Remove => ("remove", Vec::new()),
-        };
-        [vec![verb.to_owned(), revision.to_string(), self.name.clone()], values].concat()
+    pub(super) fn request(&self, revision: u64) -> Request {
+        Request::ChangeUser { revision, name: self.name.clone(), edit: self.edit.clone() }
     }
 
     /// Whether the change has taken effect. `user` is `None` if no user has the name now.

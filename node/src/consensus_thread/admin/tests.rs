@@ -8,12 +8,13 @@ use super::*;
 
 /// Simulates a node, which answers each request with the request itself. `stop` ends the node.
 async fn echo(mut requests: mpsc::Receiver<AdminRequest>) {
-    while let Some(AdminRequest { words, reply }) = requests.recv().await {
-        let answer = match words[0].as_str() {
-            "stop" => return,
-            "log-level" if words[1] == "bad" => Err(anyhow!("no filter")),
-            "transfer" => Err(try_again("not yet")),
-            verb => Ok(json!([verb, words[1..]])),
+    while let Some(AdminRequest { request, reply }) = requests.recv().await {
+        let words = request.words();
+        let answer = match request {
+            Request::Stop => return,
+            Request::LogLevel { filter } if filter == "bad" => Err(anyhow!("no filter")),
+            Request::Transfer { .. } => Err(try_again("not yet")),
+            _ => Ok(json!([words[0], words[1..]])),
         };
         reply.send(answer).expect("somebody waits for the answer");
     }
@@ -80,9 +81,12 @@ fn bad_request_gets_an_error_that_explains_it() {
 fn error_says_whether_a_retry_can_succeed() {
     let dir = tempfile::tempdir().expect("temporary directory");
     with_server(dir.path(), |dir| {
-        for (verb, args, is_final) in
-            [("log-level", &["bad"][..], true), ("transfer", &[], false), ("stop", &[], false)]
-        {
+        for (verb, args, is_final) in [
+            ("log-level", &["bad"][..], true),
+            ("reboot", &[], true),
+            ("transfer", &[], false),
+            ("stop", &[], false),
+        ] {
             let error = ask(dir, verb, args).expect_err("refused");
             let refusal: Refusal = error.downcast().expect("the node has answered");
             assert_eq!(matches!(refusal, Refusal::Final(_)), is_final, "{verb}: {refusal}");

@@ -1,59 +1,56 @@
 //! Executes the requests `member …` of the admin socket. Members are given by id or by name.
 
 use anyhow::{Context, Result, anyhow, bail};
+use api::admin::{self, MemberChange};
 use config::validate;
 use paxos::{Addresses, Change, ClusterSettings, Member, NodeId, Now, Role};
 use serde_json::{Value, json};
 
 use super::ConsensusThread;
-use crate::consensus_thread::admin::{Reply, invalid, number, try_again};
+use crate::consensus_thread::admin::{Reply, try_again};
 
 impl ConsensusThread {
     /// Connects to a node, which need not be a member, and asks it for missing log entries.
-    pub(crate) fn meet(&mut self, node: &[&str]) -> Result<Value> {
-        let (peer, member) = parse_node(node)?;
+    pub(crate) fn meet(&mut self, node: admin::Node) -> Result<Value> {
+        let (peer, member) = new_member(node)?;
         self.introduce([(peer, member)].into())?;
         self.consensus.ask(peer);
         Ok(json!({ "asks": peer.0 }))
     }
 
     /// Proposes a change of the configuration. `reply` gets its outcome.
-    pub(crate) fn change(&mut self, now: Now, words: &[&str], reply: &Reply) -> Result<()> {
+    pub(crate) fn change(&mut self, now: Now, change: MemberChange, reply: &Reply) -> Result<()> {
         // The members after the change. The links must be able to use their keys and addresses.
         let mut next = self.consensus.configuration().clone();
-        let change = match *words {
-            ["add", ref rest @ ..] => {
-                let (rest, store_version) = match rest {
-                    [rest @ .., "--store-version-newest", n] => (rest, Some(any_u32("N", n)?)),
-                    rest => (rest, None),
-                };
-                let (rest, in_place_of) = match rest {
-                    [rest @ .., old] if rest.len() == 7 => (rest, Some(self.member_id(old)?)),
-                    rest => (rest, None),
-                };
-                let (node, member) = parse_node(rest)?;
+        let change = match change {
+            MemberChange::Add { node, in_place_of, store_version_newest } => {
+                let in_place_of = in_place_of.map(|old| self.member_id(&old)).transpose()?;
+                let (node, member) = new_member(node)?;
                 next.members.entry(node).or_insert_with(|| member.clone());
                 self.links.check_members(&next)?;
-                Change::Add { node, member, in_place_of, store_version }
+                Change::Add { node, member, in_place_of, store_version: store_version_newest }
             }
-            ["promote", node] => Change::Promote(self.member_id(node)?),
-            ["remove", node] => Change::Remove(self.member_id(node)?),
-            ["replace", old, new] => {
-                Change::Replace { old: self.member_id(old)?, new: self.member_id(new)? }
+            MemberChange::Promote(member) => Change::Promote(self.member_id(&member)?),
+            MemberChange::Remove(member) => Change::Remove(self.member_id(&member)?),
+            MemberChange::Replace { old, new } => {
+                Change::Replace { old: self.member_id(&old)?, new: self.member_id(&new)? }
             }
-            ["voters", _, ..] => {
-                let ids = words[1..].iter().map(|node| self.member_id(node));
+            MemberChange::Voters(members) => {
+                let ids = members.iter().map(|member| self.member_id(member));
                 Change::Voters(ids.collect::<Result<_, _>>()?)
             }
-            ["move", node, peer, client, http] => {
-                let (peer, client, http) = (address(peer)?, address(client)?, address(http)?);
-                let node = self.member_id(node)?;
-                next.members.entry(node).and_modify(|member| member.peer_address = peer.clone());
+            MemberChange::Move { member, to } => {
+                let to = addresses(&to)?;
+                let node = self.member_id(&member)?;
+                next.members.entry(node).and_modify(|member| member.peer_address = to.peer.clone());
                 self.links.check_members(&next)?;
-                Change::Move { node, to: Addresses { peer, client, http } }
+                Change::Move { node, to }
             }
-            ["settings", _, ..] => Change::Settings(parse_settings(&words[1..])?),
-            _ => return Err(invalid("member")),
+            // The leader checks later whether these are valid together with the unchanged settings.
+            MemberChange::Settings(admin::Settings { lease_ms, drift_percent, store_version }) => {
+                let lease_us = lease_ms.map(|ms| 1_000 * ms);
+                Change::Settings(ClusterSettings { lease_us, drift_percent, store_version })
+            }
         };
         let id = match self.consensus.change(now, &change) {
             Ok(id) => id,
@@ -66,50 +63,29 @@ impl ConsensusThread {
 }
 
 /// Accepts only addresses that `members.toml` may hold, because `member export` writes this format.
-fn address(text: &str) -> Result<String> {
-    validate::endpoint(text).map_err(|_| anyhow!("the address `{text}` is not host:port"))
-}
-
-fn any_u32(name: &str, text: &str) -> Result<u32> {
-    Ok(number(name, text, 0..=u32::MAX.into())? as u32)
-}
-
-/// Reads the new cluster settings. The leader checks later whether they are valid together with the
-/// settings that do not change.
-fn parse_settings(words: &[&str]) -> Result<ClusterSettings> {
-    let mut settings = ClusterSettings::default();
-    for pair in words.chunks(2) {
-        match *pair {
-            [name @ "--lease-ms", text] => {
-                settings.lease_us = Some(1_000 * number(name, text, 10..=10_000)?);
-            }
-            [name @ "--drift-percent", n] => settings.drift_percent = Some(any_u32(name, n)?),
-            [name @ "--store-version", n] => settings.store_version = Some(any_u32(name, n)?),
-            _ => return Err(invalid("member")),
-        }
-    }
-    Ok(settings)
-}
-
-fn parse_node(words: &[&str]) -> Result<(NodeId, Member)> {
-    let [id, name, incarnation, key, peer, client, http] = *words else {
-        return Err(invalid("member"));
+fn addresses(admin::Addresses { peer, client, http }: &admin::Addresses) -> Result<Addresses> {
+    let address = |text: &str| {
+        validate::endpoint(text).map_err(|_| anyhow!("the address `{text}` is not host:port"))
     };
+    Ok(Addresses { peer: address(peer)?, client: address(client)?, http: address(http)? })
+}
+
+/// Validates the description of a node.
+fn new_member(node: admin::Node) -> Result<(NodeId, Member)> {
+    let admin::Node { id, name, incarnation, public_key: key, .. } = node;
+    let Addresses { peer, client, http } = addresses(&node.addresses)?;
     let member = Member {
-        name: name.to_owned(),
+        name,
         role: Role::Learner,
-        incarnation: u64::from_str_radix(incarnation, 16)
+        incarnation: u64::from_str_radix(&incarnation, 16)
             .map_err(|_| anyhow!("the incarnation `{incarnation}` is not 16 hex digits"))?,
-        public_key: match key {
-            "-" => Vec::new(),
-            key => hex::decode(key)
-                .ok()
-                .filter(|key| key.len() == 32)
-                .with_context(|| format!("the public key `{key}` is not 64 hex digits (or -)"))?,
-        },
-        peer_address: address(peer)?,
-        client_address: address(client)?,
-        http_address: address(http)?,
+        public_key: hex::decode(&key)
+            .ok()
+            .filter(|key| matches!(key.len(), 0 | 32))
+            .with_context(|| format!("the public key `{key}` is not 64 hex digits (or -)"))?,
+        peer_address: peer,
+        client_address: client,
+        http_address: http,
     };
-    Ok((NodeId(number("ID", id, 1..=u32::MAX.into())? as u32), member))
+    Ok((NodeId(id), member))
 }
