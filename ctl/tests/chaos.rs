@@ -118,6 +118,34 @@ async fn partitioned_leader_is_replaced_and_follows_when_the_fault_ends() {
     assert_no_lost_writes(load.stop().await, &cluster.target()).await;
 }
 
+/// All clocks are a year behind while the cluster writes. The fault ends with the processes, so the
+/// next start has correct clocks, and sees an outage of a year.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_survive_a_cold_start_after_wrong_clocks_and_the_leader_logs_it() {
+    let mut cluster = start_allowing_chaos().await;
+    let mut client = Client::new(cluster.target(), 0);
+    call(&mut client, &[b"SET", b"month", b"v", b"EX", b"2592000"]).await;
+    let past_s = (status_of(&cluster, 1).await.time_ms as i64 - YEAR_MS / 2) / 1_000;
+    for id in 1..=3 {
+        admin(&cluster, id, &format!("chaos clock -{YEAR_MS} 600")).unwrap();
+    }
+    until("a write with the wrong wall time", async || {
+        call(&mut client, &[b"SET", b"probe", b"v", b"EXAT", past_s.to_string().as_bytes()]).await;
+        call(&mut client, &[b"EXISTS", b"probe"]).await == Reply::Integer(1)
+    })
+    .await;
+    (1..=3).for_each(|id| cluster.node(id).kill());
+    (1..=3).for_each(|id| cluster.node(id).start().unwrap());
+
+    let left_ms = left_ms(&mut client, "month").await;
+    assert!(left_ms > 29 * 24 * 3_600_000, "{left_ms} ms are left");
+    until("a warning of the leader", async || {
+        let mut logs = cluster.nodes.iter().map(|node| std::fs::read_to_string(node.log_path()));
+        logs.any(|log| log.unwrap().contains("the outage does not count against TTLs"))
+    })
+    .await;
+}
+
 /// PITFALLS 107: the clock of one of three nodes is a year off, forwards or backwards. Long TTLs
 /// must not end early, and short ones must still end, whichever node leads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

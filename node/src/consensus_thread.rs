@@ -314,6 +314,9 @@ impl ConsensusThread {
             }
             event_logging::log(&note);
         }
+        if let Some(outage) = self.consensus.take_uncounted_outage() {
+            event_logging::log_uncounted(outage);
+        }
         self.follow_configuration(now);
         let state =
             self.consensus.divergence.newest_own().filter(|_| self.consensus.replay.has_passed());

@@ -5,6 +5,7 @@ mod answering;
 pub(crate) mod blocks;
 pub(crate) mod chunks;
 pub(crate) mod cluster;
+mod cold_start;
 pub(crate) mod delivery;
 pub(crate) mod dry_runs;
 mod events;

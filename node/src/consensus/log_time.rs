@@ -5,7 +5,7 @@ use paxos::{Ballot, Now};
 use rules::{required, rule};
 
 use super::Consensus;
-use crate::log::time::{LogClock, LogTimeSample};
+use crate::log::time::{LogClock, LogTimeSample, OUTAGE_MS_MAX, UncountedOutage};
 
 /// If this process was paused for this long, there may be a new leader.
 const PAUSE_US: u64 = 100_000;
@@ -107,8 +107,10 @@ impl Consensus {
         const MARKED_MS_MIN: u64 = 2;
         let Some(clock) = &mut self.log_time.clock else { return };
         let Some((low_ms, mut high_ms)) = self.replica.wall_range_ms(now) else { return };
-        // After a pause, heartbeats may be old. They are no reason to set the time back.
-        if now.mono_us < self.log_time.doubts_until_us {
+        // After a pause, heartbeats may be old. They are no reason to set the time back. But if an
+        // earlier leader has left the wall time far ahead, each new `PXAT` key would expire at once.
+        let is_far_ahead = clock.wall_ms(now.mono_us).saturating_sub(high_ms) > OUTAGE_MS_MAX;
+        if now.mono_us < self.log_time.doubts_until_us && !is_far_ahead {
             high_ms = u64::MAX;
         }
         if rule!(WallTimeFollowsClocks, true)
@@ -127,6 +129,11 @@ impl Consensus {
         self.follow_wall_clocks(now);
     }
 
+    /// Returns, once, the outage that this leader has not added to the log time.
+    pub fn take_uncounted_outage(&mut self) -> Option<UncountedOutage> {
+        self.log_time.clock.as_mut()?.uncounted.take()
+    }
+
     /// Detects a pause of this process. Another node may have become leader during the pause. If
     /// this node leads, its log time does not include a long pause, because clients had no chance
     /// to extend the lifetime of their keys.
@@ -138,9 +145,10 @@ impl Consensus {
         }
         let was_long = rule!(LongPauseStopsLogTime, paused_us >= LONG_PAUSE_US);
         if let Some(clock) = self.log_time.clock.filter(|_| was_long) {
-            self.log_time.clock = Some(clock.after_sleep(awake_until_us, now.mono_us));
+            let clock = clock.after_sleep(awake_until_us, now.mono_us);
+            self.log_time.clock = Some(clock);
             // Tell the other nodes the log time. Otherwise they would include the pause in it.
-            if self.report.next_deadline_ms.is_some() {
+            if self.report.next_deadline_ms.is_some() || clock.uncounted.is_some() {
                 self.want_mark();
             }
         }

@@ -2,6 +2,8 @@
 
 use paxos::{Deposed, Note};
 
+use crate::log::time::{OUTAGE_MS_MAX, UncountedOutage};
+
 pub(super) fn reason(deposed: Deposed) -> &'static str {
     match deposed {
         Deposed::Nacked | Deposed::OwnPromise | Deposed::Outvoted => "others elected a new leader",
@@ -41,4 +43,23 @@ pub(super) fn log(note: &Note) {
         Note::MarkedChosen { .. } | Note::Tallied { .. } => {}
         _ => tracing::debug!(?note, "an event of the protocol"),
     }
+}
+
+pub(super) fn log_uncounted(outage: UncountedOutage) {
+    const DAY_MS: u64 = 24 * 3_600_000;
+    let what = match outage {
+        UncountedOutage::TooLong { ms } => format!(
+            "by the clocks, the last known activity of a leader was {} days ago, and the limit is \
+             {} days",
+            ms / DAY_MS,
+            OUTAGE_MS_MAX / DAY_MS
+        ),
+        UncountedOutage::Negative { ms } => {
+            format!("the clocks are {} s before the time of the newest log entry", ms / 1_000)
+        }
+    };
+    tracing::warn!(
+        "the outage does not count against TTLs: {what}. Keys keep the TTL that they had before \
+         the outage. Check the clocks of all hosts"
+    );
 }

@@ -20,6 +20,9 @@
 //! each node remembers when it last heard from a leader, and the log time at that moment
 //! ([`LogTimeSample`]). A process that has just started gets both from its peers. The wall clocks
 //! are used only if no node was running.
+//!
+//! A wall clock that is far off then looks exactly like a long outage. So an outage of more than
+//! seven days counts as zero ([`UncountedOutage`]), and keys live longer instead of expiring at once.
 
 use rules::rule;
 
@@ -35,6 +38,20 @@ pub struct LogTimeSample {
 /// While there is no leader, the log time stops, but at most for this time. If there was no leader
 /// for longer, the next leader adds the rest to the log time.
 const GAP_MS_MAX: u64 = 60_000;
+
+/// A longer time without a leader is implausible. The bound also applies to a time that a running
+/// node has measured. All candidates then come to the same result, so a later leader does not add
+/// what an earlier one has left out.
+pub const OUTAGE_MS_MAX: u64 = 7 * 24 * 3_600_000;
+
+/// An implausible time without a leader. It does not advance the log time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UncountedOutage {
+    /// It is longer than [`OUTAGE_MS_MAX`].
+    TooLong { ms: u64 },
+    /// The wall clocks are this far before the newest log entry, so the real duration is unknown.
+    Negative { ms: u64 },
+}
 
 impl LogTimeSample {
     pub fn new(mono_us: u64, log_ms: u64) -> LogTimeSample {
@@ -64,6 +81,8 @@ pub struct LogClock {
     start: LogTimeSample,
     /// Wall time minus log time.
     pub behind_ms: i64,
+    /// The outage before the start of this clock, if it was implausible and is not reported yet.
+    pub uncounted: Option<UncountedOutage>,
 }
 
 impl LogClock {
@@ -75,6 +94,15 @@ impl LogClock {
             Some(led) => (led.log_ms, led.ago_us(mono_us) / 1_000),
             None => (last.ms, quorum_ms.saturating_sub(last_wall_ms)),
         };
+        let early_ms = last_wall_ms.saturating_sub(quorum_ms);
+        let uncounted = if gap_ms > OUTAGE_MS_MAX {
+            Some(UncountedOutage::TooLong { ms: gap_ms })
+        } else if led.is_none() && early_ms > GAP_MS_MAX {
+            Some(UncountedOutage::Negative { ms: early_ms })
+        } else {
+            None
+        };
+        let gap_ms = if uncounted.is_some() { 0 } else { gap_ms };
         let counted_ms = gap_ms.saturating_sub(rule!(LogTimeStopsWithoutLeader, GAP_MS_MAX));
         let resumed_ms = stopped_ms.saturating_add(counted_ms);
         // The log of a new cluster begins with the time of the wall clocks.
@@ -85,7 +113,12 @@ impl LogClock {
         );
         let log_ms = if begins { quorum_ms } else { resumed_ms.max(last.ms) };
         let behind_ms = (quorum_ms.wrapping_sub(log_ms) as i64).max(last.behind_ms);
-        LogClock { start: LogTimeSample::new(mono_us, log_ms), behind_ms }
+        let uncounted = uncounted.filter(|_| !begins);
+        LogClock { start: LogTimeSample::new(mono_us, log_ms), behind_ms, uncounted }
+    }
+
+    pub fn wall_ms(&self, mono_us: u64) -> u64 {
+        self.ms(mono_us).saturating_add_signed(self.behind_ms)
     }
 
     pub fn ms(&self, mono_us: u64) -> u64 {
@@ -104,7 +137,7 @@ impl LogClock {
     /// it forward at once, but back only if the difference is larger than any such delay.
     pub fn correct(&mut self, mono_us: u64, (low_ms, high_ms): (u64, u64)) -> bool {
         const DELAY_MS_MAX: u64 = 1_000;
-        let wall_ms = self.ms(mono_us).saturating_add_signed(self.behind_ms);
+        let wall_ms = self.wall_ms(mono_us);
         let right_ms = wall_ms.max(low_ms).min(high_ms);
         let is_wrong = right_ms > wall_ms || wall_ms - right_ms > DELAY_MS_MAX;
         if is_wrong {
@@ -227,5 +260,29 @@ mod tests {
     fn the_first_leader_takes_the_quorums_time() {
         let clock = LogClock::start(0, LogTime::default(), 1_700_000_000_000, None);
         assert_eq!(times(&clock, 0), (1_700_000_000_000, 1_700_000_000_000));
+        assert_eq!(clock.uncounted, None, "a new cluster has had no outage");
+    }
+
+    #[test]
+    fn outage_counts_up_to_seven_days_and_not_at_all_beyond() {
+        let week_ms = 7 * 24 * 3_600_000;
+        for led in [LED, None] {
+            let start = |gap_ms: u64| LogClock::start(gap_ms * 1_000, LAST, 100_000 + gap_ms, led);
+            let clock = start(week_ms);
+            assert_eq!(times(&clock, week_ms * 1_000), (40_000 + week_ms, 100_000 + week_ms));
+            assert_eq!(clock.uncounted, None);
+            let ms = week_ms + 1;
+            let clock = start(ms);
+            assert_eq!(times(&clock, ms * 1_000), (100_000, 100_000 + ms));
+            assert_eq!(clock.uncounted, Some(UncountedOutage::TooLong { ms }));
+        }
+    }
+
+    #[test]
+    fn clocks_before_the_newest_entry_are_reported_only_if_the_outage_depends_on_them() {
+        let uncounted = |quorum_ms, led| LogClock::start(0, LAST, quorum_ms, led).uncounted;
+        assert_eq!(uncounted(1_000, None), Some(UncountedOutage::Negative { ms: 99_000 }));
+        assert_eq!(uncounted(1_000, LED), None, "the outage was measured");
+        assert_eq!(uncounted(99_000, None), None, "clocks differ a little");
     }
 }

@@ -1,0 +1,191 @@
+//! Key expiry after all nodes were down. Only the wall clocks can then tell the duration of the
+//! outage, and they may be wrong.
+
+use node::log::time::UncountedOutage;
+
+use super::HOUR_MS;
+use super::cluster::Cluster;
+
+const DAY_MS: i64 = 24 * HOUR_MS;
+const YEAR_MS: i64 = 365 * DAY_MS;
+const MONTH_S: i64 = 30 * 24 * 3_600;
+
+/// Returns a cluster with a key and a hash field that live for a month, and a key for an hour.
+fn with_keys() -> Cluster {
+    let (mut cluster, leader, client) = Cluster::with_client(3);
+    let writes = format!(
+        "SET month v EX {MONTH_S}; SET hour v EX 3600; HSET h f v; HEXPIRE h {MONTH_S} FIELDS 1 f"
+    );
+    assert_eq!(cluster.ask(leader, client, &writes), "+OK +OK :1 *1 :1");
+    cluster.wait(200);
+    cluster
+}
+
+/// Stops all nodes for `down_ms`, and starts them with these errors of their wall clocks.
+fn cold_start(cluster: &mut Cluster, down_ms: i64, clocks: [i64; 3]) {
+    (0..3).for_each(|place| cluster.cut_off(place));
+    cluster.stand_still(down_ms as u64);
+    for (place, off_ms) in clocks.into_iter().enumerate() {
+        cluster.set_wall_clock(place, off_ms);
+        cluster.restart(place);
+    }
+    cluster.heal();
+}
+
+fn ask(cluster: &mut Cluster, requests: &str) -> String {
+    let (leader, client) = cluster.client_of_leader();
+    cluster.ask(leader, client, requests)
+}
+
+fn uncounted(cluster: &mut Cluster) -> Option<UncountedOutage> {
+    let (leader, client) = cluster.client_of_leader();
+    cluster.ask(leader, client, "INCR writes");
+    cluster.nodes[leader].consensus.take_uncounted_outage()
+}
+
+/// Asserts that the TTLs of [`with_keys`] have lost less than a minute.
+#[track_caller]
+fn assert_ttls_are_kept(cluster: &mut Cluster) {
+    for (request, ttl_s) in
+        [("TTL month", MONTH_S), ("HTTL h FIELDS 1 f", MONTH_S), ("TTL hour", 3_600)]
+    {
+        let reply = ask(cluster, request);
+        let left_s: i64 = reply.rsplit(':').next().unwrap().parse().expect("a TTL");
+        assert!((ttl_s - 60..=ttl_s).contains(&left_s), "{request}: {reply}");
+    }
+}
+
+/// Asserts that `PXAT` follows the clock of the first node.
+#[track_caller]
+fn assert_pxat_is_exact(cluster: &mut Cluster) {
+    cluster.leader();
+    let at_ms = cluster.now(0).wall_ms + 1_000;
+    assert_eq!(ask(cluster, &format!("SET at v PXAT {at_ms}; EXISTS at")), "+OK :1");
+    cluster.wait(1_100);
+    assert_eq!(ask(cluster, "EXISTS at"), ":0");
+}
+
+#[test]
+fn keys_survive_cold_starts_ten_years_behind_and_then_with_correct_clocks() {
+    let mut cluster = with_keys();
+    cold_start(&mut cluster, 0, [-10 * YEAR_MS; 3]);
+    assert!(matches!(uncounted(&mut cluster), Some(UncountedOutage::Negative { .. })));
+    assert_ttls_are_kept(&mut cluster);
+    cold_start(&mut cluster, 0, [0; 3]);
+    assert!(matches!(uncounted(&mut cluster), Some(UncountedOutage::TooLong { .. })));
+    assert_eq!(uncounted(&mut cluster), None, "it is reported once");
+    assert_ttls_are_kept(&mut cluster);
+    assert_pxat_is_exact(&mut cluster);
+    cluster.assert_equal();
+}
+
+/// NTP steps the clocks after the boot. No trace of the wrong clocks may remain.
+#[test]
+fn real_outage_counts_again_after_wrong_clocks_were_stepped() {
+    for off_ms in [YEAR_MS, -10 * YEAR_MS] {
+        let mut cluster = with_keys();
+        cold_start(&mut cluster, 0, [off_ms; 3]);
+        assert_ttls_are_kept(&mut cluster);
+        (0..3).for_each(|place| cluster.set_wall_clock(place, 0));
+        cluster.wait(1_200);
+        assert_pxat_is_exact(&mut cluster);
+        assert_ttls_are_kept(&mut cluster);
+
+        cold_start(&mut cluster, DAY_MS, [0; 3]);
+        assert_eq!(uncounted(&mut cluster), None);
+        assert_eq!(ask(&mut cluster, "EXISTS hour; EXISTS month h"), ":0 :2");
+    }
+}
+
+/// The log has a wall time that is a year ahead. The next leader must correct it before its first
+/// command, also if its process was just paused, as on a busy host after a boot.
+#[test]
+fn pxat_is_exact_at_once_after_a_restart_with_corrected_clocks() {
+    let mut cluster = with_keys();
+    cold_start(&mut cluster, 0, [YEAR_MS; 3]);
+    uncounted(&mut cluster);
+    cold_start(&mut cluster, 0, [0; 3]);
+    for _ in 0..100 {
+        if cluster.who_leads().is_none() {
+            cluster.stand_still(100);
+            cluster.wait(200);
+        }
+    }
+    assert_pxat_is_exact(&mut cluster);
+    assert_ttls_are_kept(&mut cluster);
+}
+
+/// Each node leads in turn, so each one also gets the time samples of its peers.
+#[test]
+fn keys_survive_any_wrong_clocks_at_a_cold_start_and_later_elections() {
+    let (ahead, behind) = (YEAR_MS, -10 * YEAR_MS);
+    for clocks in [
+        [ahead; 3],
+        [ahead, ahead, 0],
+        [0, ahead, ahead],
+        [ahead, 0, 0],
+        [behind, behind, 0],
+        [0, 0, behind],
+        [behind, 0, ahead],
+    ] {
+        let mut cluster = with_keys();
+        for clocks in [clocks, [0; 3]] {
+            cold_start(&mut cluster, 0, clocks);
+            assert_ttls_are_kept(&mut cluster);
+            for _ in 0..3 {
+                let next = (cluster.leader() + 1) % 3;
+                cluster.make_lead(next);
+                assert_ttls_are_kept(&mut cluster);
+            }
+        }
+        cluster.assert_equal();
+    }
+}
+
+/// A restored backup has the same effect: its newest entry is a month old. The log time also
+/// measures how long the sessions of gateways are idle.
+#[test]
+fn outage_of_a_month_postpones_ttls_but_not_absolute_deadlines() {
+    let mut cluster = with_keys();
+    let at_ms = cluster.now(0).wall_ms + DAY_MS as u64;
+    assert_eq!(ask(&mut cluster, &format!("SET at v PXAT {at_ms}; SET lock v PX 3000")), "+OK +OK");
+    let log_ms = cluster.nodes[0].data.store.time_ms();
+    cold_start(&mut cluster, 31 * DAY_MS, [0; 3]);
+    assert!(matches!(uncounted(&mut cluster), Some(UncountedOutage::TooLong { .. })));
+    assert_ttls_are_kept(&mut cluster);
+    assert_eq!(ask(&mut cluster, "EXISTS at; EXISTS lock"), ":0 :1");
+    assert!(cluster.nodes[0].data.store.time_ms() < log_ms + 3_000);
+    cluster.wait(3_000);
+    assert_eq!(ask(&mut cluster, "EXISTS lock"), ":0");
+}
+
+/// One node runs through an outage of eight days, and tells the restarted nodes when it began. The
+/// result must be the same as without this node, whichever node leads.
+#[test]
+fn time_sample_of_a_running_peer_does_not_make_a_long_outage_count() {
+    let mut cluster = with_keys();
+    let witness = (cluster.leader() + 1) % 3;
+    (0..3).for_each(|place| cluster.cut_off(place));
+    cluster.stand_still(8 * DAY_MS as u64);
+    cluster.restart((witness + 1) % 3);
+    cluster.restart((witness + 2) % 3);
+    cluster.heal();
+    assert_ttls_are_kept(&mut cluster);
+    let next = (cluster.leader() + 1) % 3;
+    cluster.make_lead(next);
+    assert_ttls_are_kept(&mut cluster);
+}
+
+/// The kernel takes the duration of a suspend from the hardware clock, which may be wrong.
+#[test]
+fn keys_survive_a_suspend_that_seems_to_last_a_year() {
+    let mut cluster = with_keys();
+    let leader = cluster.leader();
+    cluster.stand_still(YEAR_MS as u64);
+    cluster.step();
+    assert!(matches!(uncounted(&mut cluster), Some(UncountedOutage::TooLong { .. })));
+    assert_ttls_are_kept(&mut cluster);
+    cluster.wait(1_200);
+    cluster.make_lead((leader + 1) % 3);
+    assert_ttls_are_kept(&mut cluster);
+}
