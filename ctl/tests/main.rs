@@ -31,6 +31,7 @@ mod membership;
 mod memory;
 mod mixed_presets;
 mod mixed_processors;
+mod moved_data;
 mod moving;
 mod no_doubt;
 mod node_program;

@@ -384,7 +384,7 @@ pub async fn run(
     };
     drop(watchdog);
     thread.setup.mailboxes.order(Order::End);
-    let _ = std::fs::remove_file(thread.setup.config.data_dir.join(ADMIN_SOCKET));
+    let _ = std::fs::remove_file(thread.setup.scrubber.data_dir().join(ADMIN_SOCKET));
     ended.map_err(|failure| thread.record_failure(failure))?;
     thread.finish().await
 }

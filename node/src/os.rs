@@ -3,6 +3,7 @@
 pub mod clock;
 pub(crate) mod crash;
 pub(crate) mod descriptors;
+pub(crate) mod held_dir;
 pub mod memory;
 pub(crate) mod program;
 pub(crate) mod sockets;

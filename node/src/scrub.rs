@@ -6,6 +6,7 @@
 mod files;
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, Receiver};
@@ -89,6 +90,11 @@ impl Scrubber {
     /// Returns false if the folder of the journal was removed, moved or replaced.
     pub(crate) fn has_journal_folder(&self) -> bool {
         self.files.journal.is_in_place()
+    }
+
+    /// Returns the current path of the data directory, also after it was renamed or unmounted.
+    pub(crate) fn data_dir(&self) -> PathBuf {
+        self.files.data_dir.path()
     }
 
     /// Lets the daily scrub begin now.

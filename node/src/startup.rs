@@ -116,7 +116,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let _blocked = [client, config.listen.peer, config.listen.http].map(sockets::block_twin_port);
     let peer_port = peers::reserve_port(config.listen.peer, config.security.peers)?;
     let snapshot_disk: Arc<dyn Disk> =
-        Arc::new(RealDisk::create(config.data_dir.join(SNAPSHOT_DIR))?.owned_by(owner));
+        Arc::new(RealDisk::create_in(&config.data_dir, SNAPSHOT_DIR)?.owned_by(owner));
     if let Some(outvoted) = &outvoted {
         snapshot::set_aside_after(&*snapshot_disk, outvoted.confirmed)
             .context("cannot rename the snapshots of the outvoted release")?;

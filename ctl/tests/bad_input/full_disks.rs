@@ -2,6 +2,7 @@
 //! by themselves when there is space again.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use ctl::local::{LocalCluster, Spec, last_lines};
@@ -184,6 +185,91 @@ async fn only_full_disk_is_freed_by_a_snapshot_of_the_leader() {
         cluster.wait_until_caught_up(Duration::from_secs(1)).await.is_ok()
     })
     .await;
+    cluster.nobody_died().unwrap();
+}
+
+/// Stops all nodes, and replaces their data with sparse copies, as `rsync -aS` makes them.
+async fn stop_and_copy_sparsely(cluster: &mut TestCluster) {
+    for id in 1..=3 {
+        cluster.node(id).terminate();
+        until("the stop of the node", async || cluster.node(id).has_ended()).await;
+        let data = cluster.node(id).data_dir();
+        let copy = data.with_extension("copy");
+        let mut cp = std::process::Command::new("cp");
+        assert!(
+            cp.args(["-a", "--sparse=always"]).args([&data, &copy]).status().unwrap().success()
+        );
+        fs::remove_dir_all(&data).unwrap();
+        fs::rename(&copy, &data).unwrap();
+        assert!(hole_bytes(cluster, id) > 1 << 20, "the copy is not sparse");
+    }
+}
+
+/// Returns how many bytes of the journal have no disk space.
+fn hole_bytes(cluster: &mut TestCluster, id: u32) -> u64 {
+    let files = fs::read_dir(cluster.node(id).data_dir().join("journal")).unwrap();
+    let files = files.filter_map(|file| file.ok()?.metadata().ok());
+    files.map(|file| file.len().saturating_sub(file.blocks() * 512)).sum()
+}
+
+/// Fills all disks, and deletes a key in a command that needs several new blocks in the journal.
+async fn assert_deletion_works_on_full_disks(disks: &[Tmpfs], cluster: &TestCluster) {
+    disks.iter().for_each(|disk| fill(&disk.path.join("filler")));
+    let mut client = Client::new(cluster.target(), 0);
+    call(&mut client, &[b"DEL", b"gone", &[b'k'; 30 << 10]]).await;
+    assert_eq!(call(&mut client, &[b"EXISTS", b"gone", b"kept"]).await, Reply::Integer(1));
+    write_until_refused(&mut client, &[b'x'; 100 << 10]).await;
+    call(&mut client, &[b"DEL", b"big-0", &[b'k'; 30 << 10]]).await;
+    assert_eq!(call(&mut client, &[b"GET", b"kept"]).await, Reply::Bulk(b"1".as_slice().into()));
+}
+
+async fn stopped_with_sparse_data() -> Option<(Vec<Tmpfs>, TestCluster)> {
+    let small_files = |spec: &mut Spec| spec.behaviour.segment_bytes = 1 << 20;
+    let (disks, mut cluster) = start_on_small_disks(32, small_files).await?;
+    let mut client = Client::new(cluster.target(), 0);
+    call(&mut client, &[b"MSET", b"kept", b"1", b"gone", b"1"]).await;
+    until("the reserve of each journal", async || {
+        let statuses = cluster.statuses().await;
+        statuses.iter().all(|status| status.as_ref().is_some_and(|it| it.journal_bytes >= 3 << 20))
+    })
+    .await;
+    stop_and_copy_sparsely(&mut cluster).await;
+    Some((disks, cluster))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sparse_copy_gets_its_reserve_back_at_the_start() {
+    let Some((disks, mut cluster)) = stopped_with_sparse_data().await else { return };
+    (1..=3).for_each(|id| cluster.node(id).start().unwrap());
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    assert_deletion_works_on_full_disks(&disks, &cluster).await;
+    cluster.nobody_died().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sparse_copy_on_a_full_disk_starts_reports_it_and_allocates_later() {
+    let Some((disks, mut cluster)) = stopped_with_sparse_data().await else { return };
+    // The disk of n1 has no free byte. The disk of n2 keeps a little space for its log.
+    fs::write(disks[1].path.join("room"), vec![1; 256 << 10]).unwrap();
+    disks[..2].iter().for_each(|disk| fill(&disk.path.join("filler")));
+    fs::remove_file(disks[1].path.join("room")).unwrap();
+    (1..=3).for_each(|id| cluster.node(id).start().unwrap());
+    for id in 1..=2 {
+        until("a report of a full disk", async || status_of(&cluster, id).await.disk_is_full).await;
+    }
+    let log = cluster.node(2).log_path();
+    until("a log that says why", async || {
+        last_lines(&log, 100).contains("cannot allocate the reserve of the journal")
+    })
+    .await;
+
+    disks[..2].iter().for_each(|disk| fs::remove_file(disk.path.join("filler")).unwrap());
+    for id in 1..=2 {
+        until("the end of the report", async || !status_of(&cluster, id).await.disk_is_full).await;
+    }
+    until("no holes", async || (1..=3).all(|id| hole_bytes(&mut cluster, id) == 0)).await;
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    assert_deletion_works_on_full_disks(&disks, &cluster).await;
     cluster.nobody_died().unwrap();
 }
 

@@ -1,5 +1,7 @@
 //! The active segment, to which new groups (records that are written together) are appended.
 
+use std::io::ErrorKind;
+
 use rules::rule;
 
 use crate::disk::{Disk, DiskFile, FileStat, SECTOR_BYTES};
@@ -16,7 +18,7 @@ pub(crate) struct Active {
     name: String,
     file: Box<dyn DiskFile>,
     /// What the directory must show under `name`.
-    stat: FileStat,
+    stat: Option<FileStat>,
     /// True if a write has replaced a bad sector. Earlier groups in this sector are lost.
     pub(crate) had_bad_sector: bool,
     /// Encoded groups that are not yet written to the file.
@@ -67,7 +69,7 @@ impl Active {
         assert_eq!(bytes.len() as u64, end, "the checkpoint group does not have the expected size");
 
         let (spare, name) = (file_name(SPARE, taken.number), file_name(SEGMENT, header.number));
-        let file = disk.open(&spare).map_err(disk.error("open", &spare))?;
+        let file = disk.open(&spare).map_err(disk.spare_error("open", &spare))?;
         if let Err(error) = write(&*disk, (&spare, &*file), 0, &bytes) {
             if error.is_full() {
                 pool.give_back(taken)?;
@@ -75,7 +77,7 @@ impl Active {
             return Err(error);
         }
         file.sync_data().map_err(disk.error("sync", &spare))?;
-        disk.rename(&spare, &name).map_err(disk.error("rename the spare file", &spare))?;
+        disk.rename(&spare, &name).map_err(disk.spare_error("rename the spare file", &spare))?;
         rule!(SegmentNameIsSynced, disk.sync_dir().map_err(disk.error("sync the directory", ""))?);
         Active::resume(&*disk, Segment { header, end, max_label: 0 }, file, false)
     }
@@ -90,7 +92,11 @@ impl Active {
     ) -> Result<Active> {
         let name = file_name(SEGMENT, segment.header.number);
         let (buffer, synced) = (Vec::new(), segment.end);
-        let stat = disk.stat(&name).map_err(disk.error("find", &name))?;
+        // If the file was just deleted, the next append notices this, and begins a new segment.
+        let stat = match disk.stat(&name) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            stat => Some(stat.map_err(disk.error("find", &name))?),
+        };
         Ok(Active {
             segment,
             name,
@@ -106,7 +112,7 @@ impl Active {
 
     /// Returns false if the file was removed, cut or replaced. Writes to it still succeed then.
     pub(crate) fn is_in_place(&self, disk: &dyn Disk) -> bool {
-        disk.stat(&self.name).is_ok_and(|stat| stat == self.stat)
+        disk.stat(&self.name).is_ok_and(|stat| Some(stat) == self.stat)
     }
 
     pub(crate) fn end(&self) -> u64 {

@@ -18,8 +18,8 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{
-    Advice, AtFlags, CWD, FallocateFlags, FlockOperation, StatxFlags, fadvise, fallocate, flock,
-    statvfs, statx,
+    Advice, AtFlags, Dir, FallocateFlags, FlockOperation, Mode, OFlags, StatxFlags, fadvise,
+    fallocate, flock, fstatvfs, openat, renameat, statx, unlinkat,
 };
 use rustix::io::Errno;
 
@@ -94,6 +94,16 @@ pub trait DiskFile: Send {
         self.write_zeroes(0, bytes)
     }
 
+    /// Returns about how many bytes of the file have no disk space, as in a sparse copy.
+    fn hole_bytes(&self) -> io::Result<u64> {
+        Ok(0)
+    }
+
+    /// Allocates disk space for the holes of the file. Its content does not change.
+    fn fill_holes(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Writes zeroes to the bytes `from..to`.
     fn write_zeroes(&self, from: u64, to: u64) -> io::Result<()> {
         const ZEROES: &[u8] = &[0; 64 * 1024];
@@ -112,6 +122,15 @@ impl dyn Disk + '_ {
     /// error. An empty name means the directory.
     pub(crate) fn error(&self, doing: &str, name: &str) -> impl FnOnce(io::Error) -> Error {
         move |source| Error::io(doing, &self.path(name))(source)
+    }
+
+    /// Like `error`, for an operation on a file without records. If the file or the directory was
+    /// deleted, nothing is lost, but the journal cannot grow. So this gives [`Error::Full`].
+    pub(crate) fn spare_error(&self, doing: &str, name: &str) -> impl FnOnce(io::Error) -> Error {
+        move |source| match source.kind() {
+            io::ErrorKind::NotFound => self.full(doing, name, 0),
+            _ => self.error(doing, name)(source),
+        }
     }
 
     /// Writes to the file `name`, which is open as `file`. Returns [`Error::Full`] if the disk has
@@ -141,9 +160,15 @@ pub fn is_full(error: &io::Error) -> bool {
 const LOCK_NAME: &str = "lock";
 
 /// A directory of this machine. Only one process at a time can own it.
+///
+/// All file operations are relative to an open directory. So they still reach the same files after
+/// the path was renamed or lazily unmounted, and never touch what has taken its place.
 #[derive(Debug)]
 pub struct RealDisk {
+    /// Only for messages, and for [`Disk::is_in_place`].
     directory: PathBuf,
+    /// An open directory, and the path from there to the files.
+    base: (File, PathBuf),
     /// The open directory. Syncing it makes creations, renamings and removals of files durable.
     directory_file: File,
     /// `None` if this process only reads the files.
@@ -177,7 +202,10 @@ impl RealDisk {
         let directory = directory.into();
         let directory_file =
             File::open(&directory).map_err(Error::io("open the directory", &directory))?;
-        Ok(RealDisk { directory, directory_file, lock: None, owner: None })
+        let base =
+            directory_file.try_clone().map_err(Error::io("open the directory", &directory))?;
+        let base = (base, PathBuf::from("."));
+        Ok(RealDisk { directory, base, directory_file, lock: None, owner: None })
     }
 
     /// Like [`RealDisk::open`], but first creates the directory if it is missing, with mode 0700.
@@ -185,6 +213,20 @@ impl RealDisk {
         let directory = directory.into();
         make_directory(&directory).map_err(Error::io("create the directory", &directory))?;
         RealDisk::open(directory)
+    }
+
+    /// Like [`RealDisk::create`], but holds on to `parent`. So the directory `name` can be deleted
+    /// and created again while this value exists.
+    pub fn create_in(parent: &Path, name: &str) -> Result<RealDisk> {
+        let disk = RealDisk::create(parent.join(name))?;
+        let parent = File::open(parent).map_err(Error::io("open the directory", parent))?;
+        Ok(RealDisk { base: (parent, name.into()), ..disk })
+    }
+
+    /// An empty name opens the directory.
+    fn open_with(&self, name: &str, flags: OFlags) -> io::Result<File> {
+        let (base, path) = &self.base;
+        Ok(openat(base, path.join(name), flags | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?.into())
     }
 
     /// Sets [`Disk::owner`].
@@ -233,43 +275,50 @@ fn lock(path: &Path) -> Result<Lock> {
 
 impl Disk for RealDisk {
     fn list(&self) -> io::Result<Vec<String>> {
-        // Skip names that are not UTF-8, because the journal never writes such names.
-        fs::read_dir(&self.directory)?
-            .filter_map(|entry| entry.map(|entry| entry.file_name().into_string().ok()).transpose())
-            .collect()
+        let mut names = Vec::new();
+        for entry in Dir::new(self.open_with("", OFlags::RDONLY | OFlags::DIRECTORY)?)? {
+            // Skip names that are not UTF-8, because the journal never writes such names.
+            match entry?.file_name().to_str() {
+                Ok("." | "..") | Err(_) => {}
+                Ok(name) => names.push(name.to_owned()),
+            }
+        }
+        Ok(names)
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create_new(true).mode(0o600);
-        Ok(Box::new(RealFile(options.open(self.path(name))?)))
+        Ok(Box::new(RealFile(self.open_with(name, OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?)))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
-        let may_write = self.lock.is_some();
-        let file = OpenOptions::new().read(true).write(may_write).open(self.path(name))?;
-        Ok(Box::new(RealFile(file)))
+        let access = if self.lock.is_some() { OFlags::RDWR } else { OFlags::RDONLY };
+        Ok(Box::new(RealFile(self.open_with(name, access)?)))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.path(from), self.path(to))
+        let (base, path) = &self.base;
+        Ok(renameat(base, path.join(from), base, path.join(to))?)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.path(name))
+        let (base, path) = &self.base;
+        Ok(unlinkat(base, path.join(name), AtFlags::empty())?)
     }
 
     fn sync_dir(&self) -> io::Result<()> {
         // The owner may have created a removed directory again.
         let opened = self.directory_file.metadata()?.ino();
-        match fs::metadata(&self.directory) {
-            Ok(now) if now.ino() != opened => File::open(&self.directory)?.sync_all(),
-            _ => self.directory_file.sync_all(),
+        if self.stat("").is_ok_and(|now| now.inode != opened) {
+            match self.open_with("", OFlags::RDONLY) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                directory => return directory?.sync_all(),
+            }
         }
+        self.directory_file.sync_all()
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let stats = statvfs(&self.directory)?;
+        let stats = fstatvfs(&self.directory_file)?;
         // A file system that creates inodes on demand reports that it has none.
         let lacks_inodes = stats.f_files > 0 && stats.f_favail == 0;
         Ok(if lacks_inodes { 0 } else { stats.f_bavail.saturating_mul(stats.f_frsize) })
@@ -290,11 +339,12 @@ impl Disk for RealDisk {
 
     fn stat(&self, name: &str) -> io::Result<FileStat> {
         // Do not ask for the times of the file. Linux would then update them at the next write.
-        let (path, wanted) = (self.path(name), StatxFlags::INO | StatxFlags::SIZE);
-        match statx(CWD, &path, AtFlags::empty(), wanted) {
+        let (base, path) = &self.base;
+        match statx(base, path.join(name), AtFlags::empty(), StatxFlags::INO | StatxFlags::SIZE) {
             Ok(found) => Ok(FileStat { inode: found.stx_ino, bytes: found.stx_size }),
             Err(Errno::NOSYS) => {
-                fs::metadata(path).map(|found| FileStat { inode: found.ino(), bytes: found.len() })
+                let found = self.open_with(name, OFlags::PATH)?.metadata()?;
+                Ok(FileStat { inode: found.ino(), bytes: found.len() })
             }
             Err(errno) => Err(errno.into()),
         }
@@ -309,6 +359,19 @@ impl Disk for RealDisk {
 }
 
 struct RealFile(File);
+
+impl RealFile {
+    /// Allocates disk space for the first `bytes`. Returns false if the file system cannot do this.
+    fn try_allocate(&self, bytes: u64) -> io::Result<bool> {
+        loop {
+            match fallocate(&self.0, FallocateFlags::empty(), 0, bytes) {
+                Err(Errno::INTR) => {}
+                Err(Errno::OPNOTSUPP) => return Ok(false),
+                result => return Ok(result.map(|()| true)?),
+            }
+        }
+    }
+}
 
 impl DiskFile for RealFile {
     fn len(&self) -> io::Result<u64> {
@@ -339,13 +402,27 @@ impl DiskFile for RealFile {
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
-        loop {
-            match fallocate(&self.0, FallocateFlags::empty(), 0, bytes) {
-                Err(Errno::INTR) => {}
-                Err(Errno::OPNOTSUPP) => return self.write_zeroes(0, bytes),
-                result => return Ok(result?),
+        if self.try_allocate(bytes)? { Ok(()) } else { self.write_zeroes(0, bytes) }
+    }
+
+    fn hole_bytes(&self) -> io::Result<u64> {
+        let found = self.0.metadata()?;
+        Ok(found.len().saturating_sub(found.blocks() * 512))
+    }
+
+    fn fill_holes(&self) -> io::Result<()> {
+        const ZEROES: [u8; SECTOR_BYTES as usize] = [0; SECTOR_BYTES as usize];
+        let bytes = self.len()?;
+        if !self.try_allocate(bytes)? {
+            // A hole reads as zeroes, and it is safe to overwrite bytes with identical bytes.
+            let mut sector = ZEROES;
+            for offset in (0..bytes).step_by(sector.len()) {
+                if self.read_at(offset, &mut sector).is_ok() && sector == ZEROES {
+                    self.write_at(offset, &sector)?;
+                }
             }
         }
+        Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -64,6 +64,8 @@ pub struct Journal {
     /// of the reserve. False after a restart, because this is not stored. A wrong `true` could
     /// block the records of earlier requests forever.
     is_in_reserve: bool,
+    /// True from the opening until the active segment and the spare files have their disk space.
+    has_holes: bool,
     /// The first error after which the content of the disk is unknown.
     poison: Option<String>,
     written_bytes: u64,
@@ -77,7 +79,8 @@ enum Condition {
     Damaged,
     /// The file was removed, cut or replaced. No replay would find a new group in it.
     FileLost,
-    /// The directory may only be moved or unmounted, so the journal keeps its open file.
+    /// The directory is no longer at its path. It may only be renamed or unmounted, so the journal
+    /// keeps using it for the records that must be written.
     DirectoryLost,
 }
 
@@ -146,10 +149,12 @@ impl Journal {
             reader,
             unindexed: Vec::new(),
             is_in_reserve: false,
+            has_holes: true,
             poison: None,
             written_bytes: 0,
         };
-        journal.seal()?;
+        journal.fill_holes()?;
+        unless_full(journal.seal())?;
         Ok((journal, found.summary))
     }
 
@@ -212,9 +217,12 @@ impl Journal {
             if journal.inspect_active() == Condition::DirectoryLost {
                 return Ok(false);
             }
+            journal.fill_holes()?;
             let has_recycled = journal.recycle(1)?;
             let pool = &mut journal.pool;
-            Ok(has_recycled || unless_full(pool.add_missing())? || pool.fill(budget_bytes)?)
+            Ok(has_recycled
+                || unless_full(pool.add_missing())?
+                || unless_full(pool.fill(budget_bytes))?)
         })
     }
 
@@ -223,7 +231,24 @@ impl Journal {
     /// written twice (for example after a change of leader). A journal without its directory cannot grow.
     pub fn can_grow(&self) -> bool {
         self.condition != Condition::DirectoryLost
+            && !self.has_holes
             && self.room_above(3, self.pool.ordinary_bytes()) > 0
+    }
+
+    /// Returns true if the active segment or the reserve is a sparse file, and the disk has no space
+    /// for its holes. Then any write can fail. The journal tries again at each append and when idle.
+    pub fn has_holes(&self) -> bool {
+        self.has_holes
+    }
+
+    fn fill_holes(&mut self) -> Result<()> {
+        if self.has_holes {
+            let active = file_name(SEGMENT, self.active.segment.header.number);
+            let filled = self.pool.fill_holes(&active).and_then(|()| self.pool.allocate_spares());
+            self.has_holes = filled.is_err();
+            unless_full(filled)?;
+        }
+        Ok(())
     }
 
     pub fn leeway(&self) -> Leeway {
@@ -291,6 +316,7 @@ impl Journal {
         if largest > limit {
             return Err(Error::TooLarge { bytes: largest, limit });
         }
+        self.fill_holes()?;
         self.recycle(1)?;
         let condition = self.inspect_active();
         if !self.active.has_room_for_records(bytes) || condition == Condition::FileLost {
@@ -312,11 +338,11 @@ impl Journal {
         Ok(())
     }
 
-    /// Looks for damage of the active segment, and reports it. This costs one `stat`.
+    /// Looks for damage of the active segment, and reports it. This costs three `stat` calls.
     fn inspect_active(&mut self) -> Condition {
         let (disk, number) = (&*self.pool.disk, self.active.segment.header.number);
         let is_lost = rule!(RemovedSegmentGetsNoRecords, !self.active.is_in_place(disk));
-        self.condition = if is_lost && !disk.is_in_place() {
+        self.condition = if !disk.is_in_place() {
             Condition::DirectoryLost
         } else if is_lost {
             Condition::FileLost

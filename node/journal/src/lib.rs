@@ -24,6 +24,9 @@
 //! * A sector that the disk cannot read costs only the groups in it. A segment of another [`Owner`]
 //!   counts as damaged.
 //! * If the active segment is removed, cut or replaced, later groups go into a new segment.
+//! * If the directory is renamed, unmounted or deleted, the journal reports a full disk until the
+//!   directory is back. This is no failure.
+//! * Opening allocates the disk space that a sparse copy has lost, or does so when there is space.
 //! * After a failed sync every call fails until a restart.
 //! * When the disk is full, `append` and `sync` return [`Error::Full`] and lose nothing. They work
 //!   again as soon as there is space. Small, necessary records can use a reserve until then.

@@ -9,6 +9,9 @@
 //! A new file first only gets its disk space. The first write to each of its blocks then changes metadata,
 //! which makes that sync slower. So an idle journal fills the file with zeroes. A busy one does not, because
 //! it would write everything twice.
+//!
+//! A sparse copy of the directory has files of full size without disk space. So the journal fills the
+//! holes of each file that it has not created itself, before it relies on this file.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -164,6 +167,44 @@ impl Pool {
         Ok(is_missing)
     }
 
+    /// Fills the holes of all spare files. Removes a file beyond the reserve if it does not fit.
+    pub(crate) fn allocate_spares(&mut self) -> Result<()> {
+        let mut index = 0;
+        while index < self.ready.len() {
+            if self.discard_if_damaged(index)? {
+                continue;
+            }
+            let name = file_name(SPARE, self.ready[index].number);
+            match self.fill_holes(&name) {
+                Ok(()) => index += 1,
+                Err(error) if error.is_full() && index >= self.reserve => {
+                    self.ready.remove(index);
+                    self.remove(&name)?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Allocates disk space for the holes of a file.
+    pub(crate) fn fill_holes(&self, name: &str) -> Result<()> {
+        let disk = &self.disk;
+        let file = disk.open(name).map_err(disk.spare_error("open", name))?;
+        let bytes = file.hole_bytes().map_err(disk.error("read the size of", name))?;
+        if bytes == 0 {
+            return Ok(());
+        }
+        if !self.has_free(bytes)? {
+            return Err(self.full(bytes));
+        }
+        match file.fill_holes() {
+            Ok(()) => file.sync_data().map_err(disk.error("sync", name)),
+            Err(error) if is_full(&error) => Err(self.full(bytes)),
+            Err(error) => Err(disk.error("reserve disk space for", name)(error)),
+        }
+    }
+
     /// Writes up to `budget_bytes` of zeroes into a new spare file. Returns false if all are filled.
     pub(crate) fn fill(&mut self, budget_bytes: u64) -> Result<bool> {
         let Some(index) = self.ready.iter().position(|spare| spare.filled < spare.file_bytes)
@@ -176,7 +217,7 @@ impl Pool {
         let spare = &mut self.ready[index];
         let (disk, name) = (&self.disk, file_name(SPARE, spare.number));
         let end = spare.file_bytes.min(spare.filled.saturating_add(budget_bytes.max(1)));
-        let file = disk.open(&name).map_err(disk.error("open", &name))?;
+        let file = disk.open(&name).map_err(disk.spare_error("open", &name))?;
         match file.write_zeroes(spare.filled, end) {
             Ok(()) => spare.filled = end,
             // A copy-on-write file system needs new space for each write. So zeroes do not help there.
@@ -197,7 +238,7 @@ impl Pool {
         let file = match self.disk.create(&name) {
             Ok(file) => file,
             Err(error) if is_full(&error) => return Err(self.full(file_bytes)),
-            Err(error) => return Err(self.disk.error("create", &name)(error)),
+            Err(error) => return Err(self.disk.spare_error("create", &name)(error)),
         };
         match file.allocate(file_bytes) {
             Ok(()) => {}
@@ -258,8 +299,11 @@ impl Pool {
             return self.remove(name);
         }
         let number = self.new_number();
-        self.make_spare(name, number)?;
-        self.add_filled(number);
+        match self.fill_holes(name).and_then(|()| self.make_spare(name, number)) {
+            Ok(()) => self.add_filled(number),
+            Err(error) if error.is_full() => self.remove(name)?,
+            Err(error) => return Err(error),
+        }
         Ok(())
     }
 
@@ -291,6 +335,6 @@ impl Pool {
 
     fn make_spare(&self, name: &str, number: u64) -> Result<()> {
         let spare = file_name(SPARE, number);
-        self.disk.rename(name, &spare).map_err(self.disk.error("make a spare file of", name))
+        self.disk.rename(name, &spare).map_err(self.disk.spare_error("make a spare file of", name))
     }
 }

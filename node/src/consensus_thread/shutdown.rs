@@ -189,7 +189,11 @@ impl ConsensusThread {
     pub(super) fn check_failures(&mut self, now: Now) -> Result<()> {
         let twin = || self.consensus.runs_twice().then(|| RUNS_TWICE.to_owned());
         if let Some(reason) = self.links.fence_reason().or_else(twin) {
-            bail!(retired::fence(&self.setup.config.data_dir, &self.setup.config.name, &reason));
+            bail!(retired::fence(
+                &self.setup.scrubber.data_dir(),
+                &self.setup.config.name,
+                &reason
+            ));
         }
         let of_journal = self.log_writer.state.failure();
         if let Some(failure) = of_journal.or_else(|| self.snapshots.failure.clone()) {
@@ -212,7 +216,7 @@ impl ConsensusThread {
                     format!("{copy} has run on an older copy of its disk, and {contradiction}");
                 let confirmed = self.consensus.first_unpassed().previous();
                 let mark = Outvoted { release: program::RELEASE.clone(), confirmed, contradiction };
-                if let Err(error) = mark.write(&data_dir) {
+                if let Err(error) = mark.write(&self.setup.scrubber.data_dir()) {
                     tracing::error!(%error, "cannot record this on disk; do not start this node again");
                 }
                 return Err(mark.into_error(&data_dir, &name));
@@ -235,7 +239,7 @@ impl ConsensusThread {
         self.consensus.want_marker();
         self.turn(&mut Effects::default());
         self.log_writer.finish();
-        let data_dir = &self.setup.config.data_dir;
+        let data_dir = &self.setup.scrubber.data_dir();
         if let Some(unsupported) = self.consensus.unsupported_store_version() {
             bail!(unsupported);
         } else if let Some(number) = self.shutdown.removed_by {
@@ -266,7 +270,7 @@ impl ConsensusThread {
             confirmed: self.consensus.confirmed_slot().min(divergence.slot.previous()),
             contradiction: divergence.to_string(),
         };
-        if let Err(error) = mark.write(&self.setup.config.data_dir) {
+        if let Err(error) = mark.write(&self.setup.scrubber.data_dir()) {
             return failure.context(format!(
                 "this node must not start again, but it could not record this on disk ({error}): do \
                  not start it by hand"

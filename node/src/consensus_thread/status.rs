@@ -45,7 +45,7 @@ impl ConsensusThread {
         let can_accept_reason = self.cannot_accept_reason(now, has_lost_data);
         let ballot = replica.leading().unwrap_or_else(|| replica.promised());
         let Setup { config, identity, .. } = &self.setup;
-        let disk = rustix::fs::statvfs(&config.data_dir);
+        let disk = rustix::fs::statvfs(self.setup.scrubber.data_dir());
         let disk_bytes = |blocks: fn(&StatVfs) -> u64| {
             disk.as_ref().map_or(0, |disk| blocks(disk) * disk.f_frsize)
         };

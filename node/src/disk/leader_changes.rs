@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::mpsc::{self, Sender};
 
+use crate::os::held_dir::HeldDir;
 use crate::os::threads;
 use crate::wire::LeaderChanges;
 
@@ -22,9 +23,10 @@ pub fn read(data_dir: &Path, cluster_uuid: &str) -> LeaderChanges {
 /// Starts a thread that writes each number that it gets. So an election never waits for this file.
 pub fn start_writer(data_dir: &Path, cluster_uuid: String) -> io::Result<Sender<LeaderChanges>> {
     let (sender, received) = mpsc::channel();
-    let data_dir = data_dir.to_owned();
+    let held = HeldDir::open(data_dir)?;
     threads::start_behind("leader-changes", move || {
         for changes in received {
+            let data_dir = held.path();
             if let Err(error) = write(&data_dir, &cluster_uuid, changes) {
                 tracing::warn!(
                     "cannot write {}, so only the peers remember this leader: {error}",

@@ -246,7 +246,8 @@ impl LogWriter {
         let (appender, state) = (Appender::new(journal), Arc::new(SyncState::default()));
         state.publish(&appender);
         let observe = Box::new(observe);
-        let mut writer = Writer { appender, state: Arc::clone(&state), wake, observe };
+        let mut writer =
+            Writer { appender, state: Arc::clone(&state), wake, observe, had_holes: false };
         let thread = threads::start("sync", move || {
             if let Err(error) = write_received(&mut writer, &received) {
                 writer.report_failure(error);
@@ -281,6 +282,8 @@ struct Writer {
     state: Arc<SyncState>,
     wake: Arc<Notify>,
     observe: Box<dyn Fn(Duration) + Send>,
+    /// The last logged result of [`Journal::has_holes`].
+    had_holes: bool,
 }
 
 impl Writer {
@@ -320,6 +323,19 @@ impl Writer {
         Ok(true)
     }
 
+    fn log_holes(&mut self) {
+        let has_holes = self.appender.journal.has_holes();
+        match (std::mem::replace(&mut self.had_holes, has_holes), has_holes) {
+            (false, true) => tracing::error!(
+                "cannot allocate the reserve of the journal: its files are sparse, and the disk \
+                 has too little space. This node takes no new data, and even deletions can block. \
+                 Free some space; the node then allocates the reserve by itself"
+            ),
+            (true, false) => tracing::info!("allocated the reserve of the journal"),
+            _ => {}
+        }
+    }
+
     fn is_idle(&self) -> bool {
         self.appender.waiting_count() == 0 && !self.appender.needs_sync()
     }
@@ -355,6 +371,7 @@ const APPENDS_MAX: usize = 1_024;
 fn write_received(writer: &mut Writer, appends: &Receiver<Append>) -> Result<(), Error> {
     let mut pause = IDLE;
     loop {
+        writer.log_holes();
         match appends.recv_timeout(pause) {
             Ok(append) => writer.appender.take(append),
             Err(RecvTimeoutError::Timeout) if writer.is_idle() => {

@@ -1,21 +1,23 @@
 //! One scrub: reads the journal, the snapshots and the small files from the disk, and not from its cache.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::fs::{self, DirBuilder, File};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use journal::{Disk, Reader, RealDisk};
+use journal::{Disk, Reader};
 use rustix::fs::{Advice, fadvise};
 
 use crate::disk::identity::{IDENTITY, STARTS};
 use crate::disk::longest_lease::{LONGEST_LEASE, longest_lease_us};
 use crate::disk::skipped::SKIPPED;
 use crate::disk::small_file::write_durably;
-use crate::disk::{JOURNAL_DIR, MEMBERS_COPY};
+use crate::disk::{JOURNAL_DIR, MEMBERS_COPY, SNAPSHOT_DIR};
+use crate::os::held_dir::HeldDir;
 use crate::snapshot::verify_checksums;
 
 /// The daily scrub reads 8 MB in a second, which is 690 GB in a day.
@@ -36,7 +38,7 @@ pub(super) enum Kind {
 }
 
 pub(super) struct Files {
-    data_dir: PathBuf,
+    pub(super) data_dir: HeldDir,
     pub(super) journal: Reader,
     snapshots: Arc<dyn Disk>,
     /// The right content of each small file.
@@ -55,7 +57,8 @@ impl Files {
             }
         }
         Ok(Files {
-            data_dir: data_dir.to_owned(),
+            data_dir: HeldDir::open(data_dir)
+                .with_context(|| format!("cannot open {}", data_dir.display()))?,
             journal,
             snapshots,
             small: Mutex::new(small),
@@ -74,7 +77,7 @@ impl Files {
         let former_us = self.longest_lease_us.fetch_max(lease_us, Relaxed);
         let content = LONGEST_LEASE.text(&former_us.max(lease_us).to_string()).into_bytes();
         small.insert(LONGEST_LEASE.name, content.clone());
-        let path = LONGEST_LEASE.path(&self.data_dir);
+        let path = LONGEST_LEASE.path(&self.data_dir.path());
         if !read(&path).is_ok_and(|found| found == content) {
             write_durably(&path, content)
                 .with_context(|| format!("cannot write {}", path.display()))?;
@@ -108,9 +111,9 @@ impl Files {
         // The files may come from an older copy. Peers notice this by the old `starts`, so it must stay
         // until the journal is right.
         let may_rewrite = found.is_empty();
-        let folder = self.snapshots.path("");
+        let folder = self.data_dir.path().join(SNAPSHOT_DIR);
         if !folder.exists()
-            && let Err(error) = RealDisk::create(&folder)
+            && let Err(error) = create_durably(&folder)
         {
             tracing::error!(%error, "cannot create {} again", folder.display());
         }
@@ -119,7 +122,7 @@ impl Files {
             found.extend(check(Kind::Snapshot, &self.snapshots.path(&name), verify));
         }
         for (name, content) in &*self.small() {
-            let path = self.data_dir.join(name);
+            let path = self.data_dir.path().join(name);
             let compare =
                 || (read(&path)? == *content).then_some(()).context("its content has changed");
             let Some(damage) = check(Kind::Small, &path, compare) else { continue };
@@ -130,6 +133,12 @@ impl Files {
         }
         found
     }
+}
+
+/// Creates no missing parent: a new data directory would block the return of a renamed one.
+fn create_durably(dir: &Path) -> std::io::Result<()> {
+    DirBuilder::new().mode(0o700).create(dir)?;
+    File::open(dir.join(".."))?.sync_all()
 }
 
 fn check(kind: Kind, path: &Path, verify: impl FnOnce() -> Result<()>) -> Option<Damage> {

@@ -5,8 +5,10 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use crate::os::held_dir::HeldDir;
+
 pub(super) struct Rolling {
-    dir: PathBuf,
+    dir: HeldDir,
     files_max: u64,
     file_bytes_max: u64,
     number: u64,
@@ -17,14 +19,14 @@ impl Rolling {
     pub(super) fn open(dir: &Path, files_max: u64, file_bytes_max: u64) -> io::Result<Rolling> {
         let number = numbers(dir)?.last().copied().unwrap_or(1);
         let file = open(dir, number)?;
-        let rolling = Rolling { dir: dir.to_owned(), files_max, file_bytes_max, number, file };
+        let rolling = Rolling { dir: HeldDir::open(dir)?, files_max, file_bytes_max, number, file };
         rolling.forget_oldest()?;
         Ok(rolling)
     }
 
     fn forget_oldest(&self) -> io::Result<()> {
-        for number in numbers(&self.dir)?.iter().rev().skip(self.files_max as usize) {
-            fs::remove_file(path(&self.dir, *number))?;
+        for number in numbers(&self.dir.path())?.iter().rev().skip(self.files_max as usize) {
+            fs::remove_file(path(&self.dir.path(), *number))?;
         }
         Ok(())
     }
@@ -35,7 +37,7 @@ impl Write for Rolling {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let written = self.file.metadata()?.len();
         if written > 0 && written + line.len() as u64 > self.file_bytes_max {
-            self.file = open(&self.dir, self.number + 1)?;
+            self.file = open(&self.dir.path(), self.number + 1)?;
             self.number += 1;
             self.forget_oldest()?;
         }

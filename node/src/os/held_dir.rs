@@ -1,0 +1,55 @@
+//! A directory that a running node still finds after it was renamed or lazily unmounted.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+/// An open directory. Without it, a fence or a log file would be lost while the directory is
+/// renamed, or would be written into the empty mount point after an unmount.
+#[derive(Debug)]
+pub(crate) struct HeldDir {
+    configured: PathBuf,
+    handle: File,
+}
+
+impl HeldDir {
+    pub(crate) fn open(path: &Path) -> io::Result<HeldDir> {
+        Ok(HeldDir { configured: path.to_owned(), handle: File::open(path)? })
+    }
+
+    /// Returns a path that leads to the directory now. Do not store it. It is the configured path,
+    /// which messages can show, unless the directory exists elsewhere.
+    pub(crate) fn path(&self) -> PathBuf {
+        let is_elsewhere = self.handle.metadata().is_ok_and(|held| {
+            let is_same = |now: fs::Metadata| (now.dev(), now.ino()) == (held.dev(), held.ino());
+            held.nlink() > 0 && !fs::metadata(&self.configured).is_ok_and(is_same)
+        });
+        if is_elsewhere {
+            format!("/proc/self/fd/{}", self.handle.as_raw_fd()).into()
+        } else {
+            self.configured.clone()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_is_written_into_the_renamed_directory_and_not_into_its_replacement() {
+        let root = tempfile::tempdir().unwrap();
+        let (data, moved) = (root.path().join("data"), root.path().join("moved"));
+        fs::create_dir(&data).unwrap();
+        let held = HeldDir::open(&data).unwrap();
+        assert_eq!(held.path(), data);
+        fs::rename(&data, &moved).unwrap();
+        fs::create_dir(&data).unwrap();
+        fs::write(held.path().join("fenced"), "").unwrap();
+        assert!(moved.join("fenced").exists() && !data.join("fenced").exists());
+        fs::rename(&moved, &data).unwrap();
+        assert_eq!(held.path(), data);
+    }
+}
