@@ -42,7 +42,8 @@ async fn await_report(cluster: &mut TestCluster, id: u32, is_gone: bool) {
 
 /// Kills and restarts all nodes, so that the check sees only what is in their directories.
 async fn assert_disks_have_all_writes(cluster: &mut TestCluster, load: Load) {
-    wait_for_writes(&load, 50).await;
+    // The checker needs a minimum number of operations for a verdict.
+    wait_for_writes(&load, 250).await;
     let finished = load.stop().await;
     cluster.wait_until_caught_up(SOON).await.unwrap();
     cluster.nobody_died().unwrap();
