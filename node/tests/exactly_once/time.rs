@@ -7,6 +7,8 @@ use super::HOUR_MS;
 use super::cluster::{Cluster, id_of};
 
 const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
+/// An error of a year would be ignored anyway, as an implausible outage. An error of a day would not.
+const YEAR_AND_DAY_MS: [i64; 2] = [YEAR_MS, 24 * HOUR_MS];
 
 /// PITFALLS 107: the clocks of some nodes are wrong by a year, and the leader changes again and
 /// again. Each key must still live exactly as long as asked.
@@ -128,15 +130,17 @@ fn locks_survive_a_first_leader_a_year_behind() {
 /// measured that this time was short, so the lock must survive.
 #[test]
 pub(crate) fn lock_survives_a_jump_of_the_clocks_during_an_election() {
-    let mut cluster = Cluster::new(3);
-    let (leader, client) = cluster.client_of_leader();
-    assert_eq!(cluster.ask(leader, client, "SET lock me PX 10000"), "+OK");
-    cluster.cut_off(leader);
-    for place in 0..3 {
-        cluster.set_wall_clock(place, YEAR_MS);
+    for off_ms in YEAR_AND_DAY_MS {
+        let mut cluster = Cluster::new(3);
+        let (leader, client) = cluster.client_of_leader();
+        assert_eq!(cluster.ask(leader, client, "SET lock me PX 10000"), "+OK");
+        cluster.cut_off(leader);
+        for place in 0..3 {
+            cluster.set_wall_clock(place, off_ms);
+        }
+        let (next, client) = cluster.client_of_leader();
+        assert_eq!(cluster.ask(next, client, "GET lock"), "$me");
     }
-    let (next, client) = cluster.client_of_leader();
-    assert_eq!(cluster.ask(next, client, "GET lock"), "$me");
 }
 
 /// PITFALLS 107: the log time is a year behind, because the first leader had a wrong clock. There
@@ -148,9 +152,11 @@ pub(crate) fn lock_survives_a_jump_of_the_clocks_during_an_election() {
 pub(crate) fn lock_survives_restarts_while_log_time_is_a_year_behind() {
     let first = Cluster::new(3).leader();
     let next = (first + 1) % 3;
-    for restarted in [&[next][..], &[next, first]] {
+    let restarts = [&[next][..], &[next, first]];
+    let cases = YEAR_AND_DAY_MS.map(|off_ms| restarts.map(|restarted| (off_ms, restarted)));
+    for (off_ms, restarted) in cases.concat() {
         let mut clocks = [0; 3];
-        clocks[first] = -YEAR_MS;
+        clocks[first] = -off_ms;
         let mut cluster = Cluster::with_clocks(&clocks);
         assert_eq!(cluster.leader(), first, "clocks must not change who is elected");
         let client = cluster.client(first);
