@@ -316,6 +316,9 @@ impl ConsensusThread {
             }
             event_logging::log(&note);
         }
+        if let Some(outage) = self.consensus.take_uncounted_outage() {
+            event_logging::log_uncounted(outage);
+        }
         self.follow_configuration(now);
         let state =
             self.consensus.divergence.newest_own().filter(|_| self.consensus.replay.has_passed());
@@ -383,7 +386,7 @@ pub async fn run(
     };
     drop(watchdog);
     thread.setup.mailboxes.order(Order::End);
-    let _ = std::fs::remove_file(thread.setup.config.data_dir.join(ADMIN_SOCKET));
+    let _ = std::fs::remove_file(thread.setup.scrubber.data_dir().join(ADMIN_SOCKET));
     ended.map_err(|failure| thread.record_failure(failure))?;
     thread.finish().await
 }

@@ -123,7 +123,7 @@ pub async fn run(mut config: NodeConfig, config_path: &Path) -> Result<()> {
     let _blocked = [client, config.listen.peer, config.listen.http].map(sockets::block_twin_port);
     let peer_port = peers::reserve_port(config.listen.peer, config.security.peers)?;
     let snapshot_disk: Arc<dyn Disk> =
-        Arc::new(RealDisk::create(config.data_dir.join(SNAPSHOT_DIR))?.owned_by(owner));
+        Arc::new(RealDisk::create_in(&config.data_dir, SNAPSHOT_DIR)?.owned_by(owner));
     if let Some(outvoted) = &outvoted {
         snapshot::set_aside_after(&*snapshot_disk, outvoted.confirmed)
             .context("cannot rename the snapshots of the outvoted release")?;
@@ -426,7 +426,7 @@ fn stop_on_signals(requests: mpsc::Sender<admin::AdminRequest>) -> Result<()> {
             _ = terminate.recv() => tracing::info!("SIGTERM"),
             _ = interrupt.recv() => tracing::info!("SIGINT"),
         }
-        admin::submit(vec!["stop".to_owned()], &requests).await
+        admin::submit(api::admin::Request::Stop, &requests).await
     });
     Ok(())
 }
