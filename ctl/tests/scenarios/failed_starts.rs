@@ -106,7 +106,8 @@ fn check_cell(case: &Case, victims: &[&str]) {
     }
     let status = eventually(case.cause, || {
         let status = cluster.ctl("status");
-        let names_cause = status.stdout.contains(case.status_cause.unwrap_or(case.cause));
+        let names_cause = status.stdout.contains(case.status_cause.unwrap_or(case.cause))
+            && (victims == ONE_NODE || status.stdout.contains("(the same for n2)"));
         // A host starts a failing node again, and `status` may see that process.
         (names_cause && !status.stdout.contains(" is starting: ")).then_some(status)
     });
@@ -206,22 +207,18 @@ impl Cluster {
         victims: &[&str],
     ) {
         let is_advice = |line: &&str| line.starts_with("hint: ") && line.contains(case.cause);
-        let hints = Vec::from_iter(status.stdout.lines().filter(is_advice));
-        let quoted =
-            |hint: &str| Vec::from_iter(hint.split('`').skip(1).step_by(2).map(str::to_owned));
+        let hint = status.stdout.lines().find(is_advice).unwrap();
+        let quoted = hint.split('`').skip(1).step_by(2);
         for host in victims {
             by_hand(self, host);
-            let is_for_shell = |text: &String| text.contains(' ') && !text.contains("paxosctl");
-            for command in quoted(hints[0]).into_iter().filter(is_for_shell) {
-                self.on(host, &command);
+            let is_for_shell = |text: &&str| text.contains(' ') && !text.contains("paxosctl");
+            for command in quoted.clone().filter(is_for_shell) {
+                self.on(host, command);
             }
         }
-        for hint in hints {
-            let stdout = hint.to_owned();
-            let command = Said { code: 0, stdout, stderr: String::new() }.suggested().remove(0);
-            // With separate hints for the victims, the first node finds no quorum yet.
-            self.ctl(&format!("{command} --yes --settle 10s"));
-        }
+        // Equal hints are merged, so one command starts all victims.
+        let hint = Said { code: 0, stdout: hint.to_owned(), stderr: String::new() };
+        self.ctl(&format!("{} --yes", hint.suggested()[0])).expect(0);
     }
 
     fn expect_all_keys(&self) {
