@@ -217,8 +217,9 @@ impl Cluster {
             }
         }
         // Equal hints are merged, so one command starts all victims.
-        let hint = Said { code: 0, stdout: hint.to_owned(), stderr: String::new() };
-        self.ctl(&format!("{} --yes", hint.suggested()[0])).expect(0);
+        let command = quoted.clone().find_map(|text| text.strip_prefix("paxosctl -i ")).unwrap();
+        let (_inventory, arguments) = command.split_once(' ').unwrap();
+        self.ctl(&format!("{arguments} --yes")).expect(0);
     }
 
     fn expect_all_keys(&self) {

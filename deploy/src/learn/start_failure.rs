@@ -158,7 +158,9 @@ impl StartFailure {
                 message!(diagnosis::of(host, trouble).remedy, ". Then run ", Verb::Start.on(name))
             }
             StartFailure::OtherNode { .. } => message!(
-                "check the address of {name} in the inventory. If the host is a clone, see {GUIDE}"
+                "correct the address of {name} in the inventory",
+                then_start(),
+                ". If the host is a clone, see {GUIDE}"
             ),
             StartFailure::DataDirChanged { .. } => message!(
                 "write the previous data_dir into the inventory. To move the data instead, ",

@@ -222,6 +222,9 @@ fn data_holders<'a>(inventory: &'a Inventory, facts: &AllFacts) -> Result<Vec<&'
                  then run `paxosctl recover` again",
             ));
         }
+        if let Some(failure @ StartFailure::OtherNode { .. }) = StartFailure::of(host, found) {
+            return Err(failure.error(Kind::Guard, DOING, host, found));
+        }
         let (unreadable, remedy) = match &found.data {
             Data::Blank if found.start_error_reason() == Some(Reason::Corrupt) => (
                 "the data directory has a journal, but no identity file".to_owned(),
