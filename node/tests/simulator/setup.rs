@@ -70,5 +70,7 @@ fn draw_clock(chance: &mut Chance, plan: &Plan, id: NodeId) -> Clock {
 pub fn draw_wild_offset_ms(chance: &mut Chance, plan: &Plan) -> i64 {
     let year_ms = 365 * 86_400_000;
     let behind_ms = if plan.nodes == 3 { 0 } else { year_ms };
-    chance.below(year_ms + behind_ms) as i64 - behind_ms as i64
+    let offset_ms = chance.below(year_ms + behind_ms) as i64 - behind_ms as i64;
+    // A leader ignores an apparent outage of more than seven days, so half of the errors are smaller.
+    if offset_ms % 2 == 0 { offset_ms } else { offset_ms / 128 }
 }
