@@ -223,6 +223,10 @@ fn restore_is_advised_only_if_most_hosts_were_read_and_none_has_data() {
         world.of(id).process = None;
         world.of(id).data = Data::Blank;
     }
+    for id in 1..=3 {
+        assert_eq!(advice(&world), "", "without a record, the volume may only be unmounted");
+        world.of(id).data_volume = Volume::Same;
+    }
     assert!(advice(&world).contains("`paxosctl restore --set-aside FILE`"));
     world.facts.remove(&3);
     assert!(advice(&world).contains("repair the other hosts, and run `paxosctl recover`"));

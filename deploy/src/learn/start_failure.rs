@@ -95,17 +95,9 @@ impl StartFailure {
         }
     }
 
-    /// Returns whether the data directory of the inventory may not be where the data is.
-    pub fn is_about_location(&self) -> bool {
-        use StartFailure::*;
-        matches!(
-            self,
-            NotMounted { .. }
-                | OtherVolume { .. }
-                | UnknownVolume
-                | MissingDirectory
-                | EmptyDirectory
-        )
+    /// Returns whether the account of the node can neither use its files nor move them aside.
+    pub fn is_access_denied(&self) -> bool {
+        matches!(self.reason(), Some(Reason::Permissions | Reason::ReadOnly))
     }
 
     /// Returns the sentence that names the node and the cause.

@@ -98,7 +98,12 @@ fn is_empty(found: &Facts) -> bool {
         && found.backup.is_none()
         && !found.files.contains_key(layout::WIPING)
         && found.troubles.iter().all(|trouble| trouble.cause != Cause::Unmounted)
-        && matches!(found.data_volume, Volume::Same | Volume::Unrecorded)
+        && match found.data_volume {
+            Volume::Same => true,
+            // A node has run here, and its volume may only be unmounted.
+            Volume::Unrecorded => !found.files.contains_key(layout::MEMBERS),
+            Volume::NotMounted { .. } | Volume::Other { .. } => false,
+        }
 }
 
 fn has_orphaned_boot_entry(facts: &AllFacts) -> bool {

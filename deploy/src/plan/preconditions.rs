@@ -1,7 +1,6 @@
 //! Conditions that must hold before a plan can be made. Each error says how to fix the problem.
 
 use api::messages::Message;
-use api::start_error::Reason;
 use api::status::NodeStatus;
 use hosts::{Host, Inventory};
 use paxos_host::layout::UNFINISHED_BACKUP;
@@ -353,7 +352,7 @@ pub(super) fn can_start_again(host: &Host, facts: &AllFacts) -> Result<()> {
         return readable_data(&[host], facts);
     }
     if let Some(failure) = StartFailure::of(host, found)
-        && matches!(failure.reason(), Some(Reason::Permissions | Reason::ReadOnly))
+        && failure.is_access_denied()
     {
         return Err(failure.error(Kind::Guard, "cannot restart the node", host, found));
     }

@@ -3,7 +3,6 @@
 //! until the operator has overridden this finding.
 
 use api::messages::{Message, message};
-use api::start_error::Reason;
 use hosts::{Host, Inventory};
 
 use super::{Plan, Risk, RiskKind, Step};
@@ -69,7 +68,7 @@ pub(super) fn refuse_inaccessible(doing: &str, hosts: &[&Host], facts: &AllFacts
     for host in hosts {
         if let Some(found) = facts.get(&host.id)
             && let Some(failure) = StartFailure::of(host, found)
-            && matches!(failure.reason(), Some(Reason::Permissions | Reason::ReadOnly))
+            && failure.is_access_denied()
         {
             errors.push(failure.error(Kind::Guard, doing, host, found));
         }
