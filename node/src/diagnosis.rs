@@ -16,10 +16,14 @@ use rustix::fs::{Access, access, statvfs};
 use crate::consensus::UnsupportedStoreVersion;
 use crate::consensus::replay_check::ReplayDiffers;
 use crate::disk::identity::{self, Unformatted};
+use crate::disk::longest_lease::LONGEST_LEASE;
 use crate::disk::retired::{self, RetiredError};
 use crate::disk::{Damaged, JOURNAL_DIR, SNAPSHOT_DIR, last_error, skipped};
 use crate::snapshot::SnapshotError;
 use crate::startup;
+
+/// The beginnings of the names that a start opens in the journal and snapshot directories.
+const OPENED_PREFIXES: [&str; 5] = ["filling", "lock", "segment-", "snapshot-", "spare"];
 
 /// Returns the error that prevents the next start, or else the one with which the last process
 /// exited. Changes nothing, so it can run beside the node.
@@ -58,6 +62,12 @@ fn check_data_dir(config: &NodeConfig, config_path: &Path) -> Result<()> {
     };
     check_permissions(config)?;
     retired::refuse_start(dir, &config.name)?;
+    let journal = dir.join(JOURNAL_DIR);
+    if journal.is_symlink() && !journal.exists() {
+        let message =
+            format!("the target of the symbolic link {} does not exist", journal.display());
+        bail!(StartError::new(Reason::Other, message));
+    }
     startup::check_journal_exists(config, identity.owner())?;
     startup::initial_members(config, config_path, identity.owner())?;
     skipped::read(dir, identity.cluster)?;
@@ -76,6 +86,7 @@ fn check_permissions(config: &NodeConfig) -> Result<()> {
     let (read_write, enter) = (Access::READ_OK | Access::WRITE_OK, Access::EXEC_OK);
     check_access(dir, read_write | enter)?;
     check_access(&dir.join(identity::STARTS), read_write)?;
+    check_access(&LONGEST_LEASE.path(dir), Access::READ_OK)?;
     let log_dir = config.log_dir();
     check_access(&log_dir, read_write | enter)?;
     if let Some(log_file) = crate::status::logging::newest_file(&log_dir) {
@@ -84,9 +95,10 @@ fn check_permissions(config: &NodeConfig) -> Result<()> {
     for subdirectory in [JOURNAL_DIR, SNAPSHOT_DIR].map(|name| dir.join(name)) {
         check_access(&subdirectory, read_write | enter)?;
         for entry in fs::read_dir(&subdirectory).into_iter().flatten().flatten() {
-            // Skip what the node never opens, such as `lost+found` or an operator's `segment-1.bak`.
-            let path = entry.path();
-            if path.is_file() && path.extension().is_none() {
+            // Skip what a start never opens, such as an operator's `README` or `segment-1.bak`.
+            let (path, name) = (entry.path(), entry.file_name());
+            let is_opened = |prefix: &&str| name.as_encoded_bytes().starts_with(prefix.as_bytes());
+            if OPENED_PREFIXES.iter().any(is_opened) && path.extension().is_none() {
                 check_access(&path, read_write)?;
             }
         }

@@ -13,7 +13,7 @@ use crate::processes::Site;
 #[test]
 fn each_broken_data_directory_has_its_reason() {
     type Accident = fn(&Site);
-    let accidents: [(Reason, Accident); 8] = [
+    let accidents: [(Reason, Accident); 9] = [
         (Reason::Unformatted, |site| fs::remove_dir_all(file(site, 1, "")).unwrap()),
         (Reason::Corrupt, |site| fs::remove_file(file(site, 1, "identity")).unwrap()),
         (Reason::Corrupt, |site| fs::write(file(site, 1, "starts"), "").unwrap()),
@@ -26,6 +26,10 @@ fn each_broken_data_directory_has_its_reason() {
         }),
         (Reason::UnsupportedFormat, |site| {
             fs::write(file(site, 1, "skipped"), "\nversion 2\n").unwrap();
+        }),
+        (Reason::Other, |site| {
+            fs::remove_dir_all(file(site, 1, "journal")).unwrap();
+            std::os::unix::fs::symlink("unmounted/journal", file(site, 1, "journal")).unwrap();
         }),
         (Reason::Fenced, |site| fs::write(file(site, 1, "outvoted"), "").unwrap()),
         (Reason::Settings, |site| fs::write(file(site, 1, "../node.toml"), "x[").unwrap()),

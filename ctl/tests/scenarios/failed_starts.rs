@@ -58,6 +58,37 @@ mod long_runs {
         cluster.expect_all_keys();
     }
 
+    /// The sandbox of the unit hides mounts, and the host starts its node without an operator.
+    #[test]
+    fn systemd_does_not_start_a_stale_copy_and_starts_the_node_when_its_volume_is_back() {
+        let Some(site) = Site::with_systemd("sandbox", 3) else { return };
+        let cluster = Cluster { inventory: site.open_inventory_with(SMALL_FILES), site };
+        cluster.ctl("up").expect(0);
+        cluster.ctl("stop -n n1 --yes").expect(0);
+        let volume = "mkdir volume && mount -t tmpfs none volume && cp -a paxos/. volume";
+        cluster.on("n1", &format!("cd /var/lib && {volume} && {MOUNT_VOLUME}"));
+        cluster.ctl("start -n n1").expect(0);
+        cluster.site.write_keys("n1", "k", KEY_COUNT);
+
+        let unit = "$(cd /etc/systemd/system && echo paxos-*.service)";
+        cluster.on(
+            "n1",
+            &format!("systemctl stop {unit} && umount /var/lib/paxos && systemctl start {unit}"),
+        );
+        eventually("the host waits for the volume", || {
+            cluster
+                .site
+                .lab
+                .output("n1", "grep 'is not mounted' /var/lib/paxos/trace/node.out")
+                .ok()
+        });
+        cluster.ctl("status").expect(12).says("is not mounted at /var/lib/paxos");
+        cluster.ctl("up --yes").expect(2).says("--allow unmounted-volume");
+        cluster.on("n1", MOUNT_VOLUME);
+        cluster.ctl("start -n n1").expect(0);
+        cluster.expect_all_keys();
+    }
+
     fn check_cells(victims: &[&str], extent: &str) {
         let wanted = std::env::var("CELLS").unwrap_or_default();
         let mut failed = Vec::new();

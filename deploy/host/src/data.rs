@@ -72,6 +72,9 @@ fn describe(site: &Site, readable: &Readable<'_>, names: &[String], folder: &mut
         folder.old_data.push(data.path.join(name).display().to_string());
         folder.replaced_by.extend(first_line(&format!("{name}/{}", layout::REPLACED_BY)));
     }
+    let holds_node =
+        |name: &&String| layout::is_data(name) && data.has(&format!("{name}/{IDENTITY}"));
+    folder.nested_node = names.iter().find(holds_node).cloned();
     let files = names.iter().filter(|name| layout::is_data(name)).count() as u64;
     if files == 0 {
         return;

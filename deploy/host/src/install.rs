@@ -194,7 +194,7 @@ pub(crate) fn set_up(site: &mut Site, setup: Setup) -> Result<Boot> {
     // An interrupted `stop` can leave a running node marked as stopped.
     let is_running = node::running(site)?.is_some();
     State::change(&site.deploy, |state| state.is_stopped &= !is_running)?;
-    if is_running {
+    if is_running && !volume::is_missing(&site.data.path, &State::read(&site.deploy)?) {
         volume::record(site)?;
     }
     Ok(boot)

@@ -45,6 +45,8 @@ pub const WIPING: &str = "wiping";
 // The following files are in the data folder.
 
 pub const IDENTITY: &str = "identity";
+/// Each start of the node changes this file.
+pub const STARTS: &str = "starts";
 /// Marks the data folder of a removed node. A node with this file never starts again.
 pub const TOMBSTONE: &str = "tombstone";
 /// A running node keeps this file open, and has written its process id into it.

@@ -44,6 +44,10 @@ pub(crate) struct State {
 pub(crate) struct DataVolume {
     pub(crate) data_dir: PathBuf,
     pub(crate) mount_point: PathBuf,
+    /// False for `/`, and for a bind mount from the file system of its parent directory.
+    pub(crate) has_own_device: bool,
+    /// The digest of the file `starts`, from an operator's stop until the next start.
+    pub(crate) starts_digest: Option<String>,
 }
 
 /// The watcher of a deployment, and how it is started.
@@ -153,7 +157,9 @@ mod tests {
             "is_stopped": true, "is_held": true,
             "installation": { "program": name, "setup": setup, "unit": "[Unit]" },
             "boot": "cron", "boot_files": { "/opt/paxos/paxos-host": name },
-            "data_volume": { "data_dir": "/data", "mount_point": "/" },
+            "data_volume": {
+                "data_dir": "/data", "mount_point": "/", "has_own_device": false, "starts_digest": null,
+            },
         });
         let mut newer = released.clone();
         newer["current"]["of_tomorrow"] = true.into();

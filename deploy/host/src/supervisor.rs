@@ -8,7 +8,7 @@ use crate::guard::Turn;
 use crate::installation::{self, STARTS_WITHIN, ends_at_once};
 use crate::node::{ASK_EVERY, report};
 use crate::poll::Poll;
-use crate::protocol::{Deployment, FailedTrial, STOP_BOUND, Start, Started, Stopped, Trial};
+use crate::protocol::{Boot, Deployment, FailedTrial, STOP_BOUND, Start, Started, Stopped, Trial};
 use crate::site::Site;
 use crate::state::{Installation, State};
 use crate::watcher::link::{Order, Report, Running, TimedTrial};
@@ -33,10 +33,17 @@ pub(crate) fn start(
             state.allowed_trial.clone_from(&trial);
         }
     })?;
-    volume::record_before_start(site, &state);
+    // The operator has confirmed a change of the volume. A node must start on a full disk too.
+    let _ = volume::record(site);
     if restarts || trial.is_some() || old_pid.is_none() {
         // A new node will start, so an earlier trial of a watcher is over.
         turn.abandon()?;
+    }
+    // The sandbox of a unit keeps the mounts that it had at its start. So a data directory that has
+    // appeared since then is hidden or read-only.
+    let is_idle = |report: Report| report.node.is_none() && report.formers.is_empty();
+    if state.boot == Boot::System && report(site, &Order::Report)?.is_some_and(is_idle) {
+        installation::end_watcher(site)?;
     }
     let has_watcher = report(site, &Order::Report)?.is_some();
     let timed = trial.map(|trial| TimedTrial { trial, seconds: trial_seconds });
@@ -168,6 +175,8 @@ pub(crate) fn stop(site: &Site) -> Result<Stopped> {
     let began = Instant::now();
     let was_on_trial = turn.abandon()?;
     let was_running = installation::end_watcher(site)? || was_on_trial;
+    // Without this record, a move of the data only needs a confirmation.
+    let _ = volume::record_stop(site);
     Ok(Stopped { was_running, was_killed: began.elapsed() >= STOP_BOUND, is_recorded })
 }
 

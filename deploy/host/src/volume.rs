@@ -1,8 +1,10 @@
-//! Records which volume holds the data directory, to tell an unmounted volume from an empty one.
+//! Records which volume holds the data directory, to notice when this volume is not mounted. The
+//! directory then looks empty, or shows a stale copy that was left below the mount point.
 //!
 //! `/etc/fstab` is not enough: ZFS, mount units and manual mounts are not listed there. The record
 //! names the mount point, because device numbers can change at a reboot.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::failure::Result;
@@ -14,61 +16,75 @@ use crate::{layout, storage};
 
 /// Compares the present volume of the data directory with the recorded one.
 pub(crate) fn compare(site: &Site, state: &State) -> Volume {
-    let record = state.data_volume.as_ref().filter(|record| record.data_dir == site.data.path);
-    let Some(record) = record else { return Volume::Unrecorded };
-    judge(&record.mount_point, &real_path(&site.data.path), &system_text("/proc/self/mounts"))
+    let Some(record) = record_for(&site.data.path, state) else { return Volume::Unrecorded };
+    let Some(present) = mount_point_of(&site.data.path) else { return Volume::Unrecorded };
+    let recorded = record.mount_point.display().to_string();
+    // A copy that has seen the last start was made on purpose, after the node had stopped.
+    let is_moved = || record.starts_digest.is_some() && record.starts_digest == starts_digest(site);
+    if !is_mounted(record) && !is_moved() {
+        Volume::NotMounted { mount_point: recorded }
+    } else if present == recorded {
+        Volume::Same
+    } else {
+        Volume::Other { recorded, present }
+    }
 }
 
-/// `path` has no symbolic links, and `mount_table` is the text of `/proc/self/mounts`.
-fn judge(recorded: &Path, path: &Path, mount_table: &str) -> Volume {
-    let mounts = storage::mounts(mount_table);
-    let Some(present) = storage::holder(path, &mounts) else { return Volume::Unrecorded };
-    let text = |path: &Path| path.display().to_string();
-    if present.place == recorded {
-        Volume::Same
-    } else if mounts.iter().any(|mount| mount.place == recorded) {
-        Volume::Other { recorded: text(recorded), present: text(present.place) }
-    } else {
-        Volume::NotMounted { mount_point: text(recorded) }
-    }
+/// Returns whether the recorded volume of `data_dir` is not mounted.
+pub(crate) fn is_missing(data_dir: &Path, state: &State) -> bool {
+    record_for(data_dir, state).is_some_and(|record| !is_mounted(record))
 }
 
 /// Records the present volume, if the data directory holds a node.
 pub(crate) fn record(site: &Site) -> Result<()> {
-    if !site.as_node(|| Ok(site.data.has(layout::IDENTITY)))? {
+    let is_service = site.deploy.has(layout::COMPANION);
+    if is_service || !site.as_node(|| Ok(site.data.has(layout::IDENTITY)))? {
         return Ok(());
     }
-    let mount_table = system_text("/proc/self/mounts");
-    let mounts = storage::mounts(&mount_table);
-    let data_volume = storage::holder(&real_path(&site.data.path), &mounts).map(|mount| {
-        DataVolume { data_dir: site.data.path.clone(), mount_point: mount.place.to_owned() }
+    let data_volume = mount_point_of(&site.data.path).map(|mount_point| DataVolume {
+        data_dir: site.data.path.clone(),
+        has_own_device: has_own_device(Path::new(&mount_point)),
+        mount_point: mount_point.into(),
+        starts_digest: None,
     });
     State::change(&site.deploy, |state| state.data_volume = data_volume)
 }
 
-/// Like [`record`], but keeps the record of a volume that is not mounted. The directory below its
-/// mount point may hold a stale copy, and the record then explains why the node is fenced.
-pub(crate) fn record_before_start(site: &Site, state: &State) {
-    if !matches!(compare(site, state), Volume::NotMounted { .. }) {
-        // A node must start on a full disk too.
-        let _ = record(site);
+/// Notes which data a stopped node has left on its volume, so that the operator can move it.
+pub(crate) fn record_stop(site: &Site) -> Result<()> {
+    let state = State::read(&site.deploy)?;
+    if record_for(&site.data.path, &state).is_none_or(|record| !is_mounted(record)) {
+        return Ok(());
     }
+    State::change(&site.deploy, |state| {
+        if let Some(record) = &mut state.data_volume {
+            record.starts_digest = starts_digest(site);
+        }
+    })
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn record_for<'a>(data_dir: &Path, state: &'a State) -> Option<&'a DataVolume> {
+    state.data_volume.as_ref().filter(|record| record.data_dir == data_dir)
+}
 
-    #[test]
-    fn unmounted_volume_is_told_from_a_replaced_and_a_covered_one() {
-        let judged = |recorded: &str, mounts: &str| {
-            let table = format!("/dev/a / ext4 rw 0 0\n{mounts}");
-            judge(Path::new(recorded), Path::new("/data/paxos"), &table)
-        };
-        assert_eq!(judged("/", ""), Volume::Same);
-        assert_eq!(judged("/data", "/dev/replaced /data xfs rw"), Volume::Same);
-        assert_eq!(judged("/data", ""), Volume::NotMounted { mount_point: "/data".to_owned() });
-        let covered = Volume::Other { recorded: "/".to_owned(), present: "/data".to_owned() };
-        assert_eq!(judged("/", "tank/data /data zfs rw"), covered);
-    }
+fn mount_point_of(path: &Path) -> Option<String> {
+    let table = system_text("/proc/self/mounts");
+    Some(storage::holder(&real_path(path), &storage::mounts(&table))?.place.display().to_string())
+}
+
+fn is_mounted(record: &DataVolume) -> bool {
+    let table = system_text("/proc/self/mounts");
+    // In the sandbox of systemd, the data directory is always a mount point. But without its volume,
+    // it is on the device of its parent.
+    storage::mounts(&table).iter().any(|mount| mount.place == record.mount_point)
+        && (!record.has_own_device || has_own_device(&record.mount_point))
+}
+
+fn has_own_device(mount_point: &Path) -> bool {
+    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
+    mount_point.parent().is_some_and(|parent| device(parent) != device(mount_point))
+}
+
+fn starts_digest(site: &Site) -> Option<String> {
+    site.as_node(|| Ok(site.data.digest(layout::STARTS))).ok()?
 }

@@ -32,7 +32,7 @@ use crate::failure::{Context, fail};
 use crate::files::{Dir, last_lines};
 use crate::protocol::{Boot, Deployment, FailedTrial, Failure, Output};
 use crate::state::{Installation, State, data_dir_in, is_of_gateway, last_data_dir};
-use crate::{layout, process};
+use crate::{layout, process, volume};
 use backup_job::BackupJobs;
 use children::{Formers, Node};
 use link::{Order, Report, TimedTrial};
@@ -249,18 +249,24 @@ impl Watcher {
         }
     }
 
-    /// Returns true while the data folder has no identity, at most for [`DISK_WITHIN`].
-    /// Without its identity, the node would end with the exit code for a folder that was never
-    /// formatted, and would not be started again.
+    /// Returns true while the volume of the data directory is not mounted, because the directory may
+    /// hold a stale copy. Also returns true while it has no identity, at most for [`DISK_WITHIN`]: the
+    /// node would exit as never formatted, and would not be started again.
     fn must_wait_for_disk(&mut self) -> bool {
-        let Some(data) = self.data.as_ref().filter(|data| !data.has(layout::IDENTITY)) else {
+        let Some(data) = &self.data else { return false };
+        let is_unmounted = volume::is_missing(&data.path, &self.state);
+        if !is_unmounted && data.has(layout::IDENTITY) {
             return false;
-        };
+        }
         if self.waits_for_disk_since.is_none() {
             let (path, seconds) = (data.path.display(), DISK_WITHIN.as_secs());
-            self.log(&format!("{path} holds no data; waiting {seconds} s for its disk"));
+            self.log(&match is_unmounted {
+                true => format!("the volume of {path} is not mounted; waiting for it"),
+                false => format!("{path} holds no data; waiting {seconds} s for its disk"),
+            });
         }
-        self.waits_for_disk_since.get_or_insert_with(Instant::now).elapsed() < DISK_WITHIN
+        let waited = self.waits_for_disk_since.get_or_insert_with(Instant::now).elapsed();
+        is_unmounted || waited < DISK_WITHIN
     }
 
     /// Starts the node with a new output file. The kernel kills the node when the watcher ends.

@@ -80,6 +80,8 @@ pub struct Facts {
     pub supervisor: SupervisorState,
     pub data: Data,
     pub is_data_dir_missing: bool,
+    /// The name of a subdirectory of the data directory that holds a node.
+    pub nested_node: Option<String>,
     pub data_volume: Volume,
     /// What the node itself reports. Decide by [`super::start_failure::StartFailure`], which also
     /// knows the host.
@@ -328,6 +330,7 @@ fn validate(survey: Survey) -> Result<Facts, String> {
             other => other,
         },
         is_data_dir_missing: survey.data.is_missing,
+        nested_node: survey.data.nested_node.map(harmless_word),
         data_volume: match survey.data_volume {
             Volume::NotMounted { mount_point } => {
                 Volume::NotMounted { mount_point: harmless_path(&mount_point) }

@@ -29,6 +29,8 @@ pub enum StartFailure {
     NotMounted { mount_point: String },
     /// The data directory holds no node, and is on another volume than when the node last ran.
     OtherVolume { recorded: String, present: String },
+    /// The data directory holds no node, but this subdirectory does.
+    Nested { subdirectory: String },
     /// The data directory holds no node, and the host has no record of its volume.
     UnknownVolume,
     /// The data directory does not exist, although its volume is mounted.
@@ -123,6 +125,9 @@ impl StartFailure {
                 "{dir} holds no data, and is on the volume mounted at {present}, but the node last \
                  ran on the volume mounted at {recorded}"
             ),
+            StartFailure::Nested { subdirectory } => {
+                format!("{dir} holds no node, but its subdirectory {subdirectory} does")
+            }
             StartFailure::UnknownVolume => format!(
                 "{dir} holds no data, and the cause is unknown, because the host has no record of \
                  its volume"
@@ -165,6 +170,11 @@ impl StartFailure {
                 then_start(),
                 if_gone
             ),
+            StartFailure::Nested { .. } => message!(
+                "if that is the newest data of {name}, move its files up into {dir}",
+                then_start(),
+                if_gone
+            ),
             StartFailure::UnknownVolume => message!(
                 "if the data is on a volume that is not mounted, mount it",
                 then_start(),
@@ -185,23 +195,19 @@ impl StartFailure {
     }
 }
 
-/// Finds out why the data directory holds no node, or only a stale copy below a mount point.
+/// Finds out why the data directory holds no node, or may hold only a stale copy below a mount point.
 fn of_location(facts: &Facts) -> Option<StartFailure> {
-    let reason = facts.start_error_reason();
     // With a journal but no identity file, the node itself reports a corrupt data directory.
-    let holds_no_node =
-        matches!(facts.data, Data::Blank | Data::Unread { .. }) && reason != Some(Reason::Corrupt);
-    let may_hide_volume =
-        matches!(facts.data, Data::NotNow { .. }) || reason == Some(Reason::Fenced);
-    Some(match facts.data_volume.clone() {
-        Volume::NotMounted { mount_point } if holds_no_node || may_hide_volume => {
-            StartFailure::NotMounted { mount_point }
-        }
+    let holds_no_node = matches!(facts.data, Data::Blank | Data::Unread { .. })
+        && facts.start_error_reason() != Some(Reason::Corrupt);
+    Some(match (facts.data_volume.clone(), facts.nested_node.clone()) {
+        (Volume::NotMounted { mount_point }, _) => StartFailure::NotMounted { mount_point },
         _ if !holds_no_node => return None,
-        Volume::Other { recorded, present } => StartFailure::OtherVolume { recorded, present },
-        Volume::Same if facts.is_data_dir_missing => StartFailure::MissingDirectory,
-        Volume::Same => StartFailure::EmptyDirectory,
-        Volume::Unrecorded | Volume::NotMounted { .. } => StartFailure::UnknownVolume,
+        (_, Some(subdirectory)) => StartFailure::Nested { subdirectory },
+        (Volume::Other { recorded, present }, _) => StartFailure::OtherVolume { recorded, present },
+        (Volume::Same, _) if facts.is_data_dir_missing => StartFailure::MissingDirectory,
+        (Volume::Same, _) => StartFailure::EmptyDirectory,
+        (Volume::Unrecorded, _) => StartFailure::UnknownVolume,
     })
 }
 
@@ -241,7 +247,7 @@ fn summary(reason: Reason) -> &'static str {
         Reason::PortInUse => "a port is in use",
         Reason::AddressUnavailable => "its host does not have the listen address",
         Reason::Settings => "its settings are invalid",
-        Reason::Other => "its last process has failed",
+        Reason::Other => "it has reported an error",
     }
 }
 

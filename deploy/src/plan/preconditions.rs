@@ -439,6 +439,6 @@ pub(super) fn needs_setup(inventory: &Inventory, host: &Host, facts: &Facts) -> 
     // The setup records the volume, to which the data may have been moved on purpose.
     let has_moved = facts.process.is_some()
         && facts.identity().is_some()
-        && matches!(facts.data_volume, Volume::NotMounted { .. } | Volume::Other { .. });
+        && matches!(facts.data_volume, Volume::Other { .. });
     Ok(!is_current || !is_watched || has_moved || supervisor.boot != supervisor.offered)
 }

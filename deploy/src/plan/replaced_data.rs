@@ -42,7 +42,9 @@ pub(super) fn risk(host: &Host, facts: &Facts, source: Source) -> Option<Risk> {
     let failure = StartFailure::of(host, facts)?;
     let kind = match &failure {
         StartFailure::NotMounted { .. } => RiskKind::UnmountedVolume,
-        StartFailure::OtherVolume { .. } | StartFailure::UnknownVolume => RiskKind::MissingData,
+        StartFailure::OtherVolume { .. }
+        | StartFailure::Nested { .. }
+        | StartFailure::UnknownVolume => RiskKind::MissingData,
         // A renamed directory looks the same as a deleted one.
         StartFailure::MissingDirectory if source != Source::Peers => RiskKind::MissingData,
         StartFailure::Node(_) | StartFailure::DataDirChanged { .. }
@@ -53,7 +55,7 @@ pub(super) fn risk(host: &Host, facts: &Facts, source: Source) -> Option<Risk> {
         _ => return None,
     };
     let effect =
-        format!("gives up the data of {}, which may be intact: {}", host.name, failure.cause(host));
+        format!("replaces {}, whose data may be intact: {}", host.name, failure.cause(host));
     let remedy = match failure {
         StartFailure::MissingDirectory => "if the directory was only moved, move it back".into(),
         _ => failure.repair(host, facts),

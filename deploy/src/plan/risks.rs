@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use hosts::Inventory;
+use paxos_host::protocol::Volume;
 use serde::Serialize;
 
 use super::{Goal, HostPlan, Membership, Plan, Step, Undone, membership_of};
@@ -95,6 +96,7 @@ impl Plan {
         }
         for host in &self.hosts {
             risks.extend(storage_risks(inventory, host, facts));
+            risks.extend(stale_copy_risk(host, facts));
         }
         // `start` has no other purpose, and a `member` command names its node.
         if matches!(self.goal, Goal::Inventory | Goal::Restarted) && self.change.is_none() {
@@ -155,6 +157,23 @@ fn foreign_node_risk(inventory: &Inventory, host: &HostPlan, facts: &AllFacts) -
         format!("acts on {}, whose node belongs to cluster {other_cluster}", host.name),
         "check the name of the cluster and the addresses of the hosts in the inventory",
     ))
+}
+
+/// Returns a risk if the plan starts a node although the volume on which it last ran is not mounted.
+/// A majority that starts from copies below their mount points would lose acknowledged writes.
+fn stale_copy_risk(plan: &HostPlan, facts: &AllFacts) -> Option<Risk> {
+    let Volume::NotMounted { mount_point } = &facts.get(&plan.id)?.data_volume else { return None };
+    let starts = plan.steps.contains(&Step::Start) || plan.restarts() || plan.reboots();
+    (starts && !plan.steps.contains(&Step::Format)).then(|| {
+        RiskKind::UnmountedVolume.risk(
+            format!(
+                "starts {} on data that may be a stale copy, because its volume is not mounted at \
+                 {mount_point}",
+                plan.name
+            ),
+            "mount the volume. Continue only if you have moved the newest data off it",
+        )
+    })
 }
 
 /// Returns a risk for each volatile folder that the plan begins to use, or whose host it reboots. A node

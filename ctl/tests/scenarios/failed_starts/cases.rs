@@ -17,7 +17,7 @@ pub(super) struct Case {
     pub(super) name: &'static str,
     /// Runs before the writes, with the names of the victims.
     pub(super) prepare: fn(&Cluster, &[&str]),
-    /// Runs for each victim while it is stopped.
+    /// Runs for each victim after an operator has stopped it.
     pub(super) accident: Action,
     /// Words with which all commands name the cause.
     pub(super) cause: &'static str,
@@ -75,7 +75,6 @@ pub(super) const CASES: &[Case] = &[
         prepare: |cluster, victims| {
             while_stopped(cluster, victims, "umount paxos && cp -a volume/. paxos && MOUNT");
         },
-        needs_n3: true,
         ..UNMOUNTED
     },
     Case {
@@ -139,6 +138,18 @@ pub(super) const CASES: &[Case] = &[
         guard: Some(Guard::RecoverAsks("missing-data")),
         repair: Repair::MoveBack(|cluster, host| {
             cluster.on(host, "mv /var/lib/paxos.old /var/lib/paxos");
+        }),
+        ..DEFAULT
+    },
+    Case {
+        name: "directory copied into the existing one",
+        accident: |cluster, host| {
+            cluster.on(host, "cd /var/lib/paxos && set -- * && mkdir paxos && mv \"$@\" paxos");
+        },
+        cause: "but its subdirectory paxos does",
+        guard: Some(Guard::Asks("missing-data")),
+        repair: Repair::Lossless(|cluster, host| {
+            cluster.on(host, "cd /var/lib/paxos && mv paxos/* . && rmdir paxos");
         }),
         ..DEFAULT
     },
@@ -314,7 +325,6 @@ fn while_stopped(cluster: &Cluster, hosts: &[&str], script: &str) {
 /// Moves the data to the parent file system on purpose, which needs no override.
 fn move_data_off_the_volume(cluster: &Cluster, _: &[&str]) {
     while_stopped(cluster, &HOSTS, "umount paxos && rmdir paxos && mv volume paxos");
-    cluster.ctl("up").expect(0);
     cluster.ctl("up").expect(0).says("No changes");
 }
 

@@ -200,6 +200,8 @@ pub struct DataFolder {
     pub content: Data,
     /// True if the directory does not exist.
     pub is_missing: bool,
+    /// A subdirectory with the identity of a node, as after `cp -a` into an existing directory.
+    pub nested_node: Option<String>,
     /// The former data folder, if the inventory names a new one and the data was not moved yet.
     pub left_in: Option<String>,
     /// The name of a backup that the node would load at its first start.
@@ -241,7 +243,7 @@ pub enum Volume {
     Same,
     /// Nothing is mounted at the recorded mount point.
     NotMounted { mount_point: String },
-    /// The recorded volume is mounted, but the directory is now on another one.
+    /// The directory is now on another volume. The recorded one is mounted, or the data was moved.
     Other { recorded: String, present: String },
 }
 
