@@ -395,8 +395,9 @@ impl StatusReader {
         );
         let lost_data_hint = lost_cluster::advice(self.hosts.len(), &facts)
             .or_else(|| lost_cluster::advice_for_majority(&self.logins.inventory, &facts));
+        let unread = self.hosts.iter().zip(&samples).filter(|(_, it)| it.outcome.is_err());
         let failed_starts = Vec::from_iter(
-            self.hosts.iter().filter_map(|host| FailedStart::of(host, facts.get(&host.id)?)),
+            unread.filter_map(|(host, _)| FailedStart::of(host, facts.get(&host.id)?)),
         );
         // The hosts may show that `up` or `start` would not help. Then the hints must not suggest them.
         if let Some(advice) = crashes::mark(&self.logins.inventory, &mut samples, facts) {
@@ -451,6 +452,7 @@ impl StatusReader {
                 Err(_) => false,
             };
             let (id, logins) = (host.id, self.logins.clone());
+            let is_unread = sample.outcome.is_err();
             // Another host can use up the time, so do not stay silent then.
             let timeout_hint = Message::from(format!(
                 "no time was left to check the node program on {}: `paxosctl status -o wide` does it",
@@ -464,10 +466,10 @@ impl StatusReader {
                     .filter(|_| !has_reported_change)
                     .map(|it| it.hint());
                 let hint = |trouble| Hint::from(diagnosis::of(&member.host, trouble).message());
-                // The reason why a node cannot start is the root cause, and has its own hint.
-                let is_explained = FailedStart::of(&member.host, &found).is_some();
-                let hints = found.troubles.iter().map(hint).chain(damage_hint);
-                let hints = if is_explained { Vec::new() } else { hints.collect() };
+                let failed_start = FailedStart::of(&member.host, &found).filter(|_| is_unread);
+                let is_explained = failed_start.is_some_and(|it| it.explains_directories());
+                let troubles = found.troubles.iter().filter(|_| !is_explained);
+                let hints = Vec::from_iter(troubles.map(hint).chain(damage_hint));
                 Some((hints, Some((id, found))))
             };
             reads.spawn(async move {

@@ -237,7 +237,8 @@ impl Cluster {
         by_hand: fn(&Cluster, &str),
         victims: &[&str],
     ) {
-        let is_advice = |line: &&str| line.starts_with("hint: ") && line.contains(case.cause);
+        let cause = case.status_cause.unwrap_or(case.cause);
+        let is_advice = |line: &&str| line.starts_with("hint: ") && line.contains(cause);
         let hint = status.stdout.lines().find(is_advice).unwrap();
         let quoted = hint.split('`').skip(1).step_by(2);
         for host in victims {

@@ -202,7 +202,7 @@ fn read_only_disk_needs_more_than_a_start(cluster: &Cluster) {
         cluster.site.lab.output("n3", "mount -o remount,ro /var/lib/paxos").ok()
     });
     cluster.until(12, &["DOWN", "/var/lib/paxos is read-only"]);
-    let said = cluster.ctl(&["status"]).never_says(" start -n");
+    let said = cluster.ctl(&["status"]).never_says("starts it again");
     assert_eq!(said.stdout.matches(remedy).count(), 1, "{said:?}");
     cluster.on("n3", remedy);
     cluster.until(12, &[" start -n n3`"]);

@@ -166,7 +166,7 @@ impl StartFailure {
             ),
             StartFailure::NotMounted { .. } => message!("mount the volume", then_start(), if_gone),
             StartFailure::OtherVolume { .. } => message!(
-                "restore the previous mounts and symbolic links, or move the data to {dir}",
+                "put the previous mounts and symbolic links back, or move the data to {dir}",
                 then_start(),
                 if_gone
             ),

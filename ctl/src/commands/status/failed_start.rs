@@ -10,31 +10,44 @@ use monitoring::health::{ClusterStatus, Hint, State};
 pub(super) struct FailedStart<'a> {
     host: &'a Host,
     hint: Hint,
-    is_fenced: bool,
+    /// True if other hints have their own text for this problem: the peers report a fenced node,
+    /// and a changed installation gets a security warning.
+    is_reported: bool,
 }
 
 impl<'a> FailedStart<'a> {
-    /// Returns `None` for a node that returns its status, because it reports its own problems. A
-    /// process alone proves nothing: the host starts a failing node again and again.
+    /// Call this only for a node whose status could not be read, because a running node reports its
+    /// own problems. A process alone proves nothing: the host starts a failing node again and again.
     pub(super) fn of(host: &'a Host, facts: &Facts) -> Option<FailedStart<'a>> {
-        let failure = StartFailure::of(host, facts).filter(|_| facts.status.is_none())?;
+        let failure = StartFailure::of(host, facts)?;
+        if let (StartFailure::Installation { .. }, Some(warning)) =
+            (&failure, facts.damage(&host.name))
+        {
+            return Some(FailedStart { host, hint: warning.hint(), is_reported: true });
+        }
         let (headline, repair) = (failure.headline(host), failure.repair(host, facts));
-        let hint = match failure.data() {
-            // A rebuild needs a quorum, so the advice for a lost majority can remove this step.
-            DataState::Lost => Hint::with_up_or_start(headline, repair),
-            DataState::MayBeIntact | DataState::Diverged => message!(headline, ": ", repair).into(),
+        // The advice for a lost majority or a lost cluster can remove these steps: a rebuild needs a
+        // quorum, and a start needs an installation.
+        let hint = match failure.data() == DataState::Lost || facts.current.is_none() {
+            true => Hint::with_up_or_start(headline, repair),
+            false => message!(headline, ": ", repair).into(),
         };
-        Some(FailedStart { host, hint, is_fenced: failure.reason() == Some(Reason::Fenced) })
+        Some(FailedStart { host, hint, is_reported: failure.reason() == Some(Reason::Fenced) })
+    }
+
+    /// Returns whether this hint is the root cause of the problems with the host's directories.
+    pub(super) fn explains_directories(&self) -> bool {
+        !self.is_reported
     }
 
     /// Shows this hint instead of those about the consequences.
     pub(super) fn add_to(self, status: &mut ClusterStatus) {
         let row = status.rows.iter().find(|row| row.id == self.host.id);
         match row.map(|row| row.state) {
+            _ if self.is_reported => status.replace_advice_to_start(&self.host.name, self.hint),
             // The error may be that of an earlier process.
             Some(State::Loading | State::Crashing) => {}
-            // The peers may have reported the fence already.
-            _ if self.is_fenced => status.replace_advice_to_start(&self.host.name, self.hint),
+            Some(State::NonMember) => status.hints.push(self.hint),
             _ => status.replace_hints_about(&self.host.name, self.hint),
         }
     }

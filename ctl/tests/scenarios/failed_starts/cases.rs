@@ -233,6 +233,7 @@ pub(super) const CASES: &[Case] = &[
         name: "settings file missing",
         accident: |cluster, host| cluster.on(host, "rm /opt/paxos/access.toml"),
         cause: "access.toml was changed or deleted",
+        status_cause: Some("access.toml on n1 was changed or deleted"),
         guard: None,
         ..DEFAULT
     },
@@ -240,6 +241,7 @@ pub(super) const CASES: &[Case] = &[
         name: "binary missing",
         accident: |cluster, host| cluster.on(host, "rm -r /opt/paxos/releases"),
         cause: "program was changed or deleted",
+        status_cause: Some("program on n1 was changed or deleted"),
         guard: None,
         ..DEFAULT
     },
