@@ -113,13 +113,16 @@ impl Case {
                 stop(self.facts());
                 self.facts().start_error = Some(StartError::new(Reason::PortInUse, ""));
             }
-            RiskKind::MissingData | RiskKind::UnmountedVolume => {
+            RiskKind::MissingData => {
                 stop(self.facts());
                 self.facts().data = Data::Blank;
-                if kind == RiskKind::UnmountedVolume {
-                    self.facts().data_volume = Volume::NotMounted { mount_point: "/var".into() };
-                }
             }
+            // Only a node has a record of its volume. A stale copy is left below the mount point.
+            RiskKind::UnmountedVolume if self.host.is_node() => {
+                stop(self.facts());
+                self.facts().data_volume = Volume::NotMounted { mount_point: "/var".into() };
+            }
+            RiskKind::UnmountedVolume => {}
             RiskKind::Lockout => _ = self.install_settings(|_, host| host.client_port = 7000),
             RiskKind::LessSecurity => {
                 self.host.listen = [0, 0, 0, 0].into();
@@ -294,9 +297,9 @@ fn each_operation_asks_about_each_risk_of_each_role() {
     undo-stop node           ASKS     -        no       -        ASKS     ASKS     ASKS     -        -        -        -        -
     undo-stop gateway        ASKS     -        .        -        ASKS     .        ASKS     -        -        -        -        .
     undo-stop monitor        ASKS     -        .        -        ASKS     .        ASKS     -        -        -        -        .
-    unmounted-volume node    no       no       no       no       no       no       -        -        -        -        ASKS     no
-    unmounted-volume gateway -        -        .        no       no       .        -        -        -        -        no       .
-    unmounted-volume monitor -        -        .        no       no       .        -        -        -        -        no       .
+    unmounted-volume node    ASKS     -        no       ASKS     ASKS     ASKS     ASKS     -        -        -        ASKS     ASKS
+    unmounted-volume gateway -        -        .        -        -        .        -        -        -        -        -        .
+    unmounted-volume monitor -        -        .        -        -        .        -        -        -        -        -        .
     volatile-storage node    ASKS     no       no       no       no       no       no       -        -        no       ASKS     no
     volatile-storage gateway ASKS     -        .        no       no       .        no       -        -        -        -        .
     volatile-storage monitor ASKS     -        .        no       no       .        no       -        -        -        -        .
