@@ -84,7 +84,7 @@ impl Hit {
             }
         }
         for (to, from) in &self.deaf {
-            let from = from.iter().copied().collect();
+            let from = from.to_vec();
             let partition = admin::Fault::Partition { from, seconds: SECONDS_MAX };
             cluster.node(*to).admin(&Request::Chaos(partition))?;
         }
