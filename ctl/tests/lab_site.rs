@@ -430,10 +430,11 @@ impl Said {
 
     /// Returns the commands that the hints suggest, without `paxosctl -i INVENTORY`.
     ///
-    /// Leaves out the advice to move a slow leader, because it depends on the load of the test machine.
+    /// Leaves out the advice about a slow leader or disk, because it depends on the load of the machine.
     pub(crate) fn suggested(&self) -> Vec<String> {
         let lines = self.stdout.lines().chain(self.stderr.lines());
-        let hints = lines.filter(|line| line.starts_with("hint: "));
+        let hints =
+            lines.filter(|line| line.starts_with("hint: ") && !line.contains("measures the disk"));
         let quoted = hints.flat_map(|hint| hint.split('`').skip(1).step_by(2));
         let commands = quoted.filter_map(|text| text.splitn(4, ' ').nth(3));
         commands.filter(|it| !it.starts_with("member lead ")).map(str::to_owned).collect()

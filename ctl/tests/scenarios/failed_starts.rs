@@ -157,24 +157,19 @@ fn check_cell(case: &Case, victims: &[&str]) {
             cluster.ctl("start").expect(0);
         }
         Repair::Replace if victims == ONE_NODE => {
-            assert_eq!(next_steps(&status), ["member rebuild n1"]);
+            assert_eq!(status.suggested(), ["member rebuild n1"]);
             cluster.ctl("member rebuild n1 --yes").expect(0);
         }
         Repair::Replace => {
             let status = eventually("the advice for a majority", || {
                 Some(cluster.ctl("status")).filter(|it| it.stdout.contains("too few voters"))
             });
-            assert_eq!(next_steps(&status), ["stop --all", "recover"]);
+            assert_eq!(status.suggested(), ["stop --all", "recover"]);
             cluster.ctl("stop --all --yes").expect(0);
             cluster.ctl("recover --yes --accept-data-loss NAME --accept-damage").expect(0);
         }
     }
     cluster.expect_all_keys();
-}
-
-/// Returns the suggested commands, except the check of a disk that is slow because the machine is busy.
-fn next_steps(status: &Said) -> Vec<String> {
-    status.suggested().into_iter().filter(|command| !command.starts_with("check ")).collect()
 }
 
 /// Three nodes, each with its data on a volume that `/etc/fstab` does not list.
