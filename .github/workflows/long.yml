@@ -1,4 +1,4 @@
-# The parts of `make test-long`, each on a machine of its own. The simulators, the nemesis and the property
+# `cargo xtask test-long` runs these jobs too. The simulators, the nemesis and the property
 # tests take their seeds from the clock, so each night tests new cases. A failure prints the command that
 # repeats it.
 name: Long tests
@@ -18,24 +18,24 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target:
-          - test-full SUITE=all FROM=$(date +%s)00000
-          - test-dist
-          - test-fresh
-          - sim SEEDS=100000 PROFILE=sim FROM=$(date +%s)00000
-          - test-arm
-          - model
-          - mutants
-          - nemesis SECONDS=600
-          - nemesis SECONDS=600 BROKEN=ReportedValuesAreAdopted
-          - compat
-          - compat GATEWAY=1
-          - failover CHECK=1
-          - move
-          - soak
-          - measures
+        command:
+          - FROM=$(date +%s)00000 cargo xtask test --suite all
+          - cargo xtask test-dist
+          - cargo xtask test-fresh
+          - cargo xtask sim --release --seeds 100000 --from "$(date +%s)00000"
+          - cargo xtask test-arm
+          - cargo xtask model
+          - cargo xtask mutants
+          - cargo xtask nemesis --seconds 600
+          - cargo xtask nemesis --seconds 600 --broken ReportedValuesAreAdopted
+          - cargo xtask compat
+          - cargo xtask compat --gateway
+          - cargo xtask failover --check
+          - cargo xtask move
+          - make run PROFILE=release CLIENTS=256 DURATION=10m STEADY=1
+          - cargo xtask measures
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/as-root
         with:
-          command: .ci/setup long; PAXOS_REQUIRE=all make ${{ matrix.target }}
+          command: .ci/setup long; PAXOS_REQUIRE=all ${{ matrix.command }}

@@ -30,7 +30,7 @@ jobs:
       matrix:
         command:
           - .ci/run
-          - make test-arm
+          - cargo xtask test-arm
     steps:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/as-root
@@ -45,7 +45,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: ./.github/actions/as-root
         with:
-          command: PAXOS_REQUIRE=all make dist test-dist test-fresh ONLY=package
+          command: export PAXOS_REQUIRE=all; make dist && cargo xtask test-dist && cargo xtask test-fresh package
       - name: Add the sources that the licence of glibc asks for
         shell: bash
         run: |

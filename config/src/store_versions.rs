@@ -4,10 +4,12 @@
 //! keep its format.
 
 use std::fmt;
+use std::mem::offset_of;
 
 use serde::{Deserialize, Serialize};
 
 const PREFIX: [u8; 24] = *b"\0paxos store versions:\0\xff";
+const TEST_HOOKS: [u8; 16] = *b"with test hooks\0";
 
 /// A range of store versions that includes both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,12 +26,15 @@ pub struct Marker {
     newest: [u8; 4],
     /// A program may contain the prefix alone, but only a marker repeats it here.
     suffix: [u8; 24],
+    /// [`TEST_HOOKS`] in a debug build, otherwise zeros.
+    test_hooks: [u8; 16],
 }
 
 impl Marker {
-    pub const fn new(versions: StoreVersions) -> Marker {
+    pub const fn new(versions: StoreVersions, has_test_hooks: bool) -> Marker {
         let (oldest, newest) = (versions.oldest.to_le_bytes(), versions.newest.to_le_bytes());
-        Marker { prefix: PREFIX, oldest, newest, suffix: PREFIX }
+        let test_hooks = if has_test_hooks { TEST_HOOKS } else { [0; 16] };
+        Marker { prefix: PREFIX, oldest, newest, suffix: PREFIX, test_hooks }
     }
 
     pub fn versions(&self) -> StoreVersions {
@@ -42,6 +47,13 @@ impl Marker {
         let is_marker = |block: &[u8]| block[..24] == PREFIX && block[32..56] == PREFIX;
         let index = program.chunks_exact(align_of::<Marker>()).position(is_marker)?;
         Some(index * align_of::<Marker>() + PREFIX.len())
+    }
+
+    /// Returns whether a binary is a node with test hooks: environment variables can make it break
+    /// the protocol or crash.
+    pub fn has_test_hooks(program: &[u8]) -> bool {
+        let field = |numbers: usize| numbers - PREFIX.len() + offset_of!(Marker, test_hooks);
+        Marker::find(program).is_some_and(|at| program[field(at)..].starts_with(&TEST_HOOKS))
     }
 }
 

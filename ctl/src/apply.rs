@@ -25,9 +25,10 @@ pub use self::applied::Applied;
 use self::dialog::Consent;
 pub use self::dialog::{confirm_restarts, confirm_risks, restart_question};
 pub use self::lock_wait::LockWait;
-use crate::common::{self, Context};
-use crate::created;
+use crate::cluster;
+use crate::cluster::created;
 use crate::error::{self, Error, Kind, Result};
+use crate::job::{self, Context};
 
 /// What a command adds to its [`Operation`].
 pub trait Change {
@@ -88,7 +89,7 @@ pub async fn connect_nodes(context: &Context, request: &Request<'_>) -> Fleet {
     if request.selected_nodes().is_empty() && !request.operation.sends_members() {
         return Fleet::default();
     }
-    common::connect_to_change(context, request.desired.inventory).await
+    cluster::connect_to_change(context, request.desired.inventory).await
 }
 
 /// Changes the nodes, and then the services. `command` is the command as the user types it.
@@ -411,7 +412,7 @@ impl<'a, C: Change> Driver<'a, C> {
     /// once.
     fn progress(&self, group: Group<'_>) -> Progress {
         if let Group::Nodes = group {
-            return common::progress(self.context);
+            return job::progress(self.context);
         }
         let ui = self.context.ui.clone();
         let progress = Progress::new(move |event| {
@@ -419,10 +420,10 @@ impl<'a, C: Change> Driver<'a, C> {
                 ui.tick(&host, &text);
             }
         });
-        common::until_interrupted(self.context, progress)
+        job::until_interrupted(self.context, progress)
     }
 
     fn parallel(&self) -> usize {
-        common::parallel(self.context, self.request.desired.inventory)
+        cluster::parallel(self.context, self.request.desired.inventory)
     }
 }

@@ -13,7 +13,9 @@ use deploy::plan::RiskKind;
 use deploy::reach::ssh::quote_path;
 
 use crate::error::{self, Kind};
-use crate::loopback;
+
+/// The inventory of the cluster of `make ssh_up`. Commands use it if the user names no other.
+pub const DEFAULT_INVENTORY: &str = ".run/ssh/inventory.toml";
 
 /// The options that every command has.
 #[derive(Clone, Debug, Args)]
@@ -21,7 +23,7 @@ use crate::loopback;
 pub struct Global {
     /// File that describes the hosts of the cluster (TOML or JSON). `-` reads it from stdin.
     #[arg(short, long, global = true, env = "PAXOS_INVENTORY", value_name = "FILE")]
-    #[arg(default_value = loopback::INVENTORY)]
+    #[arg(default_value = DEFAULT_INVENTORY)]
     pub inventory: PathBuf,
     #[arg(skip)]
     pub source: Source,
@@ -96,7 +98,7 @@ impl Global {
     /// the inventory is the default one.
     pub fn paxosctl(&self) -> String {
         let default = std::env::var_os("PAXOS_INVENTORY");
-        let default = default.map_or_else(|| loopback::INVENTORY.into(), PathBuf::from);
+        let default = default.map_or_else(|| DEFAULT_INVENTORY.into(), PathBuf::from);
         if self.inventory == default {
             return "paxosctl".to_owned();
         }

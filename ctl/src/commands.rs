@@ -15,9 +15,11 @@ pub mod destroy;
 pub mod exec;
 pub mod export;
 pub mod gateway;
+pub mod help;
 pub mod import;
 pub mod init;
 pub mod logs;
+pub mod loopback;
 pub mod man;
 pub mod member;
 pub mod migrate;
@@ -35,7 +37,7 @@ pub mod user;
 use clap::{Parser, Subcommand};
 
 use crate::cli::{self, Global};
-use crate::common::Context;
+use crate::job::Context;
 use crate::job::{CtrlC, DryRun, Job};
 
 /// Install, run and monitor a Paxos cluster that speaks the Redis protocol.
@@ -65,6 +67,8 @@ pub enum Verb {
     /// Print the man page.
     #[command(hide = true)]
     Man,
+    #[command(hide = true, subcommand)]
+    Loopback(loopback::Action),
 }
 
 #[derive(Debug, Subcommand)]
@@ -186,6 +190,7 @@ impl Verb {
             },
             Verb::Completions(args) =>    Job::new(Accepted, AtOnce, completions::run(args, context)),
             Verb::Man =>                  Job::new(Accepted, AtOnce, man::run(context)),
+            Verb::Loopback(action) =>     Job::new(Refused, ByItself, loopback::run(action, context)),
         }
     }
 }

@@ -1,11 +1,13 @@
 //! Runs one command of a program, with `--dry-run`, `--timeout` and Ctrl-C.
 
+mod context;
+
 use std::pin::Pin;
 use std::process::{ExitCode, Termination};
 use std::time::{Duration, Instant};
 
+pub use self::context::{Context, merge, progress, until_interrupted};
 use crate::cli::Global;
-use crate::common::Context;
 use crate::error::{self, Error, Kind, Result};
 use crate::ui::{self, Interrupt};
 

@@ -1,17 +1,22 @@
-//! The parts that `paxosctl` shares with `paxos-dev` and with the tests: options, output, errors,
-//! and clusters on this machine. The commands of `paxosctl` are in `main.rs` and its modules.
+//! The parts of `paxosctl` that its commands share, and that `cargo xtask` and the end-to-end tests
+//! use too. The commands themselves are in `main.rs` and its modules.
+//!
+//! Each module imports only modules that are listed after it:
+//!
+//! - [`verification`]: load, faults and consistency checks.
+//! - [`migration`]: `import` and `export`.
+//! - [`cluster`]: the inventory, the selected hosts, and the connections to them.
+//! - [`local`]: clusters on this machine.
+//! - [`job`]: runs a command, and holds its [`job::Context`].
+//! - [`ui`]: all output and all questions.
+//! - [`files`], [`cli`], [`error`]: local files, global options, exit codes.
 
-pub mod agreement;
 pub mod cli;
-pub mod common;
+pub mod cluster;
 pub mod error;
-pub mod faults;
+pub mod files;
 pub mod job;
-pub mod load;
 pub mod local;
-pub mod local_setup;
-pub mod login;
-pub mod loopback;
-pub mod page;
-pub mod repeats;
+pub mod migration;
 pub mod ui;
+pub mod verification;

@@ -3,8 +3,11 @@
 
 mod child_process;
 mod gateway;
+pub mod loopback;
+pub mod marks;
 mod node;
 pub mod ports;
+pub mod setup;
 
 use std::fs;
 use std::io;
@@ -50,7 +53,7 @@ pub struct Spec {
     /// Log filter of the nodes, for example `info`.
     pub trace: String,
     /// A rule of the protocol that the nodes break on purpose, to test the checks. The node program
-    /// must be built with the feature `mutants`.
+    /// must be a debug build.
     pub broken_rule: Option<String>,
     /// A backup with the first data of a new cluster.
     pub backup: Option<PathBuf>,

@@ -4,12 +4,7 @@
 #![expect(unreachable_pub, reason = "`pub` marks the functions of a module that others may call")]
 
 mod apply;
-mod backup_file;
 mod commands;
-mod created;
-mod help;
-mod marks;
-mod run_cluster;
 
 use std::process::ExitCode;
 
@@ -17,8 +12,8 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches};
 
 use cli::Source;
-use commands::Cli;
-use ctl::{cli, common, error, job, load, local, local_setup, login, loopback, page, repeats, ui};
+use commands::{Cli, Verb};
+use ctl::{cli, cluster, error, files, job, local, migration, ui, verification};
 
 fn main() -> ExitCode {
     let thread = std::thread::Builder::new().stack_size(job::STACK_BYTES).spawn(parse_and_run);
@@ -28,7 +23,7 @@ fn main() -> ExitCode {
 
 /// Parses the command line, selects the cluster, and runs the command.
 fn parse_and_run() -> ExitCode {
-    let parsed = help::command()
+    let parsed = commands::help::command()
         .try_get_matches()
         .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches)));
     let (mut cli, matches) = match parsed {
@@ -41,9 +36,12 @@ fn parse_and_run() -> ExitCode {
         Some(ValueSource::EnvVariable) => Source::Variable,
         _ => Source::Option,
     };
+    if let Verb::Loopback(_) = cli.verb {
+        cli.global.inventory = cli::DEFAULT_INVENTORY.into();
+    }
     let ui = ui::Ui::new(&cli.global);
     if cli.verb.works_with_run()
-        && let Err(error) = run_cluster::prefer(&mut cli.global, &ui)
+        && let Err(error) = cluster::discovery::prefer(&mut cli.global, &ui)
     {
         ui.show_error(&error);
         return error::exit_code(error.kind);

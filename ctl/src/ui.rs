@@ -3,8 +3,11 @@
 
 #![expect(clippy::disallowed_methods, reason = "this module escapes control characters")]
 
+mod error_text;
 mod escape;
 mod live;
+pub mod page;
+pub mod repeats;
 mod screen;
 mod view;
 
@@ -23,7 +26,6 @@ use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
 
 use crate::cli::Global;
 use crate::error::{self, Error, Kind};
-use crate::repeats;
 pub use live::Unit;
 use view::Space;
 pub use view::View;
@@ -216,7 +218,7 @@ impl Ui {
     }
 
     pub fn describe(&self, error: &Error) -> String {
-        error::describe(error, self.hosts(), |hint| self.complete(hint))
+        error_text::describe(error, self.hosts(), |hint| self.complete(hint))
     }
 
     pub fn show_error(&self, error: &Error) {

@@ -1,4 +1,4 @@
 # The image contains only two static programs. It has no shell and no libraries.
 FROM scratch
-COPY paxos-node paxos-dev /
+COPY paxos-node xtask /
 ENTRYPOINT ["/paxos-node"]

@@ -1,7 +1,7 @@
   {{name}}:
     <<: *common
     hostname: {{name}}
-    entrypoint: ["/paxos-dev", "load"]
+    entrypoint: ["/xtask", "load"]
     command: [{{targets}}]
     networks: {paxos: {ipv4_address: {{address}}}}
     depends_on: [{{nodes}}]

@@ -6,5 +6,6 @@ pub mod backup_job;
 pub mod carried;
 pub mod certificates;
 pub(crate) mod environment;
+pub mod portable;
 pub mod release;
 pub mod render;

@@ -13,7 +13,6 @@ mod render;
 mod restore_plan;
 mod risks;
 mod skip_plan;
-mod ssh;
 mod store_version;
 mod users;
 mod world;

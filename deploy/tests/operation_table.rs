@@ -7,6 +7,7 @@ use api::service::Status;
 use api::start_error::{Reason, StartError};
 use config::reader::Word;
 use deploy::artifacts::backup_file::BackupFile;
+use deploy::artifacts::release::LocalOnly;
 use deploy::artifacts::render;
 use deploy::learn::differences::Values;
 use deploy::learn::facts::{AllFacts, Data, Facts, Former};
@@ -213,6 +214,24 @@ fn prepare_nodes(all: &mut AllFacts, operation: Operation<'_>) {
             }
             _ => {}
         }
+    }
+}
+
+#[test]
+fn development_build_is_uploaded_only_to_this_machine_for_each_role() {
+    for &(_, role) in Role::WORDS {
+        let mut case = Case::new(role);
+        let local_only = LocalOnly { defect: "is not static", boot_id: "own".to_owned() };
+        case.world.releases.get_mut("x86_64").unwrap().local_only = Some(local_only);
+        assert!(case.plan(UP).unwrap().is_ok(), "a {role} has this release already");
+        use_release(&mut case.world, "b");
+        assert!(case.plan(Operation::Reload).unwrap().is_ok(), "a reload uploads nothing");
+        let error = case.plan(UP).unwrap().unwrap_err().to_string();
+        assert!(error.contains("development build"), "{role}: {error}");
+        for facts in case.world.facts.values_mut() {
+            facts.machine.boot_id = "own".to_owned();
+        }
+        assert!(case.plan(UP).unwrap().is_ok(), "{role}");
     }
 }
 

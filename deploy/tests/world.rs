@@ -114,6 +114,7 @@ impl World {
             digest: "a".repeat(64),
             bytes: 1 << 20,
             store_versions: None,
+            local_only: None,
         };
         let facts = (1..=3)
             .map(|id| (id, Facts { arch: "x86_64".to_owned(), ..Facts::default() }))

@@ -108,7 +108,7 @@ impl Engine {
     /// Panics if the state of this node contradicts itself. Checks nothing while a rule is broken,
     /// because a test must detect a mutant by its harm.
     pub fn check_invariants(&self) {
-        #[cfg(feature = "mutants")]
+        #[cfg(debug_assertions)]
         if !crate::broken_rules().is_empty() {
             return;
         }

@@ -39,11 +39,11 @@ pub mod tls;
 #[cfg_attr(not(test), warn(clippy::disallowed_types))]
 pub mod wire;
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 mod rule;
 
 pub use os::program::{BUILD, RELEASE};
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 pub use rule::{Rule, break_rules, broken_rules};
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

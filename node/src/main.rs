@@ -339,20 +339,20 @@ fn break_rule() -> Result<()> {
     if name.is_empty() {
         return Ok(());
     }
-    #[cfg(feature = "mutants")]
+    #[cfg(debug_assertions)]
     if let Some(rule) = paxos::Rule::ALL.into_iter().find(|rule| format!("{rule:?}") == name) {
         paxos::break_rules(&[rule]);
         return Ok(());
     }
-    #[cfg(feature = "mutants")]
+    #[cfg(debug_assertions)]
     if let Some(rule) = node::Rule::ALL.into_iter().find(|rule| format!("{rule:?}") == name) {
         node::break_rules(&[rule]);
         return Ok(());
     }
     bail!(
         "this program cannot break the rule `{name}`, which PAXOS_BROKEN asks for. The rules are \
-         listed in node/paxos/src/rule.rs and node/src/rule.rs, and only a program that was built \
-         with `--features mutants` can break them"
+         listed in node/paxos/src/rule.rs and node/src/rule.rs, and only a debug build can \
+         break them"
     )
 }
 

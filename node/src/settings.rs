@@ -9,8 +9,10 @@ use paxos::{
 
 use store::{STORE_VERSION_NEWEST, STORE_VERSION_OLDEST};
 
-static MARKER: Marker =
-    Marker::new(StoreVersions { oldest: STORE_VERSION_OLDEST, newest: STORE_VERSION_NEWEST });
+static MARKER: Marker = Marker::new(
+    StoreVersions { oldest: STORE_VERSION_OLDEST, newest: STORE_VERSION_NEWEST },
+    cfg!(debug_assertions),
+);
 
 /// Decodes the hex digits of a key or a number in a settings file.
 fn bytes(text: &str) -> Vec<u8> {
@@ -95,11 +97,11 @@ pub fn settings(behaviour: &Behaviour, id: NodeId, nonce: u64) -> Settings {
     }
 }
 
-/// The store versions that this program applies. Tests can set the newest one (feature `mutants`).
+/// The store versions that this program applies. Tests can set the newest one (in a debug build).
 pub(crate) fn store_versions() -> StoreVersions {
     // Without `black_box`, the compiler would use the numbers directly, and drop the marker.
     let versions = std::hint::black_box(&MARKER).versions();
-    #[cfg(feature = "mutants")]
+    #[cfg(debug_assertions)]
     if let Ok(version) = std::env::var("PAXOS_STORE_VERSION") {
         let newest: u32 = version.parse().expect("PAXOS_STORE_VERSION must be a number");
         return StoreVersions { oldest: versions.oldest.max(newest.saturating_sub(1)), newest };

@@ -1,35 +1,35 @@
-//! Proves that the tests of the node can fail. The feature `mutants` can break single rules in the
+//! Proves that the tests of the node can fail. A debug build can break single rules in the
 //! code of the node. For each rule, the test that is listed here must fail when the rule is broken.
 //! `paxos/tests/mutants.rs` does the same for the rules of the protocol.
 //!
-//! This command prints a table of the rules and the failed tests: `cargo test -p node --features
-//! mutants --test node mutant -- --nocapture`
+//! This command prints a table of the rules and the failed tests: `cargo test -p node
+//! --test node mutant -- --nocapture`
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[macro_use]
 mod caught;
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 use crate::exactly_once::tracking::caches;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 use crate::exactly_once::{
     self, blocks, chunks, delivery, dry_runs, forwarding, full, held, links, long_requests, moves,
     neighbours, order, pace, resuming, sessions, settings, shared_blocks, sick_paths, time,
     tracking, users, waiting,
 };
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 use crate::{
     follower_reads, peers::fencing, rules, rules::last_copy, rules::owners, rules::repair,
     rules::replay, rules::shared_tables, survivors,
 };
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 use gateway_core::Rule as GatewayRule;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 use node::{Rule, break_rules};
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 use store::Rule as StoreRule;
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     LogTimeNeverGoesBack: time::log_time_continues_after_all_clocks_were_set_back,
     LogTimeStopsWithoutLeader: time::lock_survives_a_time_without_a_leader,
@@ -178,7 +178,7 @@ const CAUGHT_BY: &[caught::Case<Rule>] = caught_by!(Rule {
     LeaderReportsItsVotes: fencing::proposal_reports_the_earlier_votes_of_the_leader,
 });
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     SnapshotContainsSessions: chunks::node_with_a_snapshot_knows_the_session_but_not_its_replies,
     OpenKeepsExistingSession: chunks::late_copy_of_a_settled_chunk_is_not_executed,
@@ -221,7 +221,7 @@ const STORE_CAUGHT_BY: &[caught::Case<StoreRule>] = caught_by!(StoreRule {
     RightsAreCheckedAtExecution: users::narrower_rules_hold_at_once_at_a_lagging_node,
 });
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
     ChunkIsSettledBeforeItIsRepeated: moves::write_whose_reply_is_lost_is_executed_once,
     ChunkIsSettledBeforeItIsRepeated: moves::late_copy_of_a_moved_write_is_not_executed,
@@ -261,14 +261,14 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
         moves::client_that_moves_alone_still_learns_the_outcome_of_its_shared_write,
 });
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[test]
 fn every_mutant_is_caught_and_tests_pass_without_mutants() {
     caught::assert_all_caught(&Rule::ALL, CAUGHT_BY, break_rules);
     caught::assert_all_caught(&StoreRule::ALL, STORE_CAUGHT_BY, store::break_rules);
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[test]
 fn every_mutant_of_the_gateway_is_caught() {
     caught::assert_all_caught(&GatewayRule::ALL, GATEWAY_CAUGHT_BY, gateway_core::break_rules);

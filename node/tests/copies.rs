@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use monitoring::exposition::metric_value;
 
 use crate::processes::{Process, Site};
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 /// Writes `count` keys.
 fn write(site: &Site, name: &str, count: usize) {

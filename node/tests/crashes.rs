@@ -1,4 +1,4 @@
-//! Real nodes that end during a request. `PAXOS_CRASH` needs the feature `mutants`.
+//! Real nodes that end during a request. `PAXOS_CRASH` needs a debug build.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -8,7 +8,7 @@ use node::snapshot::load_newest;
 use node::survivor;
 use store::resp::CommandBuf;
 use store::resp::gateway::{Chunk, ChunkId, LinkKind, Request, SessionId, VERSION, kind};
-use wait::blocking::{eventually, until};
+use test_support::wait::blocking::{eventually, until};
 
 use crate::processes::Site;
 

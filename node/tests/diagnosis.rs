@@ -1,12 +1,12 @@
 //! `paxos-node diagnose` names the reason of each failed start, and forgets it after a repair.
-//! `ctl/tests/scenarios/failed_starts.rs` covers the reasons that need another account or a mount.
+//! `ctl/e2e/tests/full/scenarios/failed_starts.rs` covers the reasons that need another account or a mount.
 
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 
 use api::start_error::Reason;
-use wait::blocking::eventually;
+use test_support::wait::blocking::eventually;
 
 use crate::processes::Site;
 

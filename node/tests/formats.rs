@@ -3,7 +3,7 @@
 //! correctly, and write exactly the same bytes.
 //!
 //! The bytes of a format version never change, because peers run other releases during an upgrade.
-//! To change a format, give it a new version number. CONTRIBUTING.md says how long the old
+//! To change a format, give it a new version number. node/FORMATS.md says how long the old
 //! one stays. Then this command writes a file with an example of the new version:
 //! ```text
 //! FORMATS=write cargo test -p node --test node formats

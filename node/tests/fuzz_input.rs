@@ -5,7 +5,7 @@
 //! inputs the checksums are corrected afterwards, so that the code behind the checksum test runs
 //! too.
 //!
-//! The fuzzer uses the same parsers: `make fuzz TARGET=wire SECONDS=60`.
+//! The fuzzer uses the same parsers: `cargo xtask fuzz wire`.
 
 #![expect(clippy::print_stderr, reason = "statistics are shown")]
 #![allow(unreachable_pub, reason = "the fuzzer uses these modules as a library")]

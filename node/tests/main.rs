@@ -5,7 +5,7 @@
 mod addresses;
 mod broken_rules;
 mod copies;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 mod crashes;
 mod diagnosis;
 mod eviction;
@@ -15,7 +15,7 @@ mod format_command;
 mod formats;
 mod fuzz_input;
 mod installing;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 mod next_release;
 mod outvoted;
 mod pages;

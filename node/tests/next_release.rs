@@ -1,14 +1,14 @@
-//! Real processes of two releases. The newer one supports one more store version (feature `mutants`:
+//! Real processes of two releases. The newer one supports one more store version (in a debug build:
 //! `PAXOS_STORE_VERSION`).
 //!
 //! The store version defines how a command changes the data, so all members must use the same one.
 //! A cluster uses a new version only when every member supports it. A program that does not support
 //! it stops before the first slot with the new version.
 //!
-//! Run these tests with `cargo test -p node --features mutants --test node next_release`.
+//! Run these tests with `cargo test -p node --test node next_release`.
 
 use crate::processes::{Process, Site};
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 const CURRENT: u64 = store::STORE_VERSION_NEWEST as u64;
 const NEXT: u64 = CURRENT + 1;

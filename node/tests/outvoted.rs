@@ -15,7 +15,7 @@ use node::log::entry::{Entry, Head};
 use node::log::order::{BatchName, ProcessId};
 use node::wire;
 use paxos::{Ballot, BatchId, NodeId, Record, Slot, Value};
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 /// Exit code for damaged data. The supervisor does not start the node again after this code.
 const EXIT_DATA: i32 = 74;

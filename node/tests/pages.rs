@@ -20,7 +20,7 @@ use node::status::metrics::Metrics;
 use node::wire;
 use paxos::{Ballot, NodeId, Record, Slot};
 use serde_json::Value;
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 fn start(header_timeout: Duration) -> (SocketAddr, Arc<LatestStatus>) {
     let metrics = Arc::new(Metrics::new("1.2.3", "abc"));

@@ -14,7 +14,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
 use crate::processes::{Process, SOON, Site};
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 const WRITE: &[u8] = b"SET leader found\r\n";
 

@@ -9,8 +9,9 @@ use hosts::Host;
 use serde_json::{Value, json};
 
 use super::Planned;
-use crate::common::{self, Context, merge};
+use crate::cluster;
 use crate::error::{Error, Result};
+use crate::job::{Context, merge};
 
 pub struct Applied<'a> {
     /// The executed plan for the nodes. If nothing was changed, this is the plan that was shown.
@@ -65,7 +66,7 @@ impl<'a> Applied<'a> {
 
     fn note_plan_of_nodes(&mut self, planned: &Planned<'_>) {
         self.plan = planned.plan.clone();
-        self.skipped_nodes = common::of_selected(&self.selected_nodes, planned.unasked.clone());
+        self.skipped_nodes = cluster::of_selected(&self.selected_nodes, planned.unasked.clone());
     }
 
     /// Applies the stage's rule for failures: only a failure of the nodes ends the operation.
@@ -138,7 +139,7 @@ impl<'a> Applied<'a> {
         if !self.postponed.is_empty() {
             json["postponed"] = self.postponed.values().flatten().cloned().collect();
         }
-        merge(json, common::skipped_json(&self.errors()))
+        merge(json, cluster::skipped_json(&self.errors()))
     }
 
     fn errors(&self) -> Vec<Error> {
@@ -153,6 +154,6 @@ impl<'a> Applied<'a> {
             // No host is done, so do not report the errors as a partial success.
             return Error::merge(self.errors());
         }
-        common::except_on(self.errors())
+        cluster::except_on(self.errors())
     }
 }

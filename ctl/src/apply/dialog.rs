@@ -7,8 +7,8 @@ use deploy::plan::{Group, Line, Operation, Plan, Risk, RiskKind, Sign};
 use hosts::Role;
 
 use super::Planned;
-use crate::common::Context;
 use crate::error::{Error, Kind, Result};
+use crate::job::Context;
 use crate::ui::{Style, Ui};
 
 /// Prints the plan of the nodes, or the plans of services, equal ones only once. `failed_count` is

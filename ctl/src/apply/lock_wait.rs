@@ -8,8 +8,8 @@ use deploy::reach::fleet::Fleet;
 use deploy::reach::lock::{self, Holder};
 use hosts::Inventory;
 
-use crate::common::Context;
 use crate::error::{Kind, Result};
+use crate::job::Context;
 
 const RETRY_LOCK_AFTER: Duration = Duration::from_secs(2);
 

@@ -6,9 +6,11 @@ use deploy::local_file;
 use deploy::manage::backup::{Copied, take};
 use serde_json::json;
 
-use crate::backup_file;
-use crate::common::{self, Context};
+use crate::cluster;
 use crate::error::{Error, Result};
+use crate::error::{file_error, internal};
+use crate::files::backup_file;
+use crate::job::{self, Context};
 
 /// Copy all data of the running cluster into a file.
 ///
@@ -30,9 +32,9 @@ pub struct Args {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    common::refuse_selection(context, "`backup` cannot be limited to selected nodes")?;
+    cluster::refuse_selection(context, "`backup` cannot be limited to selected nodes")?;
     let file_or_folder = args.file.unwrap_or_else(|| PathBuf::from("."));
-    let inventory = common::load_inventory(context)?;
+    let inventory = cluster::load_inventory(context)?;
     let is_stdout = file_or_folder == Path::new("-");
     if is_stdout && (context.json() || context.ui.stdout_is_terminal || args.keep.is_some()) {
         return Err(Error::usage("cannot write the backup to stdout").because(
@@ -44,12 +46,12 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         return Err(Error::usage(format!("{} is not a folder", file_or_folder.display()))
             .hint("`--keep` needs a folder for the backups: create it first"));
     }
-    let fleet = common::connect_all(context, &inventory).await;
-    let progress = common::progress(context);
+    let fleet = cluster::connect_all(context, &inventory).await;
+    let progress = job::progress(context);
     if is_stdout {
         #[expect(clippy::disallowed_methods, reason = "a backup is never written to a terminal")]
         let stdout = std::io::stdout().as_fd().try_clone_to_owned();
-        let stdout = stdout.map_err(common::internal("open stdout"))?;
+        let stdout = stdout.map_err(internal("open stdout"))?;
         let mut file = tokio::fs::File::from_std(stdout.into());
         let copied = take(&inventory, &fleet, &mut file, &progress).await?;
         say_copied(context, "stdout", &copied);
@@ -67,7 +69,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         .hint("give a folder instead of a file. Then each backup gets a new file name"));
     }
     let (partial, mut file) =
-        local_file::create_private(&path).map_err(common::file_error("write", &path))?;
+        local_file::create_private(&path).map_err(file_error("write", &path))?;
     let copied = take(&inventory, &fleet, &mut file, &progress).await?;
     let (releases, why_unchecked) =
         match deploy::artifacts::release::find(&inventory.cluster.binary) {

@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 
 use super::call::Cluster;
 use crate::cli::duration;
-use crate::common::Context;
+use crate::cluster::login::{Login, explain};
 use crate::error::{Error, Kind, Result};
-use crate::login::{Login, explain};
+use crate::job::Context;
 use crate::ui::Cell;
 
 /// Measure the speed of the cluster with test clients.
 ///
-/// The command runs the five loads of `make bench`, or one load that the options describe. It slows down
+/// The command runs the five loads of `cargo xtask bench`, or one load that the options describe. It slows down
 /// other clients meanwhile, so it asks first; scripts need --yes. It writes only keys that begin with
 /// `paxosctl-bench:`, and removes them, also after Ctrl-C.
 ///

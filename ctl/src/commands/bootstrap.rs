@@ -5,8 +5,10 @@ use deploy::reach::fleet::Member;
 use deploy::reach::ssh::{Destination, Rights};
 use hosts::Host;
 
-use crate::common::{self, Context};
+use crate::cluster;
+use crate::error::file_error;
 use crate::error::{Error, Result};
+use crate::job::Context;
 
 /// Prepare the hosts for a login without root rights.
 ///
@@ -27,8 +29,8 @@ pub struct Args {
 
 /// Logs in to each selected host as the administrator, and prepares the account of the node.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let inventory = common::load_inventory(context)?;
-    let hosts = common::select_all(context, &inventory)?;
+    let inventory = cluster::load_inventory(context)?;
+    let hosts = cluster::select_all(context, &inventory)?;
     let keys = args.key.iter().map(|path| read_key(path)).collect::<Result<Vec<_>>>()?;
     for host in &hosts {
         let (account, deploy, data) =
@@ -50,7 +52,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     };
     let fleet = deploy::reach::fleet::connect(
         &hosts,
-        common::parallel(context, &inventory),
+        cluster::parallel(context, &inventory),
         as_administrator,
     )
     .await;
@@ -77,11 +79,10 @@ fn account(host: &Host) -> Result<&str> {
 /// Reads a file with one public ssh key. Refuses a private key, because the text goes to the hosts.
 fn read_key(path: &Path) -> Result<String> {
     let doing = "read the public key";
-    let text = std::fs::read_to_string(path).map_err(common::file_error(doing, path))?;
+    let text = std::fs::read_to_string(path).map_err(file_error(doing, path))?;
     let line = text.trim();
     if line.contains("PRIVATE KEY") || line.contains('\n') || !line.contains(' ') {
-        let error =
-            common::file_error(doing, path)("the file must contain one line with a public key");
+        let error = file_error(doing, path)("the file must contain one line with a public key");
         return Err(error.hint(format!("the public key may be in {}.pub", path.display())));
     }
     Ok(text)

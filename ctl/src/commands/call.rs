@@ -8,10 +8,11 @@ use redis_client::resp::Reply;
 use redis_client::{Connection, Lost, REDIRECTS_MAX, Target, find_redirect, is_cut_off, word_of};
 
 use crate::cli::Source;
-use crate::common::{self, Context};
+use crate::cluster;
+use crate::cluster::discovery;
+use crate::cluster::login::{Login, explain, refused};
 use crate::error::{Error, Kind, Result};
-use crate::login::{Login, explain, refused};
-use crate::run_cluster;
+use crate::job::Context;
 
 /// Send one Redis command to the cluster; print the reply.
 ///
@@ -55,9 +56,9 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) async fn load(login: &Login, context: &Context) -> Result<Cluster> {
-        let (inventory, _) = run_cluster::load(context, common::load_inventory_quietly)?;
+        let (inventory, _) = discovery::load(context, cluster::load_inventory_quietly)?;
         let target =
-            login.target(&inventory, &common::select(context, &inventory)?, REPLY_WITHIN).await?;
+            login.target(&inventory, &cluster::select(context, &inventory)?, REPLY_WITHIN).await?;
         if target.credentials.is_some() && context.global.source == Source::Run {
             // Every account can take the port of a node that is down, and would get the password.
             return Err(Error::usage("cannot log in to a cluster of `paxosctl run` without `-i`")

@@ -1,5 +1,5 @@
 //! `paxosctl run --chaos`: injects faults into a local cluster while clients write and read, checks
-//! all results, and writes a report. The test `ctl/tests/scenarios/nemesis.rs` injects more kinds of faults,
+//! all results, and writes a report. The test `ctl/e2e/tests/full/scenarios/nemesis.rs` injects more kinds of faults,
 //! on separate hosts.
 //!
 //! Each fault waits until all nodes have recovered from the one before. So the clients behind the gateway
@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::verification::agreement::{ballots_led, compare_states};
 use api::admin::{self, Request};
 use api::format::{counted, grouped};
-use ctl::agreement::{ballots_led, compare_states};
 use deploy::poll::Poll;
 use monitoring::date::rfc3339;
 use proof::check::{Limits, Verdict};
@@ -35,11 +35,12 @@ use serde_json::json;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use crate::common::{Context, write_atomically};
 use crate::error::{Error, Kind, Result};
-use crate::load;
+use crate::files::write_atomically;
+use crate::job::Context;
 use crate::local::{LocalCluster, LocalGateway, last_lines};
 use crate::ui::{Cell, Style, View};
+use crate::verification::load;
 use hit::Hit;
 use report::{Compared, Outcome, Problem, Report, Strike};
 use schedule::{Schedule, Step};
@@ -57,7 +58,7 @@ pub struct Options {
     #[arg(long, value_name = "N", requires = "chaos")]
     seed: Option<u64>,
     /// Let the nodes break this rule of the protocol, to see that the checks detect it. Needs a node
-    /// program that was built with `--features mutants`.
+    /// debug build of the node.
     #[arg(long, value_name = "RULE", requires = "chaos")]
     pub broken_rule: Option<String>,
 }

@@ -10,10 +10,12 @@ use hosts::Host;
 use serde_json::json;
 
 use super::up;
-use crate::common::{self, Context};
+use crate::cluster;
+use crate::cluster::created;
 use crate::error::{Error, Kind, Result};
+use crate::job::Context;
 use crate::ui::Style;
-use crate::{created, repeats};
+use crate::ui::repeats;
 
 /// Check the hosts; with --trust, record their ssh keys.
 ///
@@ -37,9 +39,9 @@ pub struct Args {
 
 /// Checks this machine, the nodes, then the gateways and the monitor. Fails if one check fails.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let inventory = common::load_inventory(context)?;
-    let (nodes, service_hosts) = common::select_by_kind(context, &inventory)?;
-    let parallel = common::parallel(context, &inventory);
+    let inventory = cluster::load_inventory(context)?;
+    let (nodes, service_hosts) = cluster::select_by_kind(context, &inventory)?;
+    let parallel = cluster::parallel(context, &inventory);
     if args.trust {
         for hosts in [&nodes, &service_hosts].into_iter().filter(|hosts| !hosts.is_empty()) {
             let destinations = hosts.iter().map(|host| Destination::of(&inventory, host)).collect();
@@ -69,7 +71,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         }
     };
     let architectures: Vec<String> = releases.keys().cloned().collect();
-    let fleet = common::connect(context, &inventory, &nodes).await;
+    let fleet = cluster::connect(context, &inventory, &nodes).await;
     let has_ssh_failure = fleet.unasked.iter().any(|error| error.kind == Kind::Ssh);
     if !context.global.dry_run {
         findings.extend(deploy::execute::scrub::findings(&fleet).await);
@@ -131,16 +133,19 @@ fn refusal_of_up(
     facts: &AllFacts,
 ) -> Option<Finding> {
     let is_dry_run = true;
-    let error =
-        match up::authority::plan(desired, facts, is_dry_run, |it| deploy::plan::up(&it, facts)) {
-            Ok(plan) => {
-                let is_recorded = created::is_recorded(context, desired.inventory);
-                let Risk { effect, remedy, .. } = lost_cluster::risk(&plan, facts, is_recorded)?;
-                let message = format!("`up` {effect}: {remedy}");
-                return Some(Finding::new("cluster", "plan", Outcome::Warn, message));
-            }
-            Err(error) => error,
-        };
+    let draft = |desired: DesiredState<'_>| {
+        let plan = deploy::plan::up(&desired, facts)?;
+        plan.reject_local_builds(facts).map(|()| plan)
+    };
+    let error = match up::authority::plan(desired, facts, is_dry_run, draft) {
+        Ok(plan) => {
+            let is_recorded = created::is_recorded(context, desired.inventory);
+            let Risk { effect, remedy, .. } = lost_cluster::risk(&plan, facts, is_recorded)?;
+            let message = format!("`up` {effect}: {remedy}");
+            return Some(Finding::new("cluster", "plan", Outcome::Warn, message));
+        }
+        Err(error) => error,
+    };
     let message = message!("`up` would refuse: ", in_one_line(&error));
     Some(Finding::new(error.host.as_deref().unwrap_or("cluster"), "plan", Outcome::Fail, message))
 }

@@ -1,8 +1,8 @@
 use clap::CommandFactory;
 
 use super::Cli;
-use crate::common::Context;
 use crate::error::Result;
+use crate::job::Context;
 
 /// Print a script for the tab completion of `paxosctl` commands in a shell.
 ///

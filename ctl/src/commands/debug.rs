@@ -5,7 +5,7 @@ mod lock;
 use super::CtrlC::AtOnce;
 use super::DryRun::{Accepted, Refused};
 use super::Job;
-use crate::common::Context;
+use crate::job::Context;
 
 /// Collect facts; show the audit log or the operator lock.
 #[derive(Debug, clap::Subcommand)]

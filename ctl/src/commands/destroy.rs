@@ -6,9 +6,10 @@ use serde_json::Value;
 
 use super::stop::describe;
 use crate::apply::{self, Change, LockWait, apply};
-use crate::common::{self, Context};
-use crate::created;
+use crate::cluster;
+use crate::cluster::created;
 use crate::error::{Error, Kind, Result};
+use crate::job::Context;
 
 /// Stop the cluster, and remove all its data permanently.
 ///
@@ -38,12 +39,12 @@ struct Destroy<'a> {
 
 /// Removes the whole cluster, or only selected gateways or the monitor.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let inventory = common::load_inventory(context)?;
+    let inventory = cluster::load_inventory(context)?;
     let unlisted_gateway =
         args.gateway.as_ref().map(|typed| former_gateway(&inventory, typed)).transpose()?;
-    let mut selected = common::select_all(context, &inventory)?;
+    let mut selected = cluster::select_all(context, &inventory)?;
     if let Some(gateway) = &unlisted_gateway {
-        common::refuse_selection(context, "--gateway names the only host of this command")?;
+        cluster::refuse_selection(context, "--gateway names the only host of this command")?;
         selected = vec![gateway];
     }
     let request = apply::request(
@@ -74,7 +75,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 
 /// Returns a gateway with the default settings at the address that the user has typed.
 fn former_gateway(inventory: &Inventory, typed: &str) -> Result<Host> {
-    let SshAddress { user, address, port } = common::ssh_address(typed)?;
+    let SshAddress { user, address, port } = cluster::ssh_address(typed)?;
     let mut host = inventory.default_gateway.clone();
     host.ssh.user = user.map(str::to_owned).or(host.ssh.user);
     host.ssh.port = port.or(host.ssh.port);

@@ -5,8 +5,9 @@ use deploy::reach::fleet::Member;
 use deploy::reach::ssh::{Destination, Rights, quote};
 
 use crate::cli;
-use crate::common::{self, Context};
+use crate::cluster;
 use crate::error::{Error, Kind, Result};
+use crate::job::Context;
 use crate::ui::Style;
 
 /// Run a shell command on the hosts.
@@ -31,7 +32,7 @@ pub struct Args {
 
 /// Runs the shell command on each selected host, and prints the outputs. Fails if one host fails.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let inventory = common::load_inventory_quietly(context)?;
+    let inventory = cluster::load_inventory_quietly(context)?;
     if let Some(name) = misplaced_node_flag(&args.command, &inventory)
         && context.global.node.is_empty()
     {
@@ -56,7 +57,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         destination
     };
     let (hosts, parallel) =
-        (common::select_or_nodes(context, &inventory)?, common::parallel(context, &inventory));
+        (cluster::select_or_nodes(context, &inventory)?, cluster::parallel(context, &inventory));
     let fleet = deploy::reach::fleet::connect(&hosts, parallel, destination).await;
     let mut errors = fleet.unasked.clone();
     let run_on_host = async |member: Member| {

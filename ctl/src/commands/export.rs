@@ -1,10 +1,10 @@
 //! `paxosctl export`: its options. `migrate.rs` does the work.
 
-use migration::Side;
+use crate::migration::Side;
 
 use super::migrate::{self, Migration, Options};
-use crate::common::Context;
 use crate::error::Result;
+use crate::job::Context;
 
 /// Move the data of the cluster into a Redis server.
 ///

@@ -9,8 +9,8 @@ use config::validate;
 use deploy::artifacts::certificates::Trust;
 use gateway::{Mistake, Options, StartError};
 
-use crate::common::Context;
 use crate::error::{Error, Kind, Result};
+use crate::job::Context;
 use crate::ui;
 
 const NODE_PORT: u16 = 6379;

@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 
 use hosts::SshAddress;
 
-use crate::common::{Context, file_error, random, ssh_address};
+use crate::cluster::{random, ssh_address};
+use crate::error::file_error;
 use crate::error::{Error, Result};
+use crate::job::Context;
 
 mod saved;
 

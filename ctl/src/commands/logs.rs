@@ -8,10 +8,12 @@ use monitoring::date;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use crate::common::{self, Context};
+use crate::cli;
+use crate::cluster;
+use crate::cluster::discovery;
 use crate::error::{Error, Result};
+use crate::job::Context;
 use crate::ui::Style;
-use crate::{cli, run_cluster};
 
 /// Show the log messages of the nodes, merged by time.
 ///
@@ -95,13 +97,14 @@ struct Line {
 
 /// Prints the log lines of the selected hosts, sorted by time, and warns of missing lines.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
+    let (inventory, local) = discovery::load(context, cluster::load_inventory_quietly)?;
     if let Some(cluster) = local {
-        let nodes = common::select(context, &inventory)?.into_iter();
+        let nodes = cluster::select(context, &inventory)?.into_iter();
         return local::run(&args, nodes.map(|host| cluster.node(host.id)).collect(), context).await;
     }
     let fleet =
-        common::connect(context, &inventory, &common::select_or_nodes(context, &inventory)?).await;
+        cluster::connect(context, &inventory, &cluster::select_or_nodes(context, &inventory)?)
+            .await;
     let mut errors = fleet.unasked.clone();
     if args.follow && !fleet.members.is_empty() {
         context.ui.warn_all(errors.iter().map(Error::message));

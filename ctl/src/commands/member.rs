@@ -20,8 +20,10 @@ use serde_json::json;
 use super::monitor;
 use crate::apply::{self, LockWait, apply};
 use crate::cli;
-use crate::common::{self, Context};
+use crate::cluster;
 use crate::error::{Error, Kind, Result};
+use crate::files;
+use crate::job::Context;
 
 /// Change the members of the running cluster, its leader, or its shared settings.
 ///
@@ -112,7 +114,10 @@ struct NewMember {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    common::refuse_selection(context, "`member` takes the node as an argument, not from -n or -l")?;
+    cluster::refuse_selection(
+        context,
+        "`member` takes the node as an argument, not from -n or -l",
+    )?;
     match args.action {
         Action::Lead(args) => lead::run(args, context).await,
         Action::Change(change) => run_change(&change, context).await,
@@ -157,8 +162,8 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
             Verb::MemberSettings.with(settings.flags().join(" ")),
         ),
     };
-    let inventory = common::load_inventory(context)?;
-    common::show_insecure(context, &inventory);
+    let inventory = cluster::load_inventory(context)?;
+    cluster::show_insecure(context, &inventory);
     let releases = match action {
         Change::Remove { .. } | Change::Settings { .. } => BTreeMap::new(),
         _ => deploy::artifacts::release::find(&inventory.cluster.binary)?,
@@ -167,7 +172,7 @@ async fn run_change(action: &Change, context: &Context) -> Result<()> {
         Change::Rebuild(_) => rebuild::with_new_id(context, inventory, node).await?,
         _ => (inventory, None),
     };
-    let fleet = common::connect_to_change(context, &inventory).await;
+    let fleet = cluster::connect_to_change(context, &inventory).await;
     // An unreachable host is only a warning, because `remove` and `replace` must also work if the
     // host of the removed member is dead.
     let joining = if matches!(action, Change::Remove { .. }) { None } else { Some(node) };
@@ -319,7 +324,7 @@ fn forget_host(context: &Context, origin: &str, name: &str, id: u32) -> bool {
         }
         let text = hosts::edit::remove_host(&inventory.text, name)?;
         hosts::parse(&text, origin, path.parent().unwrap_or(Path::new(".")))?;
-        Ok(common::write_atomically(path, text)?)
+        Ok(files::write_atomically(path, text)?)
     };
     let edited = edit();
     match &edited {

@@ -10,16 +10,18 @@ mod url;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use crate::migration::{self, Endpoint, Existing, Finding, Level, Plan, Side, Summary};
 use api::format::{counted, harmless_text};
-use migration::{Endpoint, Existing, Finding, Level, Plan, Side, Summary};
 use serde_json::json;
 
 use self::operator::Terminal;
 use self::url::{TlsOptions, Url};
 use super::call::Cluster;
-use crate::common::{self, Context};
+use crate::cluster;
+use crate::cluster::login::Login;
+use crate::error::internal;
 use crate::error::{Error, Kind, Result};
-use crate::login::Login;
+use crate::job::Context;
 use crate::ui::Style;
 
 /// How long a move waits for a cluster that cannot serve.
@@ -136,7 +138,7 @@ async fn open_cluster(
     database: Option<u32>,
     context: &Context,
 ) -> Result<(gateway::Running, Endpoint)> {
-    common::refuse_selection(context, "a move uses the whole cluster, not selected nodes")?;
+    cluster::refuse_selection(context, "a move uses the whole cluster, not selected nodes")?;
     let cluster = Cluster::load(&options.login, context).await?;
     // A gateway would wait in silence. This explains a wrong login, a wrong certificate or a firewall.
     cluster.execute(&["DBSIZE".to_owned()]).await?;
@@ -149,7 +151,7 @@ async fn open_cluster(
         memory_bytes_max: 4 << 30,
         ..gateway::Options::new(target.nodes, (Ipv4Addr::LOCALHOST, 0).into())
     };
-    let gateway = gateway::start(options).map_err(common::internal("start a gateway"))?;
+    let gateway = gateway::start(options).map_err(internal("start a gateway"))?;
     let endpoint = Endpoint {
         name: format!("the cluster {}", inventory.cluster.name),
         address: gateway.address().to_string(),

@@ -20,9 +20,12 @@ use monitoring::http;
 use monitoring::monitor::{self, CommandLine, State, grafana};
 use monitoring::sample::Failure;
 
+use crate::cluster;
 use crate::commands::status::StatusReader;
-use crate::common::{self, Context};
+use crate::error::file_error;
 use crate::error::{Error, Kind, Result};
+use crate::files;
+use crate::job::Context;
 use crate::local::{last_lines, ports};
 
 mod owner;
@@ -108,11 +111,10 @@ enum Action {
 }
 
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let dir =
-        std::path::absolute(&args.dir).map_err(common::file_error("find the folder", &args.dir))?;
+    let dir = std::path::absolute(&args.dir).map_err(file_error("find the folder", &args.dir))?;
     match &args.action {
         Action::Render { .. } => {
-            let inventory = common::load_inventory(context)?;
+            let inventory = cluster::load_inventory(context)?;
             let _lock = lock_folder(&dir).await?;
             write_files(&inventory, &read_nodes(&inventory).await, &args, &dir, context).await?;
         }
@@ -120,11 +122,11 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         Action::TestAlert { within } => test_alert::run(context, *within).await?,
         Action::Down => bring_down(&dir, context).await?,
         Action::Page { program: Some(program) } => {
-            page::run_tunnel(context, &common::load_inventory_quietly(context)?, program).await?;
+            page::run_tunnel(context, &cluster::load_inventory_quietly(context)?, program).await?;
         }
         Action::Page { program: None } => {
-            let inventory = common::load_inventory_quietly(context)?;
-            page::show(context, &inventory, &common::select(context, &inventory)?).await;
+            let inventory = cluster::load_inventory_quietly(context)?;
+            page::show(context, &inventory, &cluster::select(context, &inventory)?).await;
         }
     }
     Ok(())
@@ -132,7 +134,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
 
 /// Runs `monitor up`: writes the files, starts Prometheus and Grafana, and warns of problems.
 async fn run_up(args: &Args, dir: &Path, context: &Context) -> Result<()> {
-    let mut inventory = common::load_inventory(context)?;
+    let mut inventory = cluster::load_inventory(context)?;
     let _lock = lock_folder(dir).await?;
     let statuses = read_nodes(&inventory).await;
     write_files(&inventory, &statuses, args, dir, context).await?;
@@ -181,8 +183,8 @@ async fn lock_folder(dir: &Path) -> Result<File> {
             .because(format!("its path contains {special:?}"))
             .hint("choose another folder with `--dir`"));
     }
-    common::create_folder(dir)?;
-    let folder = File::open(dir).map_err(common::file_error("open", dir))?;
+    files::create_folder(dir)?;
+    let folder = File::open(dir).map_err(file_error("open", dir))?;
     // Some network file systems cannot lock a folder. Continue without the lock there.
     while matches!(folder.try_lock(), Err(TryLockError::WouldBlock)) {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -234,7 +236,7 @@ async fn write_files(
     files.extend(monitor::render(dir, &settings, &inventory.cluster.name, &nodes));
     files.push(gateways_file(dir, inventory));
     files.extend(args.alertmanager.as_ref().map(|named| monitor::alertmanagers_file(&named.0)));
-    monitor::write(dir, &files).map_err(common::folder_error(dir))?;
+    monitor::write(dir, &files).map_err(files::folder_error(dir))?;
     // Prometheus notices a changed list of nodes by itself. It reads changed rules and intervals
     // only after a reload.
     if let Some(prometheus) = Detached::find(dir, "prometheus") {
@@ -258,8 +260,8 @@ fn owner<'a>(inventory: &Inventory, statuses: impl Iterator<Item = &'a NodeStatu
 fn mark_private(dir: &Path, is_private: bool) -> Result<()> {
     let mark = dir.join(PRIVATE_MARK);
     match (is_private, mark.exists()) {
-        (true, false) => common::write_atomically(&mark, ""),
-        (false, true) => std::fs::remove_file(&mark).map_err(common::file_error("remove", &mark)),
+        (true, false) => files::write_atomically(&mark, ""),
+        (false, true) => std::fs::remove_file(&mark).map_err(file_error("remove", &mark)),
         _ => Ok(()),
     }
 }

@@ -20,9 +20,12 @@ use hosts::Inventory;
 use self::report::Report;
 use super::restore::{self, Restore, Source, Start};
 use crate::apply::confirm_risks;
-use crate::backup_file;
-use crate::common::{self, Context};
+use crate::cluster;
+use crate::error::file_error;
 use crate::error::{Error, Kind, Result};
+use crate::files;
+use crate::files::backup_file;
+use crate::job::{self, Context};
 
 /// Save the remaining data after most disks were lost.
 ///
@@ -61,8 +64,8 @@ const STILL_RUNS: &str = "put its host back into the inventory; then `paxosctl s
 /// Saves the data of the remaining disks in a backup, and starts a new cluster from it. Continues an
 /// interrupted run if it finds its backup.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let inventory = common::load_inventory(context)?;
-    common::refuse_selection(
+    let inventory = cluster::load_inventory(context)?;
+    cluster::refuse_selection(
         context,
         "`recover` works on the whole cluster, not on selected nodes",
     )?;
@@ -75,7 +78,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let series = series(&inventory);
     let default_path = PathBuf::from(backup_file::name(&series));
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
-    let fleet = common::connect_all(context, &inventory).await;
+    let fleet = cluster::connect_all(context, &inventory).await;
     Error::merge(fleet.unasked.clone()).map_err(|error| {
         error.and_hint(
             "if the disk of this host is lost permanently, remove the host from the inventory, or \
@@ -115,7 +118,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
              `paxosctl restore --set-aside {file}` starts a new cluster from it"
         )));
     }
-    let fresh_uuid = &common::random(16)?;
+    let fresh_uuid = &cluster::random(16)?;
     let desired = DesiredState { inventory: &inventory, releases: &releases, fresh_uuid };
     let plan = plan::read_disks(&desired, &facts)?;
     let recover = Recover {
@@ -123,7 +126,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         former: FormerCluster::of(&inventory, &facts),
         from: &args.from,
         stopped: &args.start.stopped,
-        progress: common::progress(context),
+        progress: job::progress(context),
     };
     // Check that the lost members do not run. The disks may name further lost members, so
     // `stop_and_read` repeats this check.
@@ -173,7 +176,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
             );
             confirm(question, damage.is_some())?;
             let mark = backup_file::unfinished_mark(&path);
-            common::write_atomically(&mark, "")
+            files::write_atomically(&mark, "")
         },
         lost: report.lost,
         former: recover.former,
@@ -248,7 +251,7 @@ impl Recover<'_> {
             return Err(plan::outdated());
         }
         // Create the file first. If this fails, no node has been stopped.
-        let created = local_file::create_private(path).map_err(common::file_error("write", path));
+        let created = local_file::create_private(path).map_err(file_error("write", path));
         let (partial, mut file) = created?;
         let stop_and_save = async {
             let run = Run::new(self.desired.inventory, &current_plan, fleet, &self.progress);

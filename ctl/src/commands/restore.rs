@@ -17,12 +17,13 @@ use deploy::reach::ssh::quote_path;
 use serde_json::json;
 
 use crate::apply::{self, Change, LockWait, apply};
-use crate::backup_file;
 use crate::cli;
+use crate::cluster;
+use crate::cluster::created;
 use crate::commands::{monitor, user};
-use crate::common::{self, Context};
-use crate::created;
 use crate::error::{Error, Result};
+use crate::files::backup_file;
+use crate::job::Context;
 
 /// Start a new cluster from a backup.
 ///
@@ -68,9 +69,9 @@ const STILL_RUNS: &str = "hosts of this inventory belong to a running cluster. S
 
 /// Checks the backup, and that the former cluster does not run. Then starts a new cluster from it.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let inventory = common::load_inventory(context)?;
-    common::show_insecure(context, &inventory);
-    common::refuse_selection(context, "`restore` starts a whole cluster, not selected nodes")?;
+    let inventory = cluster::load_inventory(context)?;
+    cluster::show_insecure(context, &inventory);
+    cluster::refuse_selection(context, "`restore` starts a whole cluster, not selected nodes")?;
     if args.drill && inventory.backup.is_some() {
         return Err(Error::usage("cannot start a drill whose hosts would send backups")
             .because("they could be mistaken for the backups of the real cluster")
@@ -83,7 +84,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
     let found = backup_file::check_for_restore(&releases, &args.file).await?;
     let file = BackupFile::open(&args.file)?;
-    let fleet = common::connect_all(context, &inventory).await;
+    let fleet = cluster::connect_all(context, &inventory).await;
     let hint = "if this host is lost, remove it from the inventory, or put a new host in its place";
     Error::merge(fleet.unasked.clone()).map_err(|error| error.and_hint(hint))?;
     let facts = survey_all(&fleet).await?;
@@ -96,7 +97,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
     let desired = DesiredState {
         inventory: &inventory,
         releases: &releases,
-        fresh_uuid: &common::random(16)?,
+        fresh_uuid: &cluster::random(16)?,
     };
     let restore = Restore {
         command: Verb::Restore,

@@ -15,14 +15,14 @@ use proof::verify::Proof;
 use serde_json::{Value, json};
 
 use crate::cli::duration;
+use crate::cluster::discovery;
 use crate::commands::chaos;
-use crate::common::Context;
 use crate::error::{self, Error, Kind, Result};
-use crate::load;
+use crate::job::Context;
+use crate::local::setup::{self, NodeProgram};
 use crate::local::{LocalCluster, LocalGateway, SERVERS_MAX, Spec};
-use crate::local_setup::{self, NodeProgram};
-use crate::run_cluster;
 use crate::ui::{Cell, Style, View};
+use crate::verification::load;
 use view::{Places, Reading, program};
 
 /// Run a cluster with test clients on this machine.
@@ -87,21 +87,21 @@ const LINE_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs a local cluster with a gateway and test clients. The exit code says whether the data is correct.
 pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
-    let servers = local_setup::number("SERVERS", &args.servers, 1..=SERVERS_MAX)?;
+    let servers = setup::number("SERVERS", &args.servers, 1..=SERVERS_MAX)?;
     let clients_min = u32::from(args.steady);
-    let clients = local_setup::number("CLIENTS", &args.clients, clients_min..=CLIENTS_MAX)?;
-    let mut behaviour = local_setup::behaviour(&args.config)?;
+    let clients = setup::number("CLIENTS", &args.clients, clients_min..=CLIENTS_MAX)?;
+    let mut behaviour = setup::behaviour(&args.config)?;
     if args.chaos.chaos {
         behaviour.chaos = true;
         // The report goes into this folder, and must not fail after the whole run.
-        crate::common::create_folder(&args.dir)?;
+        crate::files::create_folder(&args.dir)?;
         if servers < chaos::SERVERS_MIN {
             let doing = format!("--chaos needs at least {} servers", chaos::SERVERS_MIN);
             return Err(Error::usage(doing).because("fewer servers survive no fault"));
         }
     }
-    local_setup::check_base_port(args.base_port, servers)?;
-    let dir = local_setup::folder_of_this_account(&args.dir.join(args.base_port.to_string()));
+    setup::check_base_port(args.base_port, servers)?;
+    let dir = setup::folder_of_this_account(&args.dir.join(args.base_port.to_string()));
     let spec = Spec {
         base_port: args.base_port,
         behaviour,
@@ -114,21 +114,21 @@ pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
         None => Duration::ZERO,
     };
     // Warn first, because this may be the reason why `prepare` finds a port in use.
-    local_setup::warn_of_ports(&spec, &context.ui);
-    if local_setup::prepare(&spec, args.keep)? {
+    setup::warn_of_ports(&spec, &context.ui);
+    if setup::prepare(&spec, args.keep)? {
         context.ui.say(format!(
             "removed the data of the previous run in {} (`--keep` keeps it)",
             spec.dir.display()
         ));
     }
     if args.from.is_none() {
-        local_setup::warn_of_size(servers, &context.ui);
+        setup::warn_of_size(servers, &context.ui);
     }
 
     let mut cluster = LocalCluster::start(spec)?;
     let options = gateway::Options::new(cluster.client_addresses(), cluster.spec.gateway_address());
     let gateway = LocalGateway::start(options)?;
-    let _announced = run_cluster::announce(&cluster.spec.dir)?;
+    let _announced = discovery::announce(&cluster.spec.dir)?;
     context.ui.say(format!("starting {servers} servers and a gateway on this machine"));
     let places = Places::of(&cluster, args.chaos.chaos);
     let is_live = context.ui.stdout_is_live && !context.json();

@@ -7,8 +7,9 @@ use serde_json::json;
 
 use crate::apply::{self, Change, LockWait, apply};
 use crate::cli;
-use crate::common::{self, Context};
+use crate::cluster;
 use crate::error::Result;
+use crate::job::Context;
 
 /// Leave out a request that crashes all nodes.
 ///
@@ -33,9 +34,9 @@ pub struct Args {
 
 /// Removes the request that crashes the nodes from their logs, after a question.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    common::refuse_selection(context, "`skip` works on the whole cluster, not on selected nodes")?;
-    let inventory = common::load_inventory(context)?;
-    let fleet = common::connect_to_change(context, &inventory).await;
+    cluster::refuse_selection(context, "`skip` works on the whole cluster, not on selected nodes")?;
+    let inventory = cluster::load_inventory(context)?;
+    let fleet = cluster::connect_to_change(context, &inventory).await;
     let command = match args.unchecked.as_slice() {
         [] => "skip".to_owned(),
         names => format!("skip --unchecked {}", names.join(",")),

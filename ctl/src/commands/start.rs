@@ -19,9 +19,10 @@ use serde_json::Value;
 
 use crate::apply::{self, Change, LockWait, apply, restart_question};
 use crate::cli;
-use crate::common::{self, Context};
+use crate::cluster;
+use crate::cluster::discovery;
 use crate::error::{Error, Result};
-use crate::run_cluster;
+use crate::job::Context;
 
 #[derive(Debug, clap::Args)]
 pub struct Options {
@@ -74,12 +75,12 @@ pub async fn restart(args: Restart, context: &Context) -> Result<()> {
 /// Starts, restarts, reboots or rolls back the selected hosts. Only a start also finds a local cluster.
 pub async fn run(action: Action, options: Options, context: &Context) -> Result<()> {
     let (inventory, local) = match action {
-        Action::Start => run_cluster::load(context, common::load_inventory)?,
-        _ => (common::load_inventory(context)?, None),
+        Action::Start => discovery::load(context, cluster::load_inventory)?,
+        _ => (cluster::load_inventory(context)?, None),
     };
     let selected = match action {
-        Action::Reboot { .. } => common::select(context, &inventory)?,
-        _ => common::select_all(context, &inventory)?,
+        Action::Reboot { .. } => cluster::select(context, &inventory)?,
+        _ => cluster::select_all(context, &inventory)?,
     };
     if let Some(cluster) = local {
         return local::run(&cluster, &selected, options.settle, context).await;
@@ -113,7 +114,7 @@ pub async fn run(action: Action, options: Options, context: &Context) -> Result<
 
 impl Change for Installed<'_> {
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
-        common::refuse_skipped(&request.selected, errors, self.options.skip_unreachable)?;
+        cluster::refuse_skipped(&request.selected, errors, self.options.skip_unreachable)?;
         request.draft(Group::Nodes, facts)
     }
 

@@ -35,9 +35,10 @@ use tokio::time::timeout_at;
 use self::failed_start::FailedStart;
 use self::services::Services;
 use crate::cli::{self, Format};
-use crate::common::{self, Context};
+use crate::cluster;
+use crate::cluster::discovery;
 use crate::error::{Error, Result};
-use crate::run_cluster;
+use crate::job::{self, Context};
 use crate::ui::{Cell, Style, View};
 
 /// Show whether the cluster is healthy, and what to do.
@@ -111,7 +112,7 @@ const OPTIONAL_COLUMNS: [&str; 8] =
 
 /// Shows the status once, repeatedly (`--watch`), or after a wait. The exit code is the verdict.
 pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
-    let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
+    let (inventory, local) = discovery::load(context, cluster::load_inventory_quietly)?;
     context.ui.set_hosts(&inventory);
     args.no_ssh |= local.is_some();
     let mut reader = StatusReader::new(&inventory, !args.no_ssh).await;
@@ -160,7 +161,7 @@ pub async fn run(mut args: Args, context: &Context) -> Result<ExitCode> {
         status.hints.extend(details.hints.drain(..).map(Hint::from));
     }
     match context.json() {
-        true => context.ui.json(&common::merge(services.json(&status), details.json)),
+        true => context.ui.json(&job::merge(services.json(&status), details.json)),
         false => context.ui.data(context.ui.fit(&view(context, &status, &services, &details.text))),
     }
     let has_wanted_state = args.wait.is_some_and(|wanted| wanted.is_met_by(&status));
@@ -196,7 +197,7 @@ async fn read_details(
     };
     let (members, hosts) = (members_table::describe(context, inventory, &samples), hosts?);
     Ok(Details {
-        json: common::merge(members.json, hosts.json),
+        json: job::merge(members.json, hosts.json),
         text: format!("\n{}{}", members.text, hosts.text),
         hints: [members.hints, hosts.hints].concat(),
     })

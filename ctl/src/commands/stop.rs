@@ -5,8 +5,9 @@ use hosts::{Host, Inventory};
 use serde_json::Value;
 
 use crate::apply::{self, Change, LockWait, apply};
-use crate::common::{self, Context};
+use crate::cluster;
 use crate::error::{Error, Result};
+use crate::job::Context;
 
 /// Stop nodes, and keep their data.
 ///
@@ -38,14 +39,14 @@ struct Stop<'a> {
 /// Stops the selected hosts, or all with `--all`, and names the command that starts them again.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     if args.all {
-        common::refuse_selection(context, "--all cannot be limited to selected nodes")?;
+        cluster::refuse_selection(context, "--all cannot be limited to selected nodes")?;
     } else if !context.has_selection() {
         return Err(Error::usage("no node is selected, so nothing was stopped").hint(
             "`paxosctl stop -n NODE` stops one node, and `paxosctl stop --all` the whole cluster",
         ));
     }
-    let inventory = common::load_inventory(context)?;
-    let selected = common::select_all(context, &inventory)?;
+    let inventory = cluster::load_inventory(context)?;
+    let selected = cluster::select_all(context, &inventory)?;
     // The user may not know that a selection such as `-l rack=r1` contains all hosts. So a
     // selection does not permit the loss of the quorum, unless the cluster has only one host.
     let may_lose_quorum = args.all || inventory.hosts.len() == 1 || args.accept_quorum_loss;
@@ -71,7 +72,7 @@ impl Change for Stop<'_> {
     /// Plans the stop. A selected host that could not be read is an error, except with `--skip-unreachable`.
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         if !self.args.skip_unreachable {
-            Error::merge(common::of_selected(&request.selected, errors.to_vec())).map_err(
+            Error::merge(cluster::of_selected(&request.selected, errors.to_vec())).map_err(
                 |error| {
                     error.and_hint("`--skip-unreachable` stops the other nodes and skips this host")
                 },

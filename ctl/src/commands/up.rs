@@ -11,13 +11,15 @@ use deploy::execute::run::Run;
 use deploy::learn::facts::{self, AllFacts};
 use deploy::plan::{DesiredState, Group, HostPlan, Operation, Plan, Request, Step};
 use deploy::reach::fleet::Fleet;
+use hosts::{Host, Inventory};
 use serde_json::Value;
 
 use crate::apply::{self, Change, apply, confirm_restarts};
+use crate::cluster;
+use crate::cluster::created;
 use crate::commands::{monitor, start, user};
-use crate::common::{self, Context};
-use crate::created;
 use crate::error::{Error, Kind, Result};
+use crate::job::Context;
 
 /// Install, start and update all that the inventory has.
 ///
@@ -77,85 +79,116 @@ struct Up<'a> {
     options: &'a start::Options,
 }
 
-/// Makes the selected hosts match the inventory, and names the next steps.
+/// Runs the mode that the options select.
 pub async fn run(args: Args, context: &Context) -> Result<ExitCode> {
-    let is_dry_run = context.global.dry_run;
-    if !is_dry_run && (args.out.is_some() || args.detailed_exitcode) {
+    if !context.global.dry_run && (args.out.is_some() || args.detailed_exitcode) {
         return Err(Error::usage("--out and --detailed-exitcode only work in a dry run")
             .hint("nothing was done; run the command again with --dry-run"));
     }
-    let inventory = common::load_inventory(context)?;
-    if args.new_ca {
-        return authority::create(context, &inventory).map(|()| ExitCode::SUCCESS);
-    }
-    let exit_code = |differs: bool| match args.detailed_exitcode && differs {
-        true => ExitCode::from(HAS_CHANGES),
-        false => ExitCode::SUCCESS,
+    let inventory = cluster::load_inventory(context)?;
+    let differs = if args.new_ca {
+        authority::create(context, &inventory)?;
+        false
+    } else if args.finish {
+        finish::run(context, &inventory, &args.options.lock).await?.differs()
+    } else if args.plan.is_some() || args.out.is_some() {
+        with_saved_plan(&args, context, &inventory).await?
+    } else {
+        with_selected_hosts(&args, context, &inventory).await?
     };
-    if args.finish {
-        return Ok(exit_code(
-            finish::run(context, &inventory, &args.options.lock).await?.differs(),
-        ));
+    Ok(if args.detailed_exitcode && differs { HAS_CHANGES.into() } else { ExitCode::SUCCESS })
+}
+
+/// Plain `up`, and `up --no-restart`. Returns whether the hosts differed from the inventory.
+async fn with_selected_hosts(
+    args: &Args,
+    context: &Context,
+    inventory: &Inventory,
+) -> Result<bool> {
+    cluster::show_insecure(context, inventory);
+    let selected = cluster::select_all(context, inventory)?;
+    let operation =
+        if args.no_restart { Operation::Reload } else { Operation::Up { saved_pins: None } };
+    converge(args, context, inventory, selected, operation, &cluster::random(16)?).await
+}
+
+/// `up --out` and `up --plan`. Returns whether the nodes differed from the inventory.
+async fn with_saved_plan(args: &Args, context: &Context, inventory: &Inventory) -> Result<bool> {
+    cluster::show_insecure(context, inventory);
+    cluster::refuse_selection(context, "a saved plan cannot be limited to selected nodes")?;
+    if !inventory.services.is_empty() {
+        context.ui.warn(
+            "a saved plan has only the nodes; `paxosctl up` then updates gateways and monitor",
+        );
     }
-    common::show_insecure(context, &inventory);
-    let mut selected = common::select_all(context, &inventory)?;
-    if args.plan.is_some() || args.out.is_some() {
-        common::refuse_selection(context, "a saved plan cannot be limited to selected nodes")?;
-        selected.retain(|host| host.is_node());
-        if !inventory.services.is_empty() {
-            context.ui.warn(
-                "a saved plan has only the nodes; `paxosctl up` then updates gateways and monitor",
-            );
-        }
-    }
-    let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
-    let fleet = common::connect_to_change(context, &inventory).await;
     let saved = args.plan.as_deref().map(saved::read).transpose()?;
     let fresh_uuid = match &saved {
         Some(saved) => saved.cluster_uuid.clone(),
-        None => common::random(16)?,
+        None => cluster::random(16)?,
     };
-    let desired =
-        DesiredState { inventory: &inventory, releases: &releases, fresh_uuid: &fresh_uuid };
-    let (verb, operation) = match args.no_restart {
-        true => (Verb::UpNoRestart, Operation::Reload),
-        false => (Verb::Up, Operation::Up { saved_pins: saved.as_ref().map(|saved| &saved.pins) }),
-    };
+    let operation = Operation::Up { saved_pins: saved.as_ref().map(|saved| &saved.pins) };
+    let nodes = inventory.hosts.iter().collect();
+    converge(args, context, inventory, nodes, operation, &fresh_uuid).await
+}
+
+/// Makes the `selected` hosts match the inventory, and reports the result. `fresh_uuid` is used if the
+/// cluster is new. Returns whether the hosts differed.
+async fn converge(
+    args: &Args,
+    context: &Context,
+    inventory: &Inventory,
+    selected: Vec<&Host>,
+    operation: Operation<'_>,
+    fresh_uuid: &str,
+) -> Result<bool> {
+    let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
+    let fleet = cluster::connect_to_change(context, inventory).await;
+    let desired = DesiredState { inventory, releases: &releases, fresh_uuid };
+    let verb = if args.no_restart { Verb::UpNoRestart } else { Verb::Up };
     let request = apply::request(context, operation, desired, selected);
     let command = context.with_selection(verb).to_string();
     let up = Up { request: &request, options: &args.options };
     let applied = apply(context, &request, &fleet, &args.options.lock, &command, &up).await?;
-    let code = exit_code(applied.differs());
+    let differs = applied.differs();
     let nodes = request.selected_nodes();
     if nodes.is_empty() {
         applied.report(context, Verb::Up, Value::Null);
-        return applied.into_result().map(|()| code);
+        return applied.into_result().map(|()| differs);
     }
-    monitor::follow_members(&inventory, &fleet, context).await;
+    monitor::follow_members(inventory, &fleet, context).await;
     if let Some(path) = &args.out {
         saved::write(&applied.plan, path)?;
     }
     if applied.report(context, Verb::Up, Value::Null) {
-        context.say_next(undo_command(&applied.plan, context));
-        let paxosctl = &context.ui.paxosctl;
-        if nodes.len() < inventory.hosts.len() {
-            let for_all_nodes = Command::from(verb);
-            context.ui.say(format!("then: {paxosctl} {for_all_nodes}   (updates the other nodes)"));
-        } else if applied.plan.unfinished_store_version.is_some() {
-            context.ui.say(format!("then: {paxosctl} up --finish   (when you trust this release)"));
-        }
+        say_next_steps(context, &applied.plan, verb, nodes.len() < inventory.hosts.len());
     }
     let formats_nodes = applied.plan.hosts.iter().any(|host| host.steps.contains(&Step::Format));
     if formats_nodes && applied.audit_id.is_some() && !context.json() {
-        monitor::page::show(context, &inventory, &nodes).await;
-        context.ui.hint("`paxosctl monitor page` shows the way to the status page again");
-        // Otherwise `user add` is the next step, and gives this hint.
-        if !inventory.needs_login() {
-            context.ui.hint(crate::login::gateway_hint(&inventory));
-        }
+        introduce_new_cluster(context, inventory, &nodes).await;
     }
-    user::suggest_first(context, &inventory, &fleet).await;
-    applied.into_result().map(|()| code)
+    user::suggest_first(context, inventory, &fleet).await;
+    applied.into_result().map(|()| differs)
+}
+
+fn say_next_steps(context: &Context, plan: &Plan, verb: Verb, has_other_nodes: bool) {
+    context.say_next(undo_command(plan, context));
+    let paxosctl = &context.ui.paxosctl;
+    if has_other_nodes {
+        let for_all_nodes = Command::from(verb);
+        context.ui.say(format!("then: {paxosctl} {for_all_nodes}   (updates the other nodes)"));
+    } else if plan.unfinished_store_version.is_some() {
+        context.ui.say(format!("then: {paxosctl} up --finish   (when you trust this release)"));
+    }
+}
+
+/// Shows how to reach the status page, and how clients connect.
+async fn introduce_new_cluster(context: &Context, inventory: &Inventory, nodes: &[&Host]) {
+    monitor::page::show(context, inventory, nodes).await;
+    context.ui.hint("`paxosctl monitor page` shows the way to the status page again");
+    // Otherwise `user add` is the next step, and gives this hint.
+    if !inventory.needs_login() {
+        context.ui.hint(cluster::login::gateway_hint(inventory));
+    }
 }
 
 impl Up<'_> {
@@ -176,14 +209,14 @@ impl Change for Up<'_> {
     /// Plans the steps for the nodes. `errors` are those of the hosts that could not be read.
     fn draft(&self, request: &Request<'_>, facts: &AllFacts, errors: &[Error]) -> Result<Plan> {
         let Request { desired, selected, is_dry_run, .. } = request;
-        common::refuse_skipped(selected, errors, self.options.skip_unreachable || *is_dry_run)?;
+        cluster::refuse_skipped(selected, errors, self.options.skip_unreachable || *is_dry_run)?;
         let draft = |desired: DesiredState<'_>| {
             Request { desired, ..request.clone() }.draft(Group::Nodes, facts)
         };
         authority::plan(desired, facts, *is_dry_run, draft).map_err(|error| {
             // A dry run skips hosts although the user has not asked for it. A skipped host is
             // probably why there is no plan, so return the error of this host.
-            let skipped = common::of_selected(selected, errors.to_vec());
+            let skipped = cluster::of_selected(selected, errors.to_vec());
             match Error::merge(skipped) {
                 Err(of_skipped_host) if *is_dry_run => of_skipped_host,
                 _ => error,

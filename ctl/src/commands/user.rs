@@ -19,10 +19,12 @@ use hosts::Inventory;
 use serde_json::json;
 
 use crate::apply::confirm_risks;
-use crate::common::{self, Context};
+use crate::cluster;
+use crate::cluster::discovery;
+use crate::cluster::login;
 use crate::error::{self, Error, Kind, Result};
+use crate::job::Context;
 use crate::ui::Cell;
-use crate::{login, run_cluster};
 
 /// Add, change and remove the users that may connect.
 ///
@@ -98,8 +100,8 @@ struct PreparedChange {
 
 /// Lists or changes the users. A cluster of `paxosctl run` is always open, and has no audit log.
 pub async fn run(action: Action, context: &Context) -> Result<()> {
-    let (inventory, local) = run_cluster::load(context, common::load_inventory_quietly)?;
-    let hosts = common::select(context, &inventory)?;
+    let (inventory, local) = discovery::load(context, cluster::load_inventory_quietly)?;
+    let hosts = cluster::select(context, &inventory)?;
     if let Some(cluster) = local {
         let nodes = Nodes { all: local::nodes(&cluster, &hosts)?, patience: PATIENCE };
         let users = unless_interrupted(nodes.read(), context).await??;
@@ -109,7 +111,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
         let Some(prepared) = prepare(action, &found, context).await? else { return Ok(()) };
         return prepared.send(&nodes, &users, None, context).await;
     }
-    let all = HostNode::all(&inventory, &hosts, common::parallel(context, &inventory));
+    let all = HostNode::all(&inventory, &hosts, cluster::parallel(context, &inventory));
     let nodes = Nodes { all, patience: PATIENCE };
     let users = unless_interrupted(nodes.read(), context).await??;
     let (members, is_open) = (nodes.members(&users), nodes.is_open(&users));
@@ -184,7 +186,7 @@ async fn prepare(
     context: &Context,
 ) -> Result<Option<PreparedChange>> {
     let list = &found.users.list;
-    let password = common::random(32)?;
+    let password = cluster::random(32)?;
     let digest = digest::of_bytes(password.as_bytes());
     let (name, edit) = match action {
         Action::Add { name, rules } => (name, Edit::Add { digest, rules }),

@@ -9,8 +9,9 @@ use std::sync::{Arc, Mutex};
 use api::format::harmless;
 use config::StoreVersions;
 use paxos_host::layout;
+use paxos_host::protocol::Machine;
 
-use crate::artifacts::carried;
+use crate::artifacts::{carried, portable};
 use crate::digest;
 use crate::error::{Error, Result};
 
@@ -27,6 +28,17 @@ pub struct Release {
     pub bytes: u64,
     /// `None` if the program has no [`config::Marker`].
     pub store_versions: Option<StoreVersions>,
+    /// `None` if any host may run the binary.
+    pub local_only: Option<LocalOnly>,
+}
+
+/// Restricts a development build to hosts on the operator's machine: loopback hosts and labs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LocalOnly {
+    /// See [`portable::defect`].
+    pub defect: &'static str,
+    /// The boot id of the operator's machine. Its namespaces and containers report the same one.
+    pub boot_id: String,
 }
 
 impl Release {
@@ -111,8 +123,11 @@ fn read(path: &Path, hint: &str) -> Result<(String, Release)> {
     file.read_exact(&mut head).map_err(unreadable)?;
     let arch = elf_machine(&head).map_err(error)?.to_owned();
     let digest = digest::of_program_for(&arch, &file).map_err(unreadable)?;
-    let store_versions = StoreVersions::of_program(&std::fs::read(path).map_err(unreadable)?);
-    Ok((arch, Release { path: path.to_owned(), digest, bytes, store_versions }))
+    let binary = std::fs::read(path).map_err(unreadable)?;
+    let store_versions = StoreVersions::of_program(&binary);
+    let local_only = portable::defect(&binary)
+        .map(|defect| LocalOnly { defect, boot_id: Machine::own().boot_id });
+    Ok((arch, Release { path: path.to_owned(), digest, bytes, store_versions, local_only }))
 }
 
 /// Returns the architecture in an ELF header, as `uname -m` names it.

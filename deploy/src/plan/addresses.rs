@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::learn::facts::{AllFacts, Facts};
 
 /// The addresses of a member, each as host:port.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Addresses {
     pub peer: String,
     pub client: String,

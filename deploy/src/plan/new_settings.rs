@@ -6,7 +6,7 @@ use api::status::Configuration;
 use serde::Serialize;
 
 /// The settings to change. `None` means that a setting stays as it is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ClusterSettings {
     pub lease_ms: Option<u64>,
     pub drift_percent: Option<u32>,

@@ -182,6 +182,7 @@ impl<'a> Request<'a> {
     /// Refuses a draft that must not run. Otherwise adds its risks, which are the questions for the operator.
     pub fn review(&self, group: Group<'_>, mut plan: Plan, facts: &AllFacts) -> Result<Plan> {
         let inventory = self.desired.inventory;
+        plan.reject_local_builds(facts)?;
         if let Group::Nodes = group {
             self.guard_cluster(&plan, facts)?;
             plan.foresee_quorum(inventory, facts);

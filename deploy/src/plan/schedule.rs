@@ -1,12 +1,12 @@
 //! The one list of steps, which the display and the executor walk. Also finds out whether the quorum
 //! allows its restarts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use hosts::Inventory;
 use serde::{Serialize, Serializer};
 
-use super::{Goal, HostPlan, Plan, Step};
+use super::{Goal, HostPlan, Plan, Step, order};
 use crate::learn::cluster_state::NodeState;
 use crate::learn::facts::AllFacts;
 use crate::plan::guard;
@@ -29,15 +29,20 @@ impl Plan {
     /// Returns all steps in the order of their execution.
     /// Hosts do equal steps together, but restart one by one.
     pub fn schedule(&self) -> Vec<Scheduled<'_>> {
-        let mut hosts_by_step: BTreeMap<&Step, Vec<&HostPlan>> = BTreeMap::new();
+        let mut hosts_by_step: Vec<(&Step, Vec<&HostPlan>)> = Vec::new();
         for host in &self.hosts {
             for step in &host.steps {
-                hosts_by_step.entry(step).or_default().push(host);
+                match hosts_by_step.iter_mut().find(|(known, _)| *known == step) {
+                    Some((_, hosts)) => hosts.push(host),
+                    None => hosts_by_step.push((step, vec![host])),
+                }
             }
         }
         if self.awaits_health() {
-            hosts_by_step.insert(&Step::WaitHealthy, Vec::new());
+            hosts_by_step.push((&Step::WaitHealthy, Vec::new()));
         }
+        // Steps of one kind keep the order of their hosts.
+        hosts_by_step.sort_by_key(|(step, _)| order::position(step));
         let (mut schedule, mut restarts) = (Vec::new(), Vec::new());
         let mut restarts_index = 0;
         for (step, hosts) in hosts_by_step {

@@ -1,5 +1,5 @@
-//! The steps of all plans. The order of the variants is the order of their execution, for every
-//! command. Each step can be repeated, so the operator can run an interrupted command again.
+//! The steps of all plans. `order.rs` lists the order of their execution. Each step can be repeated,
+//! so the operator can run an interrupted command again.
 
 use api::crash::Position;
 use api::format::mebibytes;
@@ -11,9 +11,8 @@ use super::addresses::{self, Addresses};
 use super::new_settings::ClusterSettings;
 use crate::artifacts::backup_file::BackupFile;
 
-/// New nodes are prepared completely before any of them starts. Running nodes restart one at a time,
-/// and only after the other nodes are up.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+/// One action on one host, or on the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "step")]
 pub enum Step {
     /// Mark the folder as that of a gateway or a monitor. The mark selects the account of the process.
@@ -103,7 +102,7 @@ pub enum Step {
 }
 
 /// When a release and its settings become those that a host starts after a crash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Activation {
     /// The host has nothing that it could return to.

@@ -52,7 +52,7 @@ mod owner;
 mod pool;
 mod reader;
 mod replay;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 mod rule;
 mod segment;
 mod segment_reader;
@@ -65,5 +65,5 @@ pub use owner::Owner;
 pub use pool::Options;
 pub use reader::Reader;
 pub use replay::{Refusal, ReplaySummary, Replayer, Visit, read, salvage};
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 pub use rule::{Rule, break_rules, broken_rules};

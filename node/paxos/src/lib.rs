@@ -92,7 +92,7 @@ mod proposer;
 mod quorum;
 mod read_index;
 mod replica;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 mod rule;
 mod settings;
 
@@ -107,6 +107,6 @@ pub use log_size::entry_bytes;
 pub use message::{Accepted, BatchId, Envelope, Heartbeat, Message, Pace, PromisedEntry, Value};
 pub use output::{Deposed, JournalRead, Note, Output, Position, ReadId, Record};
 pub use replica::{HandoverRefusal, OnDisk, PeerView, Refusal, Replica};
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 pub use rule::{Rule, break_rules, broken_rules, has_broken_rules};
 pub use settings::{ElectionStrategy, Limits, Now, Settings, Timing};

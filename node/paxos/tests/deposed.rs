@@ -58,7 +58,7 @@ fn deposed_leader_sends_and_counts_nothing_for_its_old_ballot() {
 }
 
 /// If the rule `TimersEndWithBallot` is broken, `outlives` must report an error.
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[test]
 fn timers_that_continue_after_their_ballot_are_detected() {
     for (name, end) in ENDS {

@@ -196,7 +196,7 @@ fn play(plan: Plan, is_told: bool, breaks: impl Fn()) -> (Result<(), String>, Ve
     desk.hand_over();
     desk.run(SETTLED_MS);
     let end = desk.end();
-    #[cfg(feature = "mutants")]
+    #[cfg(debug_assertions)]
     paxos::break_rules(&[]);
     (end, desk.cluster.trace.lines.drain(..).collect())
 }
@@ -260,7 +260,7 @@ fn failure((plan, result): (Plan, Result<(), String>)) -> Option<(Plan, String)>
 
 /// Breaks one rule of the leadership transfer at a time. Then at least one transfer with a lost,
 /// late or duplicated message must fail.
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[test]
 fn broken_transfer_rules_are_detected() {
     use paxos::{Rule, break_rules};

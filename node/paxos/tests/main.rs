@@ -9,7 +9,7 @@ mod lateness;
 mod liveness;
 mod model;
 mod models;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 mod mutants;
 mod scripts;
 mod simulator;

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use crate::model::bounds::{Bounds, COMPARED, LEASES, MEMBERSHIP, Model, PAXOS};
 use crate::model::search::{Report, explore, search};
 
-/// Maximum number of states per model in `cargo test`. `make model` searches completely.
+/// Maximum number of states per model in `cargo test`. `cargo xtask model` searches completely.
 const STATES_IN_A_HURRY: usize = 30_000;
 
 #[expect(clippy::print_stderr, reason = "shows what the search has covered")]

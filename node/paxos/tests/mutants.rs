@@ -6,7 +6,7 @@
 //!
 //! Each test run first tries the proof in `mutants.txt`, which an earlier search found. Without
 //! such a proof, it searches for harm in the order above, and stops at the first find. With the
-//! environment variable `ALL_PROOFS`, which `make mutants` sets, it does not stop, and the table
+//! environment variable `ALL_PROOFS`, which `cargo xtask mutants` sets, it does not stop, and the table
 //! names all tests that detect a mutant. `UPDATE_PROOFS=1` searches again and writes `mutants.txt`.
 //!
 //! An uncaught mutant means that no test covers the rule. A script that only differs from its
@@ -16,8 +16,8 @@
 //!
 //! Mutants run without `Replica::check_invariants`, because a wrong inner state is no harm yet.
 //!
-//! A `Rule` is a line of the replica's code that can be broken (feature `mutants`). `Foul` is a
-//! mistake in the code around the replica. `cargo test -p paxos --features mutants --test simulator
+//! A `Rule` is a line of the replica's code that can be broken (in a debug build). `Foul` is a
+//! mistake in the code around the replica. `cargo test -p paxos --test simulator
 //! every_mutant -- --nocapture` prints the table.
 
 use std::cell::{Cell, RefCell};

@@ -1,7 +1,7 @@
 //! The seeded simulator: many short runs of a cluster, each checked after every step.
 //!
-//! `cargo test -p paxos --test simulator` runs few seeds, so that it is quick. `make sim` and `make
-//! test-long` run many. `SEEDS=100000` sets the number, and `FROM=…` the first one. If a seed
+//! `cargo test -p paxos --test simulator` runs few seeds, so that it is quick. `cargo xtask sim` runs
+//! many. `SEEDS=100000` sets the number, and `FROM=…` the first one. If a seed
 //! fails, the test shortens its run and prints the command that replays the short run with its
 //! trace.
 

@@ -232,7 +232,7 @@ fn write_disks(cluster: &mut Cluster, history: History, disks: &[Disk; 3]) {
 
 // ---- nodes that act together --------------------------------------------------------------------
 
-/// `make test` runs few seeds, so that it is quick. `make sim` runs more.
+/// `make test` runs few seeds, so that it is quick. `cargo xtask sim` runs more.
 const SEEDS_QUICK: u64 = 100;
 const SEEDS_MAX: u64 = 1_000;
 

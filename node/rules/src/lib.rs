@@ -1,5 +1,5 @@
 //! Gives names to the rules that a program follows, so that a test can break one rule on purpose
-//! and check that other tests detect it. In a normal build, [`rule!`] and [`required!`] only
+//! and check that other tests detect it. In a release build, [`rule!`] and [`required!`] only
 //! evaluate the wrapped expression:
 //!
 //! ```
@@ -18,14 +18,14 @@
 //! ```
 //!
 //! # Broken rules
-//! A crate that uses these macros has a cargo feature `mutants`, and a module with the names of all
-//! its rules. The module and the names exist only with this feature:
+//! A crate that uses these macros has a module with the names of all its rules. Like all test hooks,
+//! the module exists only with debug assertions, so a release build contains no code for it:
 //!
 //! ```text
 //! // lib.rs
-//! #[cfg(feature = "mutants")]
+//! #[cfg(debug_assertions)]
 //! mod rule;
-//! #[cfg(feature = "mutants")]
+//! #[cfg(debug_assertions)]
 //! pub use rule::{Rule, break_rules, broken_rules};
 //!
 //! // rule.rs
@@ -50,11 +50,11 @@
 #[macro_export]
 macro_rules! rule {
     ($rule:ident, $value:expr, instead_of = $wrong:expr $(,)?) => {{
-        #[cfg(not(feature = "mutants"))]
+        #[cfg(not(debug_assertions))]
         {
             $value
         }
-        #[cfg(feature = "mutants")]
+        #[cfg(debug_assertions)]
         {
             if crate::Rule::$rule.is_broken() { $wrong } else { $value }
         }

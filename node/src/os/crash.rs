@@ -92,7 +92,7 @@ impl Applying {
         }
         // The slot comes last, because it makes the other fields valid.
         page.slot.store(slot, Release);
-        #[cfg(feature = "mutants")]
+        #[cfg(debug_assertions)]
         crash_on_purpose(command);
         Some(Applying(page))
     }
@@ -219,7 +219,7 @@ extern "C" fn on_signal(signal: c_int) {
 }
 
 /// For tests: with `PAXOS_CRASH="LREM kill"`, each `LREM` ends the process by SIGKILL.
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 fn crash_on_purpose(command: &[u8]) {
     static WANTED: OnceLock<String> = OnceLock::new();
     let wanted = WANTED.get_or_init(|| std::env::var("PAXOS_CRASH").unwrap_or_default());

@@ -11,7 +11,7 @@ pub(crate) fn start(
     work: impl FnOnce() + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
     // A test breaks a rule only for its own thread. Break the same rules for the new thread.
-    #[cfg(feature = "mutants")]
+    #[cfg(debug_assertions)]
     let work = {
         let (of_paxos, of_node) = (paxos::broken_rules(), crate::broken_rules());
         move || {

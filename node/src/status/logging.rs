@@ -109,7 +109,7 @@ mod tests {
         }
         drop(hanging);
         // Without pauses, this thread would keep the lock from the thread that writes.
-        wait::blocking::until("the report of the lost lines", || {
+        test_support::wait::blocking::until("the report of the lost lines", || {
             report_lost_lines();
             String::from_utf8_lossy(&disk.0.lock().unwrap()).contains("lacks some lines lost=")
         });

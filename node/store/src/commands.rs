@@ -32,7 +32,7 @@ mod list;
 mod listing;
 mod long_double;
 mod memory;
-#[cfg(any(test, feature = "mutants"))]
+#[cfg(any(test, debug_assertions))]
 mod next_release;
 mod prelude;
 mod pubsub;
@@ -95,7 +95,7 @@ pub static COMMANDS: LazyLock<Vec<Spec>> = LazyLock::new(|| {
         lcs::COMMANDS,
         list::COMMANDS,
         memory::COMMANDS,
-        #[cfg(any(test, feature = "mutants"))]
+        #[cfg(any(test, debug_assertions))]
         next_release::COMMANDS,
         pubsub::COMMANDS,
         refused::COMMANDS,

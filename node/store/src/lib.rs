@@ -19,7 +19,7 @@ mod budget;
 pub mod commands;
 mod keyspace;
 mod rights;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 mod rule;
 mod spec;
 mod state;
@@ -34,7 +34,7 @@ pub use keyspace::{
 pub use lua::{Cancel, IMAGES_BYTES_MAX};
 pub use resp;
 pub use rights::Categories;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use state::subscribers::match_channel;
 pub use state::{

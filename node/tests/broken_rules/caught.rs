@@ -25,7 +25,7 @@ thread_local! {
 /// Breaks each rule in turn, and checks that the test of this rule then fails. The test must pass
 /// when no rule is broken, because otherwise its failure would prove nothing. Prints one line for
 /// each rule, with the message of the failed test.
-#[expect(clippy::print_stderr, reason = "`make mutants` shows these lines as a table")]
+#[expect(clippy::print_stderr, reason = "`cargo xtask mutants` shows these lines as a table")]
 pub(crate) fn assert_all_caught<R>(all: &[R], cases: &[Case<R>], break_rules: fn(&[R]))
 where
     R: Copy + Debug + PartialEq,

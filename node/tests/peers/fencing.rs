@@ -62,7 +62,8 @@ fn accusation_fences_on_a_connection_of_either_node() {
                 nowhere.to_string();
             let accused = one.start(&listed, PeerSecurity::Tls);
             let accuser = start_accuser(&two, &one, &listed);
-            wait::until("the fence", async || accused.links.fence_reason().is_some()).await;
+            test_support::wait::until("the fence", async || accused.links.fence_reason().is_some())
+                .await;
             accused.end().await;
             let (_, older_copy) =
                 accuser.links.refused(NodeId(1)).expect("it still names the cause");
@@ -101,7 +102,7 @@ pub(crate) fn right_folder_is_welcome_after_a_copy_that_only_asked() {
             let end = disk.start(&listed, PeerSecurity::Tls);
             let is_judged =
                 async || end.links.is_connected(NodeId(1)) || end.links.fence_reason().is_some();
-            wait::until("the verdict of n1", is_judged).await;
+            test_support::wait::until("the verdict of n1", is_judged).await;
             assert_eq!(end.links.fence_reason(), None);
             end.end().await;
         }

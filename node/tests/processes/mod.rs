@@ -11,7 +11,7 @@ use config::{
 };
 
 use crate::addresses::own_address;
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 /// Time limit for one step of a test. Successful tests need much less.
 pub(crate) const SOON: Duration = Duration::from_secs(120);

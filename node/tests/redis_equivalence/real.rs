@@ -24,7 +24,7 @@ impl Real {
         Real::start_named("redis-8.0")
     }
 
-    /// Starts a server of `ctl/dev/scripts/servers`. If it is not installed, prints a message to stderr
+    /// Starts a server of `ctl/xtask/scripts/servers`. If it is not installed, prints a message to stderr
     /// and returns `None`.
     #[expect(clippy::print_stderr, reason = "the developer must see which tests were skipped")]
     pub(crate) fn start_named(name: &str) -> Option<Real> {
@@ -43,7 +43,7 @@ impl Real {
         let mut real = match child {
             Ok(child) => Real { child, address, _dir: dir },
             Err(error) => {
-                eprintln!("skipped: no {name} ({error}); run `ctl/dev/scripts/servers {name}`");
+                eprintln!("skipped: no {name} ({error}); run `ctl/xtask/scripts/servers {name}`");
                 return None;
             }
         };

@@ -231,7 +231,7 @@ fn witness_of_a_fork_saves_all_acknowledged_writes() {
     }
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[test]
 fn mutants_of_the_last_copy_are_detected() {
     for rule in [node::Rule::LastCopyIsSaved, node::Rule::LastCopyHasAcceptedEntries] {

@@ -65,14 +65,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 pub const MS: u64 = 1_000;
 pub const SECOND: u64 = 1_000_000;
 
-/// `make test` runs few seeds, so that it is quick. `make sim` and `make test-long` run many.
+/// `make test` runs few seeds, so that it is quick. `cargo xtask sim` and `cargo xtask test-long` run many.
 const SEEDS_QUICK: u64 = 100;
 /// With this number of seeds or more, every kind of event must happen at least once. The rarest ones
 /// happen in about one of 500 runs, but then often several times.
 const SEEDS_OF_FULL_COVERAGE: u64 = 20_000;
 /// With this seed, `log_time_mutant_is_detected` finds the broken rule immediately. Without it, the
 /// test would have to try many seeds.
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 const SEED_OF_LOG_TIME: u64 = 27;
 /// Number of trace lines that a replay shows.
 const TRACE_LINES: usize = 300;
@@ -187,7 +187,7 @@ fn one_witness_fences_a_forgetful_node() {
     expect_events(runs_with_forgetful_nodes(), &OF_FENCING);
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[test]
 fn mutants_of_fencing_are_detected() {
     use node::Rule::*;
@@ -203,7 +203,7 @@ fn mutants_of_fencing_are_detected() {
 }
 
 /// Expects that one of the runs shows this harm of the broken `rule`.
-#[expect(clippy::print_stderr, reason = "`make mutants` shows these lines as a table")]
+#[expect(clippy::print_stderr, reason = "`cargo xtask mutants` shows these lines as a table")]
 fn expect_harm(
     mut runs: impl Iterator<Item = (u64, Outcome)>,
     rule: impl std::fmt::Debug,
@@ -225,7 +225,7 @@ fn replay() {
 
 /// Breaks the rule `LogTimeNeverCatchesUp`: the log time runs faster after a time without a leader,
 /// so new keys expire too early. The simulator must detect this.
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[test]
 fn log_time_mutant_is_detected() {
     node::break_rules(&[node::Rule::LogTimeNeverCatchesUp]);
@@ -241,7 +241,7 @@ fn log_time_mutant_is_detected() {
 
 /// Breaks the rules by which every node serves its own clients. The simulator must detect the harm.
 /// The seeds only save time.
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[test]
 fn every_mutant_of_forwarding_is_detected() {
     use node::Rule::*;
@@ -266,7 +266,7 @@ fn every_mutant_of_forwarding_is_detected() {
 
 /// Breaks rules of blocked clients and subscribers. The simulator must detect the expected harm. Many
 /// seeds show each harm. `broken_rules.rs` has a scenario for each of these rules, and for rarer ones.
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[test]
 fn mutants_of_waiters_and_subscribers_are_detected() {
     use node::Rule::*;
@@ -329,7 +329,7 @@ fn every_mutant_of_nodes_disks_and_clients_is_detected() {
     assert!(missed.is_empty(), "not found within {SEEDS_MAX} seeds: {missed:?}");
 }
 
-/// Only `make test-long` runs these tests.
+/// Only `cargo xtask test-long` runs these tests.
 mod long_runs {
     use super::*;
 
@@ -337,9 +337,10 @@ mod long_runs {
     /// the printed command. Each of its faults must be necessary: without this fault, the run no longer
     /// fails.
     #[test]
+    #[ignore = "long run"]
     fn failing_run_is_shortened_and_still_fails() {
         // A run with the last of these defects has many faults, so it takes minutes to shorten it. Only
-        // `make mutants` does this.
+        // `cargo xtask mutants` does this.
         let defects = [Broken::ForgetsLastSync, Broken::WatchesNothing, Broken::ResendsBlindly];
         let count = if std::env::var_os("ALL_PROOFS").is_some() { 3 } else { 2 };
         for broken in defects.into_iter().take(count) {

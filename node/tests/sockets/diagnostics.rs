@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 
 use super::{Cluster, ask, connect, read_line, text};
 use crate::processes::Site;
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 #[test]
 fn monitor_at_a_follower_shows_all_writes_and_its_own_reads_but_no_password() {

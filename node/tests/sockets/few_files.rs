@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 
 use super::{Cluster, connect, read_line, wait_for_leader};
 use crate::processes::Site;
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 /// The limit of open files: the 384 that a node reserves for itself, and one for each client.
 const FILES: u32 = 384 + CLIENTS_MAX as u32;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::{Cluster, ask, connect, half_closed, read_line};
 use crate::processes::Site;
 use crate::redis_equivalence::real::Real;
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()

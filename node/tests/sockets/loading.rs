@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 
 use super::ask;
 use crate::processes::{Site, hold_loading};
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 #[test]
 fn port_in_use_stops_the_start_before_the_disk_is_read() {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::{Cluster, connect, read_line, text};
 use crate::processes::Site;
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 const CLIENTS: u64 = 8;
 

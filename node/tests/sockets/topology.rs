@@ -5,7 +5,7 @@ use std::process::Command;
 
 use super::{Cluster, ask, text, wait_for_leader};
 use crate::processes::Site;
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 /// Returns nine free addresses on `::1`, or `None` if the machine has no IPv6.
 fn free_addresses() -> Option<Vec<SocketAddr>> {

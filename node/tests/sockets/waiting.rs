@@ -7,7 +7,7 @@ use monitoring::exposition::metric_value;
 
 use super::{Cluster, connect, read_line, text};
 use crate::processes::Site;
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 fn until_info(address: SocketAddr, line: &str) {
     until(line, || text(address, "INFO").contains(&format!("{line}\r\n")));

@@ -5,12 +5,12 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::{fs, io};
 
+use crate::verification::faults::{FIRST_GROUP_OFFSET, Fault, topology};
 use api::admin::{self, Request};
-use ctl::faults::{FIRST_GROUP_OFFSET, Fault, topology};
 
 use super::report::Harm;
-use crate::common::file_error;
 use crate::error::Result;
+use crate::error::file_error;
 use crate::local::LocalCluster;
 
 /// How much longer each sync of a slow disk takes.

@@ -144,7 +144,7 @@ impl Report {
             (self.how_to_repeat())
         };
         let title = format!("Chaos run {outcome_word}: {}", self.verdict);
-        crate::page::page(&title, outcome_word, include_str!("report.css"), content)
+        crate::ui::page::page(&title, outcome_word, include_str!("report.css"), content)
     }
 
     /// Returns the top of the page: the verdict, a summary of the run, and the main numbers.

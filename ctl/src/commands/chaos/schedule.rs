@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ctl::faults::{Deck, Fault};
+use crate::verification::faults::{Deck, Fault};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 

@@ -10,8 +10,10 @@ use deploy::reach::ssh::Destination;
 use deploy::reach::ssh::known_hosts::{HostKey, Recorded, State, address, examine, key, mark};
 use serde_json::json;
 
-use crate::common::{self, Context};
+use crate::error::file_error;
 use crate::error::{Error, Kind, Result};
+use crate::files;
+use crate::job::Context;
 use crate::ui::{Cell, Style};
 
 /// The key of a node's host, or of a jump host on the way to it.
@@ -191,18 +193,18 @@ fn save(key: &NodeKey) -> Result<()> {
             .hint(format!("take {} out of this line, then run the command again", key.host())));
     }
     let folder = key.known_hosts.parent().unwrap_or(Path::new("."));
-    std::fs::create_dir_all(folder).map_err(common::file_error("create the folder", folder))?;
+    std::fs::create_dir_all(folder).map_err(file_error("create the folder", folder))?;
     let files = key.replaced().map(|old| &old.file).chain([&key.known_hosts]);
     for path in files.collect::<BTreeSet<_>>() {
         // Treat only a missing file as empty. If an existing file cannot be read, replacing it
         // would remove the keys of all other hosts.
         let old = match std::fs::read(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-            read => read.map_err(common::file_error("read", path))?,
+            read => read.map_err(file_error("read", path))?,
         };
         let new = key.updated(path, &old);
         if new != old {
-            common::write_atomically(path, &new)?;
+            files::write_atomically(path, &new)?;
         }
     }
     Ok(())

@@ -2,8 +2,9 @@ use deploy::reach::audit::{self, Entry};
 use deploy::reach::lock;
 use serde_json::json;
 
-use crate::common::{self, Context};
+use crate::cluster;
 use crate::error::{Error, Result};
+use crate::job::Context;
 use crate::ui::{Cell, Style};
 
 /// Show who changed the cluster, when, and with which result.
@@ -19,9 +20,10 @@ const BROKEN_OFF: &str = "broken off";
 
 /// Prints the audit logs of the hosts as one table, and marks the commands that were killed.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
-    let inventory = common::load_inventory_quietly(context)?;
+    let inventory = cluster::load_inventory_quietly(context)?;
     let fleet =
-        common::connect(context, &inventory, &common::select_or_nodes(context, &inventory)?).await;
+        cluster::connect(context, &inventory, &cluster::select_or_nodes(context, &inventory)?)
+            .await;
     let mut errors = fleet.unasked.clone();
     let (found, failed) = fleet
         .gather(|member| async move {

@@ -10,9 +10,11 @@ use deploy::reach::route::{Port, Routes};
 use hosts::Host;
 use serde_json::json;
 
-use crate::backup_file;
-use crate::common::{self, Context};
+use crate::cluster;
 use crate::error::Result;
+use crate::error::file_error;
+use crate::files::backup_file;
+use crate::job::Context;
 
 /// Write one archive with status, metrics, logs, settings and machine facts of all nodes.
 ///
@@ -28,12 +30,12 @@ const PAGE_WITHIN: Duration = Duration::from_secs(3);
 
 /// Collects the files of the selected hosts, and writes them into a new tar archive.
 pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
-    let inventory = common::load_inventory(context)?;
-    let hosts = common::select(context, &inventory)?;
+    let inventory = cluster::load_inventory(context)?;
+    let hosts = cluster::select(context, &inventory)?;
     let stamp = backup_file::stamp();
     let folder = format!("{}-debug-{stamp}", inventory.cluster.name);
     let path = file.unwrap_or_else(|| PathBuf::from(format!("{folder}.tar")));
-    let fleet = common::connect_selected(context, &inventory).await?;
+    let fleet = cluster::connect_selected(context, &inventory).await?;
     let mut items = bundle::collect(&fleet).await;
     let hosts_without_ssh = hosts.iter().filter(|host| fleet.member(host.id).is_none());
     let routes = Routes::find(&inventory, Port::Http).await;
@@ -46,11 +48,11 @@ pub async fn run(Args { file }: Args, context: &Context) -> Result<()> {
     problems.extend(items.iter().filter_map(problem));
     let text = problems.join("\n") + "\n";
     items.push(Item { name: "PROBLEMS.txt".to_owned(), text, problem: None });
-    let archive = tar(&folder, &items).map_err(common::file_error("write", &path))?;
+    let archive = tar(&folder, &items).map_err(file_error("write", &path))?;
     // Only this user may read the archive, because it describes the machines in detail.
     let created = File::options().write(true).create_new(true).mode(0o600).open(&path);
     let written = created.and_then(|mut file| file.write_all(&archive));
-    written.map_err(common::file_error("write", &path))?;
+    written.map_err(file_error("write", &path))?;
     let (count, bytes) = (items.len(), archive.len());
     let json = json!({ "file": path, "items": count, "bytes": bytes, "problems": problems });
     if context.print_json(json) {

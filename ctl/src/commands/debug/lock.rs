@@ -5,8 +5,9 @@ use deploy::reach::lock::{self, Held};
 use monitoring::date::rfc3339;
 use serde_json::json;
 
-use crate::common::{self, Context};
+use crate::cluster;
 use crate::error::{Error, Result};
+use crate::job::Context;
 use crate::ui::{Cell, Style};
 
 /// Show or release the lock that keeps two operators from changing the cluster at the same time.
@@ -23,9 +24,10 @@ pub enum Action {
 
 /// Shows the operator lock, or releases it after a question. A release needs all selected hosts.
 pub async fn run(action: Action, context: &Context) -> Result<()> {
-    let inventory = common::load_inventory_quietly(context)?;
+    let inventory = cluster::load_inventory_quietly(context)?;
     let fleet =
-        common::connect(context, &inventory, &common::select_or_nodes(context, &inventory)?).await;
+        cluster::connect(context, &inventory, &cluster::select_or_nodes(context, &inventory)?)
+            .await;
     let mut errors = fleet.unasked.clone();
     let look = |member: Member| async move { lock::look(&member).await };
     let (found, failed) = fleet.gather(look).await;
@@ -47,7 +49,7 @@ pub async fn run(action: Action, context: &Context) -> Result<()> {
     let release = |member: Member| async move { lock::force_release(&member).await };
     fleet.all(|_| true, release).await?;
     let entry = audit::Entry {
-        id: common::random(6)?,
+        id: cluster::random(6)?,
         time: rfc3339(std::time::SystemTime::now()),
         who: audit::operator(),
         cluster: inventory.cluster.name.clone(),

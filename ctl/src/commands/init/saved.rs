@@ -15,8 +15,10 @@ use deploy::reach::ssh::{Destination, Rights, Session, Ssh};
 use hosts::SshAddress;
 use toml::{Table, Value};
 
-use crate::common::{Context, file_error, ssh_address};
+use crate::cluster::ssh_address;
+use crate::error::file_error;
 use crate::error::{Error, Kind, Result};
+use crate::job::Context;
 
 /// The settings file of the nodes has this name on the hosts, and beside the new inventory.
 const PRESET: &str = "preset.toml";

@@ -7,8 +7,9 @@ use deploy::protocol::LogGap;
 use deploy::tail::{Selection, Tail};
 
 use super::{Args, line_with_time, show};
-use crate::common::{Context, file_error};
 use crate::error::Result;
+use crate::error::file_error;
+use crate::job::Context;
 use crate::local::LocalNode;
 
 const READ_EVERY: Duration = Duration::from_millis(200);

@@ -7,8 +7,9 @@ use hosts::Inventory;
 use serde_json::json;
 
 use crate::apply::LockWait;
-use crate::common::{self, Context};
+use crate::cluster;
 use crate::error::{Error, Kind, Result};
+use crate::job::{self, Context};
 
 /// Transfer the leadership to another node.
 ///
@@ -26,8 +27,8 @@ pub struct Args {
 /// Transfers the leadership under the operator lock, unless the wanted node leads already.
 pub async fn run(args: Args, context: &Context) -> Result<()> {
     let doing = "transfer leadership";
-    let inventory = common::load_inventory_quietly(context)?;
-    let fleet = common::connect_all(context, &inventory).await;
+    let inventory = cluster::load_inventory_quietly(context)?;
+    let fleet = cluster::connect_all(context, &inventory).await;
     let (facts, _) = deploy::learn::facts::survey(&fleet).await;
     context.ui.warn_all(deploy::plan::warnings(&inventory, &facts));
     let cluster = cluster_state::read(&fleet).await;
@@ -61,7 +62,7 @@ pub async fn run(args: Args, context: &Context) -> Result<()> {
         Some(to) => format!("member lead {}", configuration.name_of(to)),
         None => "member lead".to_owned(),
     };
-    let progress = common::progress(context);
+    let progress = job::progress(context);
     let transfer = async |fleet: &Fleet| transfer_leadership(fleet, to, None).await;
     let (audit_id, transfer) =
         args.lock.hold(context, &inventory, &fleet, &command, &progress, transfer).await?;

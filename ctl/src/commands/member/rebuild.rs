@@ -8,8 +8,10 @@ use deploy::learn::{cluster_state, facts};
 use deploy::plan::{DesiredState, member};
 use hosts::Inventory;
 
-use crate::common::{self, Context};
+use crate::cluster;
 use crate::error::{Error, Kind, Result};
+use crate::files;
+use crate::job::Context;
 
 /// A change of the inventory that its file does not have yet.
 pub(super) struct Edit {
@@ -25,7 +27,7 @@ pub(super) async fn with_new_id(
     mut inventory: Inventory,
     name: &str,
 ) -> Result<(Inventory, Option<Edit>)> {
-    let (found, unasked) = facts::survey(&common::connect_all(context, &inventory).await).await;
+    let (found, unasked) = facts::survey(&cluster::connect_all(context, &inventory).await).await;
     let desired =
         DesiredState { inventory: &inventory, releases: &BTreeMap::new(), fresh_uuid: "" };
     let id = member::id_for_rebuild(&desired, &found, name)
@@ -59,7 +61,7 @@ impl Edit {
                 Error::new(Kind::Guard, doing).hint("nothing was done; run the command again")
             );
         }
-        common::write_atomically(path, &run.inventory.text)?;
+        files::write_atomically(path, &run.inventory.text)?;
         run.progress
             .step(name, format!("has the id {id} in {} now; commit this file", path.display()));
         Ok(())

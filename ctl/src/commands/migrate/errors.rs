@@ -1,12 +1,12 @@
 //! The words and the hints for each way in which a move can fail.
 
+use crate::migration::{Error as Failure, Plan, Side};
 use api::format::{counted, harmless_text};
 use deploy::artifacts::certificates::Obstacle;
-use migration::{Error as Failure, Plan, Side};
 use redis_client::Lost;
 
+use crate::cluster::login;
 use crate::error::{Error, Kind};
-use crate::login;
 
 const STATUS_HINT: &str = "`paxosctl status` shows the state of the cluster";
 const CLIENT_HINT: &str = "Redis demands a client certificate by default; name one that its CA has \

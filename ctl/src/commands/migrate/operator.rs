@@ -4,11 +4,11 @@ use std::cell::{Cell, RefCell};
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::{Duration, Instant};
 
+use crate::migration::{Event, Operator};
 use api::format::{counted, harmless, harmless_text};
-use migration::{Event, Operator};
 
-use crate::common::Context;
 use crate::error::Error;
+use crate::job::Context;
 use crate::ui::Unit;
 
 /// Without a terminal, the progress is a line after each such time.

@@ -3,11 +3,11 @@
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
+use crate::migration::Endpoint;
 use deploy::artifacts::certificates::Foreign;
-use migration::Endpoint;
 
-use crate::backup_file::RDB_HINT;
 use crate::error::{Error, Result};
+use crate::files::backup_file::RDB_HINT;
 
 const HEADING: &str = "TLS of the Redis server";
 

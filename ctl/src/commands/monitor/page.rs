@@ -10,8 +10,9 @@ use deploy::role::settings::monitor_settings;
 use hosts::{Host, Inventory};
 use monitoring::http;
 
-use crate::common::{self, Context};
+use crate::error::internal;
 use crate::error::{Error, Kind, Result};
+use crate::job::Context;
 
 /// The first local port to try for the tunnel. `paxosctl run` uses the ports from 7379.
 const TUNNEL_PORT: u16 = 17_381;
@@ -82,7 +83,7 @@ pub async fn run_tunnel(context: &Context, inventory: &Inventory, program: &str)
     let tunnel = format!("exec {}", deploy::reach::tunnel::command(host, local, command.listen));
     let mut ssh = tokio::process::Command::new("sh");
     let status = ssh.args(["-c", &tunnel]).kill_on_drop(true).status().await;
-    let status = status.map_err(common::internal("run ssh"))?;
+    let status = status.map_err(internal("run ssh"))?;
     Err(Error::new(Kind::Ssh, "the tunnel has ended").on(&*host.name).because(status))
 }
 

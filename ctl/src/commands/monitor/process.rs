@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
-use crate::marks;
+use crate::local::marks;
 
 #[derive(Debug)]
 pub(super) struct Detached {

@@ -7,12 +7,13 @@ use deploy::learn::{alerts, facts};
 use deploy::role::report;
 use serde_json::json;
 
-use crate::common::{self, Context};
+use crate::cluster;
 use crate::error::{Error, Kind, Result};
+use crate::job::Context;
 
 /// Lets the monitor send a test alert, and reports the outcome for each receiver.
 pub(super) async fn run(context: &Context, within: Duration) -> Result<()> {
-    let inventory = common::load_inventory_quietly(context)?;
+    let inventory = cluster::load_inventory_quietly(context)?;
     let Some(host) = inventory.monitor_host() else {
         return Err(Error::usage("cannot send a test alert")
             .because("the inventory has no [monitoring.host]")

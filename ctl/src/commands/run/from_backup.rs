@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use hosts::Binary;
 
-use crate::backup_file;
-use crate::common::{Context, file_error};
 use crate::error::Result;
+use crate::error::file_error;
+use crate::files::backup_file;
+use crate::job::Context;
 use crate::local::Spec;
 
 /// Checks the backup, and says what it holds. Returns the time that the nodes get to load it: one

@@ -11,7 +11,7 @@ use proof::stats::{Counts, Stats};
 
 use crate::commands::chaos::SERVERS_MIN;
 use crate::local::LocalCluster;
-use crate::loopback::{self, Sshd};
+use crate::local::loopback::{self, State};
 use crate::ui::{Cell, Style, View};
 
 const COLUMNS: [&str; 9] = [
@@ -62,11 +62,12 @@ impl Places {
         format!("connect Redis clients to the gateway: {}", self.gateway)
     }
 
-    /// Returns commands to try in another terminal. They need -i while a cluster of `make ssh_up` runs.
+    /// Returns commands to try in another terminal. They need -i if another cluster has priority.
     fn commands(&self) -> String {
-        let paxosctl = match loopback::sshd() {
-            Some(Sshd::Running) => format!("{} -i {}", program(), quote(&self.dir)),
-            Some(Sshd::Stopped) | None => program(),
+        let has_variable = std::env::var_os("PAXOS_INVENTORY").is_some();
+        let paxosctl = match has_variable || loopback::state() == State::Running {
+            true => format!("{} -i {}", program(), quote(&self.dir)),
+            false => program(),
         };
         let example = match self.has_redis_cli {
             true => format!("redis-cli -p {}", self.gateway.port()),

@@ -10,10 +10,11 @@ use deploy::poll::Poll;
 use hosts::Host;
 use serde_json::json;
 
-use crate::common::{Context, file_error};
+use crate::cluster::discovery::RunCluster;
+use crate::error::file_error;
 use crate::error::{Error, Kind, Result};
+use crate::job::Context;
 use crate::local::LocalNode;
-use crate::run_cluster::RunCluster;
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 

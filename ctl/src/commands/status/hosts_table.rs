@@ -8,8 +8,9 @@ use hosts::{Host, Inventory};
 use serde_json::{Value, json};
 
 use super::Details;
-use crate::common::{self, Context};
+use crate::cluster;
 use crate::error::Result;
+use crate::job::Context;
 use crate::ui::{Cell, Style};
 
 const COLUMNS: [&str; 10] = [
@@ -27,8 +28,8 @@ const COLUMNS: [&str; 10] = [
 
 /// Reads the selected hosts through ssh. A host that cannot be read gets a hint with the reason.
 pub(super) async fn read(context: &Context, inventory: &Inventory) -> Result<Details> {
-    let hosts = common::select(context, inventory)?;
-    let fleet = common::connect_selected(context, inventory).await?;
+    let hosts = cluster::select(context, inventory)?;
+    let fleet = cluster::connect_selected(context, inventory).await?;
     let (facts, errors) = deploy::learn::facts::survey(&fleet).await;
     let host_json = |host: &&Host| {
         let error = errors.iter().find(|error| error.host.as_deref() == Some(&host.name));

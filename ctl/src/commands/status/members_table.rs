@@ -10,7 +10,7 @@ use monitoring::sample::Sample;
 use serde_json::{Value, json};
 
 use super::Details;
-use crate::common::Context;
+use crate::job::Context;
 use crate::ui::{Cell, Style, View};
 
 const COLUMNS: [&str; 7] = ["NODE", "ID", "MEMBER", "INVENTORY", "PEER", "CLIENT", "HTTP"];

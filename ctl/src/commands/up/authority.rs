@@ -11,8 +11,9 @@ use deploy::plan::{DesiredState, Plan};
 use hosts::{Certificates, Inventory, Tls};
 use serde_json::json;
 
-use crate::common::{self, Context};
+use crate::error::internal;
 use crate::error::{Error, Result};
+use crate::job::Context;
 
 /// Returns the plan of `draft` for `up`. First creates the CA, if TLS is new in this cluster.
 pub fn plan(
@@ -40,7 +41,7 @@ fn plan_with_temporary_authority(
     desired: &DesiredState<'_>,
     draft: impl Fn(DesiredState<'_>) -> Result<Plan>,
 ) -> Result<Plan> {
-    let folder = tempfile::tempdir().map_err(common::internal("create a temporary folder"))?;
+    let folder = tempfile::tempdir().map_err(internal("create a temporary folder"))?;
     let (ca, ca_key) = (folder.path().join("ca.pem"), folder.path().join("ca.key"));
     Authority::create(&ca, &ca_key, SystemTime::now())?;
     let mut inventory = desired.inventory.clone();

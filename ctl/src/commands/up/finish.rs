@@ -7,8 +7,9 @@ use hosts::Inventory;
 use serde_json::Value;
 
 use crate::apply::{self, Change, LockWait, apply};
-use crate::common::{self, Context};
+use crate::cluster;
 use crate::error::Result;
+use crate::job::Context;
 
 const COMMAND: &str = "up --finish";
 
@@ -16,12 +17,12 @@ struct Finish;
 
 /// Switches on the new behaviour of the installed release on all nodes. Returns the plan for this.
 pub(super) async fn run(context: &Context, inventory: &Inventory, lock: &LockWait) -> Result<Plan> {
-    common::refuse_selection(context, "all nodes finish an update together")?;
+    cluster::refuse_selection(context, "all nodes finish an update together")?;
     let releases = deploy::artifacts::release::find(&inventory.cluster.binary)?;
     let desired = DesiredState { inventory, releases: &releases, fresh_uuid: "" };
     let request =
         apply::request(context, Operation::Finish, desired, inventory.all_hosts().collect());
-    let fleet = common::connect_to_change(context, inventory).await;
+    let fleet = cluster::connect_to_change(context, inventory).await;
     let mut applied = apply(context, &request, &fleet, lock, COMMAND, &Finish).await?;
     applied.tolerate_failures(context);
     if applied.report(context, Verb::UpFinish, Value::Null) {

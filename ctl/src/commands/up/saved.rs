@@ -7,8 +7,9 @@ use deploy::plan::Plan;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::common;
 use crate::error::Result;
+use crate::error::file_error;
+use crate::files;
 
 /// The parts of a saved plan that `up` reads. `pins` holds digests of the inventory, the programs
 /// and the hosts. If one of them has changed, `up` refuses the plan.
@@ -25,12 +26,12 @@ pub fn write(plan: &Plan, path: &Path) -> Result<()> {
         "pins": plan.pins,
         "lines": plan.lines(),
     });
-    common::write_atomically(path, format!("{saved:#}\n"))
+    files::write_atomically(path, format!("{saved:#}\n"))
 }
 
 pub fn read(path: &Path) -> Result<Saved> {
     let doing = "read the saved plan";
-    let text = std::fs::read_to_string(path).map_err(common::file_error(doing, path))?;
-    let saved = serde_json::from_str(&text).map_err(common::file_error(doing, path));
+    let text = std::fs::read_to_string(path).map_err(file_error(doing, path))?;
+    let saved = serde_json::from_str(&text).map_err(file_error(doing, path));
     saved.map_err(|error| error.hint("`paxosctl up --dry-run --out FILE` saves a plan"))
 }

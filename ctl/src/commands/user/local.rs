@@ -7,10 +7,10 @@ use deploy::manage::users::Node;
 use deploy::protocol::Output;
 use hosts::Host;
 
-use crate::common::file_error;
+use crate::cluster::discovery::RunCluster;
 use crate::error::Result;
+use crate::error::file_error;
 use crate::local::LocalNode;
-use crate::run_cluster::RunCluster;
 
 pub struct RunNode {
     node: LocalNode,

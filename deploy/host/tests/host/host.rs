@@ -15,7 +15,7 @@ use paxos_host::protocol::{
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use crate::serve::Serve;
-use wait::blocking::eventually;
+use test_support::wait::blocking::eventually;
 
 /// The accounts of a host with a root login. They exist only in its mount namespace.
 pub(crate) const PAXOS: u32 = 61_001;

@@ -6,7 +6,7 @@ use paxos_host::protocol::{
 };
 
 use crate::host::{Host, START, SURVEY, program};
-use wait::blocking::eventually;
+use test_support::wait::blocking::eventually;
 
 fn mark() -> WriteFile {
     WriteFile { file: TextFile::Wiping, text: Some(String::new()) }

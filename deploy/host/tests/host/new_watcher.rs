@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use crate::host::{Host, START, SURVEY, former, name, on_trial, signal};
 use crate::serve::Serve;
-use wait::blocking::eventually;
+use test_support::wait::blocking::eventually;
 
 /// Returns a host that runs its first deployment, and has stored the watcher of the trial.
 fn prepared() -> (Host, Serve, Deployment, Trial) {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use paxos_host::protocol::{Confirm, Process, Start, Stop, Trial, Undo};
-use wait::blocking::until;
+use test_support::wait::blocking::until;
 
 use crate::host::{Host, RESTART, SURVEY, await_end, kill, on_trial};
 use crate::serve::Serve;

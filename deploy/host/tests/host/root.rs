@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use crate::host::{Host, OPS, OUTSIDER, PAXOS, START, SURVEY, program};
 use crate::serve::Serve;
-use wait::blocking::eventually;
+use test_support::wait::blocking::eventually;
 
 /// Returns the names, owners, modes and contents of all files in `folders`.
 fn snapshot(host: &Host, folders: &str) -> String {

@@ -4,7 +4,7 @@ use paxos_host::protocol::{Confirm, Failure, Stop, Trial, Undo, WriteAccess};
 use rustix::process::Signal;
 
 use crate::host::{Host, RESTART, START, SURVEY, await_end, former, kill, on_trial, signal};
-use wait::blocking::eventually;
+use test_support::wait::blocking::eventually;
 
 #[test]
 fn confirmed_trial_survives_a_crash_and_a_reboot() {

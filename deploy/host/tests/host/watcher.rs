@@ -10,7 +10,7 @@ use paxos_host::protocol::{
 use rustix::process::Signal;
 
 use crate::host::{Host, RESTART, START, SURVEY, await_end, kill, name, program, signal};
-use wait::blocking::eventually;
+use test_support::wait::blocking::eventually;
 
 #[test]
 fn crashed_node_is_started_again_and_a_running_one_is_left_alone() {

@@ -29,7 +29,7 @@ pub struct Project<'a> {
     /// `uid:gid` of the user. The containers run under this account, so the user can remove their
     /// files.
     pub user: String,
-    /// Digest of `paxos-node` and `paxos-dev`. The name of the image contains it, so new programs
+    /// Digest of `paxos-node` and `xtask`. The name of the image contains it, so new programs
     /// get a new image.
     pub digest: &'a str,
     /// Client port of the first node on this machine. The port of each further node is 10 higher.
@@ -57,7 +57,7 @@ impl Project<'_> {
 pub fn inventory(project: &Project<'_>) -> Result<Inventory> {
     let config = toml::Value::from(project.config).to_string();
     let mut text = format!(
-        "# The containers of `paxos-dev compose`. Only this machine reaches them.\n\
+        "# The containers of `xtask compose`. Only this machine reaches them.\n\
          schema = 1\n\n[cluster]\nname = \"compose\"\nconfig = {config}\n\n\
          [defaults]\ndeploy_dir = \"{FOLDER}\"\ndata_dir = \"{FOLDER}/data\"\n\n\
          [security]\npeers = \"tls\"\nclients = \"open\"\nscrape_from = [\"{}\"]\n",

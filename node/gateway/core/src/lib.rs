@@ -32,7 +32,7 @@ mod nodes;
 mod offers;
 mod patience;
 mod requests;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 mod rule;
 mod search;
 mod sent_chunk;
@@ -44,7 +44,7 @@ mod state;
 pub use events::{Condition, Event, Reason};
 pub use gateway::{Gateway, Settings, Stats};
 pub use nodes::TICK_US;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 pub use rule::{Rule, break_rules, broken_rules};
 pub use shared_links::SHARED_LINKS_MAX;
 pub use sockets::{Output, Socket};

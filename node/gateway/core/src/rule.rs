@@ -1,4 +1,4 @@
-//! The rules of the gateway that tests can break. `ctl/tests/rules.md` explains each of them.
+//! The rules of the gateway that tests can break. `ctl/e2e/rules.md` explains each of them.
 
 rules::names! {
     ChunkIsSettledBeforeItIsRepeated,

@@ -5,7 +5,7 @@ mod corruption;
 mod crashes;
 mod full;
 mod model;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 mod mutants;
 mod reading;
 mod real_disk;

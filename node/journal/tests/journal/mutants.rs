@@ -1,8 +1,8 @@
 //! Checks that the other tests of this folder find bugs. The list below names one test for each
-//! rule of the journal. The feature `mutants` breaks the rules on purpose, one after the other. If
+//! rule of the journal. A debug build can break the rules on purpose, one after the other. If
 //! the named test still passes, no test covers the rule.
 //!
-//! `cargo test -p journal --features mutants --test journal mutant -- --nocapture` prints each
+//! `cargo test -p journal --test journal mutant -- --nocapture` prints each
 //! rule, and the test that fails when this rule is broken.
 
 #[macro_use]

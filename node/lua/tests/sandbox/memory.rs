@@ -116,6 +116,7 @@ mod long_runs {
     use super::*;
 
     #[test]
+    #[ignore = "long run"]
     fn largest_budget_can_be_filled() {
         let keep = |count: usize| {
             let text = format!(

@@ -101,7 +101,7 @@ pub(crate) fn run_in_two_processes(test: &str, scripts: &[Vec<u8>], steps: u64) 
     }
 
     let mut child = Command::new(env::current_exe().unwrap());
-    // `make test-arm` names these tests in a build for another processor.
+    // `cargo xtask test-arm` names these tests in a build for another processor.
     if let Some(other) = env::var_os("LUA_OTHER_BUILD") {
         child = Command::new(other);
     }

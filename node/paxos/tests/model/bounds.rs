@@ -176,7 +176,7 @@ impl Bounds {
     }
 }
 
-/// A model, and the maximum number of states that `make model` visits in it (0 means all).
+/// A model, and the maximum number of states that `cargo xtask model` visits in it (0 means all).
 #[derive(Debug)]
 pub struct Model {
     pub bounds: Bounds,

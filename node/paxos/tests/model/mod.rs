@@ -45,7 +45,7 @@
 //!
 //! # Results
 //!
-//! `make model` prints one row of the following table for each model (two cores, debug profile). No
+//! `cargo xtask model` prints one row of the following table for each model (two cores, debug profile). No
 //! model found a violation.
 //!
 //! | model | states | transitions | depth | s | |
@@ -82,7 +82,7 @@
 #![allow(unreachable_pub, reason = "a module of test targets, not of a library")]
 
 pub mod bounds;
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 pub mod broken;
 mod local;
 mod network;

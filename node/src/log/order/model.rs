@@ -1,6 +1,6 @@
 //! Checks every state of [`Order`] against an adversary that may append any entry to the log, in
 //! any order and any number of times. This covers everything that lost messages, new leaders and
-//! restarts can do to the log. `make model` prints the number of states.
+//! restarts can do to the log. `cargo xtask model` prints the number of states.
 
 use std::collections::HashSet;
 
@@ -82,7 +82,7 @@ fn batches_are_executed_once_and_in_order_in_every_log() {
     assert!(states > 1_000, "only {states} states");
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(debug_assertions)]
 #[test]
 fn every_mutant_of_the_order_is_detected() {
     use crate::Rule::*;

@@ -252,7 +252,7 @@ fn text_that_compiles_slowly_is_refused() {
     assert_eq!(apply(&mut Store::new(), &["EVAL", &text, "0"]), Reply::Integer(7));
 }
 
-/// Writes the first inputs for `make fuzz TARGET=script`, if this command has set `FUZZ_SEEDS`.
+/// Writes the first inputs for `cargo xtask fuzz script`, if this command has set `FUZZ_SEEDS`.
 #[test]
 fn seeds_for_the_fuzzer() {
     let Some(seeds) = std::env::var_os("FUZZ_SEEDS") else { return };

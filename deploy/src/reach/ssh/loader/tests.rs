@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::LazyLock;
 
 use tokio::io::{AsyncReadExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
@@ -123,11 +124,10 @@ impl Login {
     }
 }
 
-/// Returns the `paxos-host` that Cargo has built for the tests of that crate.
+/// Returns the path of an up-to-date `paxos-host`.
 fn program() -> PathBuf {
-    let path = std::env::current_exe().unwrap().parent().unwrap().with_file_name("paxos-host");
-    assert!(path.exists(), "{} is missing: run the tests with `--workspace`", path.display());
-    path
+    static DIR: LazyLock<PathBuf> = LazyLock::new(|| test_support::cargo::build(&["paxos-host"]));
+    DIR.join("paxos-host")
 }
 
 fn works(words: &[&str]) -> bool {

@@ -65,7 +65,7 @@ impl Cluster {
     /// True if a test makes a mistake on purpose. This test must see the harm of the mistake, so a
     /// broken invariant must not end the run earlier.
     fn has_mutant(&self) -> bool {
-        #[cfg(feature = "mutants")]
+        #[cfg(debug_assertions)]
         if paxos::has_broken_rules() {
             return true;
         }

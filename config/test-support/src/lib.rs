@@ -1,0 +1,4 @@
+//! Helpers for the tests of all crates. No binary depends on this crate.
+
+pub mod cargo;
+pub mod wait;

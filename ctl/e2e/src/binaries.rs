@@ -1,0 +1,84 @@
+//! Provides up-to-date binaries for the tests.
+
+use std::env;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+use config::{Marker, StoreVersions};
+use test_support::cargo;
+
+/// Names a directory of static release binaries. `cargo xtask test` builds them before it starts the
+/// tests, because a compiler would take the CPU time that tests need for their deadlines.
+const PREBUILT: &str = "PAXOS_PROGRAMS";
+
+/// Returns the directory of the binaries under test: prebuilt ones, or else a debug build.
+pub fn programs() -> PathBuf {
+    env::var_os(PREBUILT).map_or_else(debug_programs, PathBuf::from)
+}
+
+fn debug_programs() -> PathBuf {
+    static DIR: LazyLock<PathBuf> =
+        LazyLock::new(|| cargo::build(&["paxos-node", "paxos-host", "paxosctl"]));
+    DIR.clone()
+}
+
+/// Returns the directory of the static release binaries, for tests of containers and packages.
+pub fn static_programs() -> PathBuf {
+    static DIR: LazyLock<PathBuf> = LazyLock::new(|| {
+        let mut make = cargo::build_tool("make");
+        make.args(["compile", "PROFILE=release", "EXTRA_BINARIES=xtask"]);
+        assert!(make.status().expect("make starts").success(), "cannot build static binaries");
+        let target_dir = env::var_os("CARGO_TARGET_DIR").unwrap_or("target".into());
+        let profile_dir = format!("{}-unknown-linux-gnu/release", env::consts::ARCH);
+        cargo::checkout().join(target_dir).join(profile_dir)
+    });
+    env::var_os(PREBUILT).map_or_else(|| DIR.clone(), PathBuf::from)
+}
+
+pub fn node_binary() -> &'static Path {
+    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| programs().join("paxos-node"));
+    &BINARY
+}
+
+pub fn host_binary() -> PathBuf {
+    programs().join("paxos-host")
+}
+
+pub fn xtask_binary() -> PathBuf {
+    static DIR: LazyLock<PathBuf> = LazyLock::new(|| cargo::build(&["xtask"]));
+    env::var_os(PREBUILT).map_or_else(|| DIR.clone(), PathBuf::from).join("xtask")
+}
+
+pub fn paxosctl_binary() -> &'static str {
+    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| programs().join("paxosctl"));
+    BINARY.to_str().expect("the path is UTF-8")
+}
+
+/// Returns the path of a debug build of `paxos-node`, which has the test hooks.
+pub fn node_that_can_break_rules() -> PathBuf {
+    debug_programs().join("paxos-node")
+}
+
+/// Returns the store versions that the node program in this file applies.
+pub fn store_versions_of(program: &Path) -> StoreVersions {
+    StoreVersions::of_program(&std::fs::read(program).unwrap()).expect("each node has a marker")
+}
+
+/// Returns the store version of a new cluster.
+pub fn store_version() -> u32 {
+    static NEWEST: LazyLock<u32> = LazyLock::new(|| store_versions_of(node_binary()).newest);
+    *NEWEST
+}
+
+/// Writes a node program that poses as the release `count` store versions after this one. Only its marker
+/// differs. Returns its newest store version.
+pub fn write_later_release(path: &Path, count: u32) -> u32 {
+    let newest = store_version() + count;
+    let mut program = std::fs::read(node_binary()).unwrap();
+    let offset = Marker::find(&program).unwrap();
+    program[offset..][..8]
+        .copy_from_slice([newest - 1, newest].map(u32::to_le_bytes).as_flattened());
+    std::fs::write(path, program).unwrap();
+    std::fs::set_permissions(path, node_binary().metadata().unwrap().permissions()).unwrap();
+    newest
+}

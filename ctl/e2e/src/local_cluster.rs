@@ -1,0 +1,393 @@
+//! Helpers for tests with real node processes. They start each cluster at its own address.
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::binaries::node_binary;
+use crate::show;
+use api::status::NodeStatus;
+use config::{Behaviour, ClientSecurity, MemberConfig};
+use ctl::local::{LocalCluster, LocalNode, Spec, last_lines};
+use proof::check::{Limits, Verdict};
+use proof::load::{Finished, Load, Spec as LoadSpec};
+use redis_client::resp::Reply;
+use redis_client::{Client, CommandResult, Target};
+use serde_json::Value;
+use tempfile::TempDir;
+use test_support::wait::until;
+
+/// The timeout for conditions that a test waits for. It is long, because the tests share two cores
+/// with other programs.
+pub const SOON: Duration = Duration::from_secs(120);
+/// The path of the settings with long timeouts.
+pub const PATIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/patient.toml");
+
+/// A cluster on this machine. Its processes end and its folder is removed when this value is
+/// dropped.
+pub struct TestCluster {
+    pub cluster: LocalCluster,
+    /// The folder with the files of all nodes. It is declared after `cluster`, so that the
+    /// processes end before their files are removed.
+    pub dir: TempDir,
+}
+
+impl std::ops::Deref for TestCluster {
+    type Target = LocalCluster;
+
+    fn deref(&self) -> &LocalCluster {
+        &self.cluster
+    }
+}
+
+impl std::ops::DerefMut for TestCluster {
+    fn deref_mut(&mut self) -> &mut LocalCluster {
+        &mut self.cluster
+    }
+}
+
+impl TestCluster {
+    /// Returns the client addresses of all nodes except the leader.
+    pub async fn follower_addresses(&mut self) -> Vec<String> {
+        let leader = self.wait_for_leader(SOON, |_| true).await.unwrap();
+        let mut addresses = self.client_addresses();
+        addresses.remove(leader as usize - 1);
+        addresses
+    }
+}
+
+impl Drop for TestCluster {
+    /// If the test has failed, prints the last lines of each node's log, because the log files
+    /// are removed together with the cluster.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for node in &self.cluster.nodes {
+                let end = last_lines(&node.log_path(), 15);
+                show(&format!("{}, the end of its log:\n{end}", node.name));
+            }
+        }
+    }
+}
+
+/// Returns the settings for a cluster of `servers` nodes, at an address that no other test uses.
+/// The timeouts are long, so the leader changes only if the test causes it.
+pub fn spec(servers: u32, dir: &TempDir) -> Spec {
+    let mut spec = Spec::new(servers, dir.path(), node_binary().to_owned());
+    spec.address = own_address();
+    spec.behaviour = config::preset(PATIENT).unwrap();
+    // A node fills each new segment of its journal with zeros. Small segments make the start of a
+    // node fast.
+    spec.behaviour.command_bytes_max = 1 << 20;
+    spec.behaviour.segment_bytes = 4 << 20;
+    spec
+}
+
+/// True if the environment variable `STRICT` is set. A test then fails if a measured time exceeds
+/// its limit. This makes sense only on an otherwise idle machine.
+pub fn is_strict() -> bool {
+    std::env::var_os("STRICT").is_some()
+}
+
+/// Panics if [`is_strict`] and the measured time exceeds its limit.
+pub fn within(what: &str, measured: Duration, promised: Duration) {
+    assert!(
+        !is_strict() || measured <= promised,
+        "{what}: {measured:?}, but at most {promised:?} are allowed"
+    );
+}
+
+/// Restores the default timeouts of the nodes, for tests that measure how fast another node becomes
+/// the leader.
+pub fn as_by_default(spec: &mut Spec) {
+    let Behaviour { silence_ms, stalled_ms, lease_ms, phase1_ms, .. } = Behaviour::default();
+    spec.behaviour =
+        Behaviour { silence_ms, stalled_ms, lease_ms, phase1_ms, ..spec.behaviour.clone() };
+}
+
+/// Starts `servers` nodes and waits until all of them follow a leader. `change` can modify the
+/// settings before the start.
+pub async fn start(servers: u32, change: impl FnOnce(&mut Spec)) -> TestCluster {
+    let dir = TempDir::with_prefix("paxos-test-").unwrap();
+    let mut spec = spec(servers, &dir);
+    change(&mut spec);
+    let cluster = LocalCluster::start(spec).unwrap_or_else(|error| panic!("{error}"));
+    let mut cluster = TestCluster { cluster, dir };
+    cluster.wait_until_caught_up(SOON).await.unwrap_or_else(|error| panic!("{error}"));
+    cluster
+}
+
+pub const PASSWORD: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+pub const APP: User = User { name: "app", password: PASSWORD, rules: api::users::ALL_RIGHTS };
+
+pub struct User {
+    pub name: &'static str,
+    pub password: &'static str,
+    pub rules: &'static str,
+}
+
+/// Starts a cluster whose clients must log in.
+pub async fn start_with_users(servers: u32, users: &[User]) -> TestCluster {
+    let mut cluster = start(servers, |spec| spec.clients = ClientSecurity::Auth).await;
+    let config_path = cluster.node(1).config_path();
+    let ask = |words: &[&str]| {
+        let mut node = Command::new(node_binary());
+        node.arg("--config").arg(&config_path).args(["admin", "user"]);
+        node.args(words).output().unwrap()
+    };
+    // A node knows its leader a moment before it serves requests.
+    test_support::wait::blocking::eventually("n1 serves", || {
+        ask(&["list"]).status.success().then_some(())
+    });
+    for (revision, User { name, password, rules }) in users.iter().enumerate() {
+        let digest = deploy::digest::of_bytes(password.as_bytes());
+        let output = ask(&["add", &revision.to_string(), name, &digest, rules]);
+        assert!(output.status.success(), "{output:?}");
+    }
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster
+}
+
+/// Starts three nodes with long timeouts. On a busy machine a leadership transfer may take a second
+/// instead of some milliseconds, and default timeouts would cancel it. With `STRICT`, the nodes use
+/// the default timeouts.
+pub async fn start_patient() -> TestCluster {
+    if is_strict() {
+        return start(3, as_by_default).await;
+    }
+    start(3, |spec| {
+        (spec.behaviour.phase1_ms, spec.behaviour.phase1_max_ms) = (5_000, 5_000);
+        spec.behaviour.hold_ms = 60_000;
+    })
+    .await
+}
+
+/// Returns an address in 127/8 for one cluster. Concurrent tests have different addresses, so their
+/// ports never conflict.
+pub fn own_address() -> IpAddr {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+    loop {
+        let count = COUNT.fetch_add(1, Ordering::SeqCst);
+        // Concurrent tests often have neighbouring process ids. The multiplication spreads them
+        // over all addresses. Addresses 127.0.x.x are left out, because other programs may use
+        // them.
+        let mixed = std::process::id().wrapping_add(count * 100_003).wrapping_mul(0x9E37_79B1);
+        let [_, b, c, d] = mixed.to_be_bytes();
+        let address = Ipv4Addr::new(127, b.clamp(1, 254), c, d.clamp(1, 254));
+        if TcpListener::bind((address, 7379)).is_ok() {
+            return address.into();
+        }
+    }
+}
+
+/// Sends one command, and repeats it until it is answered. The command may be executed twice, so
+/// use this function only where that does no harm.
+pub async fn call(client: &mut Client, words: &[&[u8]]) -> Reply {
+    let deadline = tokio::time::Instant::now() + SOON;
+    loop {
+        let why = match client.call(words).await {
+            CommandResult::Done(reply) => return reply,
+            CommandResult::Refused(word) => word,
+            CommandResult::Unknown(word) => word.to_owned(),
+        };
+        let name = words[0].escape_ascii();
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "no answer to {name} within {SOON:?}: {why}"
+        );
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Returns the id of the leader, or `None` if no node reports that it leads.
+pub async fn current_leader(cluster: &LocalCluster) -> Option<u32> {
+    let statuses = cluster.statuses().await;
+    api::status::leader(statuses.iter().flatten()).map(|leader| leader.id)
+}
+
+/// Returns the status of a running node. Repeats the request, because a busy machine may delay the
+/// answer.
+pub async fn status_of(cluster: &LocalCluster, id: u32) -> NodeStatus {
+    let mut status = None;
+    until(&format!("the status of n{id}"), async || {
+        status = cluster.nodes[id as usize - 1].status().await;
+        status.is_some()
+    })
+    .await;
+    status.expect("just seen")
+}
+
+/// Returns the total size of all files below `directory`. Ignores files that are deleted during the
+/// count.
+pub fn bytes_below(directory: &Path) -> u64 {
+    let mut sum = 0;
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let Ok(metadata) = entry.metadata() else { continue };
+        sum += if metadata.is_dir() { bytes_below(&entry.path()) } else { metadata.len() };
+    }
+    sum
+}
+
+pub fn resident_bytes(pid: u32) -> u64 {
+    memory_bytes(pid, "VmRSS:")
+}
+
+/// Returns a value from `/proc/PID/status`, in bytes.
+pub fn memory_bytes(pid: u32, name: &str) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let line = status.lines().find(|line| line.starts_with(name)).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
+}
+
+/// Returns the size of a node's memory, of its journal and of its snapshots, in bytes.
+pub fn held_by(node: &LocalNode) -> [u64; 3] {
+    let dir = node.data_dir();
+    let below = |name| bytes_below(&dir.join(name));
+    [resident_bytes(node.pid().unwrap()), below("journal"), below("snapshots")]
+}
+
+/// Returns the arguments of `paxos-node admin member` that describe the member `new`.
+pub fn description(verb: &str, new: &MemberConfig) -> Vec<String> {
+    let id = new.id.to_string();
+    let words = [
+        verb,
+        &id,
+        &new.name,
+        &new.incarnation,
+        &new.public_key,
+        &new.peer,
+        &new.client,
+        &new.http,
+    ];
+    let newest = crate::binaries::store_version().to_string();
+    let version = ["--store-version-newest", &newest].into_iter().filter(|_| verb == "add");
+    words.into_iter().chain(version).map(str::to_owned).collect()
+}
+
+/// Runs `paxos-node admin member …` at node `at`. Returns its output or its error message.
+pub fn member(cluster: &LocalCluster, at: u32, words: &[impl AsRef<str>]) -> Result<Value, String> {
+    let words = ["admin", "member"].into_iter().chain(words.iter().map(AsRef::as_ref));
+    let answer = ask_node(&cluster.nodes[at as usize - 1], words)?;
+    Ok(serde_json::from_str(&answer).expect("JSON"))
+}
+
+/// Runs `paxos-node admin …` at node `at`. Returns its output or its error message.
+pub fn admin(cluster: &LocalCluster, at: u32, words: &str) -> Result<String, String> {
+    ask_node(&cluster.nodes[at as usize - 1], ["admin"].into_iter().chain(words.split(' ')))
+}
+
+/// Asks node `at` for a snapshot of all slots that it has applied.
+pub async fn request_snapshot(cluster: &TestCluster, at: u32) {
+    let slot = status_of(cluster, at).await.applied_slot;
+    admin(cluster, at, &format!("snapshot {}", slot + 1)).unwrap();
+}
+
+/// Returns the number of files that a node has repaired since its start.
+pub async fn repaired_count(cluster: &LocalCluster, id: u32) -> u64 {
+    status_of(cluster, id).await.scrub.unwrap().repaired_count
+}
+
+/// Lets a node check all its files, and waits until they are whole. Returns its [`repaired_count`].
+pub async fn scrub(cluster: &LocalCluster, id: u32) -> u64 {
+    let answer: Value = serde_json::from_str(&admin(cluster, id, "scrub").unwrap()).unwrap();
+    until("the files are whole", async || {
+        let now = status_of(cluster, id).await.scrub.unwrap();
+        Some(now.finished_count) >= answer["finished_count"].as_u64() && now.damaged_count == 0
+    })
+    .await;
+    repaired_count(cluster, id).await
+}
+
+/// Lets these nodes trim their logs up to the present slot. This takes two snapshots.
+pub async fn trim_logs(cluster: &TestCluster, nodes: &[u32]) {
+    let mut client = Client::new(cluster.target(), 0);
+    for &node in nodes {
+        let slot = status_of(cluster, node).await.chosen_slot;
+        until("a trimmed log", async || {
+            // Each snapshot must cover a new slot.
+            call(&mut client, &[b"DEL", b"no such key"]).await;
+            request_snapshot(cluster, node).await;
+            status_of(cluster, node).await.first_kept_slot > slot + 1
+        })
+        .await;
+    }
+}
+
+/// Runs `paxos-node` with the settings of this node and these arguments. Returns its output or
+/// its error message.
+pub fn ask_node<'a>(
+    node: &LocalNode,
+    words: impl IntoIterator<Item = &'a str>,
+) -> Result<String, String> {
+    let mut command = Command::new(node_binary());
+    let output = command.arg("--config").arg(node.config_path()).args(words).output();
+    let output = output.expect("run paxos-node");
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}
+
+/// Waits until `count` more writes are acknowledged.
+pub async fn wait_for_writes(load: &Load, count: u64) {
+    let enough = load.stats().total().writes_ok + count;
+    until("more acknowledged writes", async || load.stats().total().writes_ok >= enough).await;
+}
+
+pub async fn writes_per_second(load: &Load, during: Duration) -> f64 {
+    let (writes, began) = (load.stats().total().writes_ok, Instant::now());
+    tokio::time::sleep(during).await;
+    (load.stats().total().writes_ok - writes) as f64 / began.elapsed().as_secs_f64()
+}
+
+/// Shows the median and the maximum of several measured times, and returns both.
+pub fn show_times(what: &str, mut times: Vec<Duration>) -> (Duration, Duration) {
+    times.sort();
+    let (count, median, worst) = (times.len(), times[times.len() / 2], times[times.len() - 1]);
+    show(&format!("{what}, {count} times: {median:?} (median), {worst:?} (worst)"));
+    (median, worst)
+}
+
+/// Checks that no acknowledged write of the finished test workload is lost, and that the results of
+/// its commands are linearizable.
+pub async fn assert_no_lost_writes(mut finished: Finished, target: &Target) {
+    let proof = finished.verify(target, SOON, Limits::default()).await;
+    assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
+}
+
+/// Returns the value of a key as a number, or 0 if the key does not exist.
+pub async fn counter(client: &mut Client, key: &str) -> i64 {
+    match call(client, &[b"GET", key.as_bytes()]).await {
+        Reply::Nil => 0,
+        Reply::Bulk(digits) => String::from_utf8_lossy(&digits).parse().expect("a counter"),
+        other => panic!("{other:?} is no counter"),
+    }
+}
+
+/// Returns a number from an environment variable, or `None` if it is not set.
+pub fn number_from_env(name: &str) -> Option<u64> {
+    let text = std::env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is no number")))
+}
+
+/// Copies the files and subfolders of a folder, but not its sockets.
+pub fn copy_dir(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        let kind = entry.file_type().unwrap();
+        let target = to.join(entry.file_name());
+        if kind.is_dir() {
+            copy_dir(&entry.path(), &target);
+        } else if kind.is_file() {
+            fs::copy(entry.path(), target).unwrap();
+        }
+    }
+}
+
+/// Returns a load of at most 200 commands a second. It is for tests that mostly wait for `paxosctl` or
+/// Prometheus, where a full load would slow down all other tests for minutes.
+pub fn light_load(target: Target, clients: usize) -> LoadSpec {
+    let pause = Some(Duration::from_millis(5 * clients as u64));
+    LoadSpec { pause, ..LoadSpec::new(target, clients) }
+}

@@ -1,0 +1,394 @@
+//! Tests invalid input on all ports, and damaged or full disks. A node must report a clear error
+//! instead of using invalid input or damaged data. It must continue to serve other clients, and
+//! lose no data.
+
+mod full_disks;
+
+use std::fs;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::{show, skipped};
+use ctl::local::{LocalCluster, last_lines};
+use e2e::binaries::node_binary;
+use e2e::local_cluster::{
+    APP, PASSWORD, SOON, TestCluster, User, call, copy_dir, current_leader, resident_bytes, start,
+    start_with_users, status_of,
+};
+use rand::rngs::SmallRng;
+use rand::{RngCore, SeedableRng};
+use redis_client::Client;
+use redis_client::resp::Reply;
+use tempfile::TempDir;
+use test_support::wait::until;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+/// Sends `bytes` and returns the answer, and whether the node closed the connection. Reads until
+/// the node closes the connection or sends nothing for a few seconds.
+async fn exchange(address: SocketAddr, bytes: &[u8]) -> (String, bool) {
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    // The write may fail, because a node may refuse the input and close the connection before it
+    // has read everything.
+    let _ = stream.write_all(bytes).await;
+    let mut answer = Vec::new();
+    let mut chunk = [0; 4096];
+    loop {
+        let patience = if answer.is_empty() { SOON } else { Duration::from_secs(3) };
+        match tokio::time::timeout(patience, stream.read(&mut chunk)).await {
+            Err(_) => return (String::from_utf8_lossy(&answer).into_owned(), false),
+            Ok(Ok(0) | Err(_)) => return (String::from_utf8_lossy(&answer).into_owned(), true),
+            Ok(Ok(count)) => answer.extend_from_slice(&chunk[..count]),
+        }
+    }
+}
+
+/// Writes and reads a key through the cluster, to check that other clients are served.
+async fn others_are_served(cluster: &TestCluster, token: &str) {
+    let mut client = Client::new(cluster.target(), 0);
+    let key = format!("served:{token}");
+    let stored = call(&mut client, &[b"SET", key.as_bytes(), token.as_bytes()]).await;
+    assert_eq!(stored, Reply::Simple("OK".into()));
+    let read = call(&mut client, &[b"GET", key.as_bytes()]).await;
+    assert_eq!(read, Reply::Bulk(token.to_owned().into()));
+}
+
+/// Checks that the leader has not changed.
+async fn still_leads(cluster: &TestCluster, leader: u32) {
+    until("the same leader", async || current_leader(cluster).await == Some(leader)).await;
+}
+
+#[tokio::test]
+async fn malformed_requests_get_a_protocol_error() {
+    let mut cluster = start(3, |_| ()).await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let address = cluster.node(leader).listen.client;
+    for bytes in [
+        &b"*1\r\n+PING\r\n"[..],
+        b"*x\r\n",
+        b"*-7\r\n*3000000000\r\n",
+        b"*1\r\n$-5\r\n",
+        b"*1\r\n$abc\r\n",
+        b"*2\r\n$4\r\nPING\r\n:5\r\n",
+        b"*1\r\n$99999999999999999999\r\n",
+    ] {
+        let shown = bytes.escape_ascii().to_string();
+        let (answer, closed) = exchange(address, bytes).await;
+        assert!(answer.contains("-ERR Protocol error"), "{shown} was answered {answer:?}");
+        assert!(closed, "{shown}: the node must close the connection");
+    }
+    let (answer, closed) = exchange(address, b"NOSUCHCOMMAND a b\r\nPING\r\n").await;
+    assert!(
+        answer.starts_with("-ERR unknown command") && answer.ends_with("+PONG\r\n"),
+        "{answer}"
+    );
+    assert!(!closed, "the node must not close the connection");
+    others_are_served(&cluster, "malformed").await;
+    still_leads(&cluster, leader).await;
+}
+
+/// PITFALLS 42: a client announces a value of 512 MiB. The node must refuse the command, and must
+/// not allocate memory for the announced size.
+#[tokio::test]
+async fn header_of_512_mib_allocates_no_memory() {
+    let mut cluster = start(3, |_| ()).await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let address = cluster.node(leader).listen.client;
+    let pid = cluster.node(leader).pid().unwrap();
+    let before = resident_bytes(pid);
+    let header = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$536870912\r\n";
+    let mut held = Vec::new();
+    for _ in 0..20 {
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        stream.write_all(header).await.unwrap();
+        let _ = stream.write_all(&[b'x'; 64 << 10]).await;
+        held.push(stream);
+    }
+    others_are_served(&cluster, "huge").await;
+    let grown = resident_bytes(pid).saturating_sub(before);
+    assert!(grown < 256 << 20, "20 headers of 512 MiB made the node grow by {grown} bytes");
+    let (answer, _) = exchange(address, header).await;
+    assert!(answer.starts_with("-ERR"), "{answer:?}");
+}
+
+/// Many connections send half a frame and then nothing, to the client port, the peer port and the
+/// HTTP port. They must not delay other clients.
+#[tokio::test]
+async fn incomplete_frames_delay_no_other_client() {
+    let mut cluster = start(3, |_| ()).await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let listen = cluster.node(leader).listen.clone();
+    let mut held = Vec::new();
+    for _ in 0..50 {
+        for (address, half) in [
+            (listen.client, &b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$10\r\nabc"[..]),
+            (listen.peer, b"\0\0\0"),
+            (listen.http, b"GET /met"),
+        ] {
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            stream.write_all(half).await.unwrap();
+            held.push(stream);
+        }
+    }
+    others_are_served(&cluster, "half").await;
+    // The node's HTTP pages still answer.
+    status_of(&cluster, leader).await;
+    assert_eq!(cluster.wait_until_caught_up(SOON).await.unwrap(), leader);
+}
+
+#[tokio::test]
+async fn random_bytes_on_the_peer_port_change_no_leader() {
+    let mut cluster = start(3, |_| ()).await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let ballot = status_of(&cluster, leader).await.ballot;
+    let mut rng = SmallRng::seed_from_u64(82);
+    for round in 0..60 {
+        let node = round % 3 + 1;
+        let mut bytes = vec![0; 1 + 97 * round as usize];
+        rng.fill_bytes(&mut bytes);
+        let mut stream = TcpStream::connect(cluster.node(node).listen.peer).await.unwrap();
+        let _ = stream.write_all(&bytes).await;
+    }
+    others_are_served(&cluster, "random").await;
+    assert_eq!(cluster.wait_until_caught_up(SOON).await.unwrap(), leader);
+    assert_eq!(status_of(&cluster, leader).await.ballot, ballot, "the leader must not change");
+}
+
+/// Opens 10 000 idle connections. Other clients must still be served. The node reserves a part of its
+/// file descriptors for other purposes, so it needs twice as many.
+#[tokio::test]
+async fn clients_are_served_beside_ten_thousand_idle_connections() {
+    const IDLE: usize = 10_000;
+    use rustix::process::{Resource, getrlimit, setrlimit};
+    let mut limit = getrlimit(Resource::Nofile);
+    let wanted = 2 * IDLE as u64;
+    if limit.maximum.is_some_and(|most| most < wanted) {
+        return skipped(&format!("only {:?} file descriptors are allowed", limit.maximum));
+    }
+    limit.current = Some(limit.current.map_or(wanted, |now| now.max(wanted)));
+    setrlimit(Resource::Nofile, limit).unwrap();
+
+    let mut cluster = start(3, |_| ()).await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let address = cluster.node(leader).listen.client;
+    let pid = cluster.node(leader).pid().unwrap();
+    let before = resident_bytes(pid);
+    let mut idle = Vec::with_capacity(IDLE);
+    for _ in 0..IDLE {
+        idle.push(TcpStream::connect(address).await.unwrap());
+    }
+    others_are_served(&cluster, "idle").await;
+    let each = resident_bytes(pid).saturating_sub(before) / IDLE as u64;
+    show(&format!("{IDLE} idle connections cost the node {each} bytes each"));
+    // Check some of the idle connections, from the first to the last.
+    for stream in idle.iter_mut().step_by(997) {
+        stream.write_all(b"PING\r\n").await.unwrap();
+        let mut answer = [0; 7];
+        tokio::time::timeout(SOON, stream.read_exact(&mut answer)).await.unwrap().unwrap();
+        assert_eq!(&answer, b"+PONG\r\n");
+    }
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+}
+
+#[tokio::test]
+async fn connection_beyond_the_limit_gets_an_error() {
+    let mut cluster = start(1, |spec| spec.behaviour.connections_max = 4).await;
+    let address = cluster.node(1).listen.client;
+    let mut held = Vec::new();
+    for _ in 0..4 {
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        stream.write_all(b"PING\r\n").await.unwrap();
+        let mut answer = [0; 7];
+        stream.read_exact(&mut answer).await.unwrap();
+        held.push(stream);
+    }
+    let (answer, closed) = exchange(address, b"").await;
+    assert!(answer.starts_with("-ERR max number of clients reached") && closed, "{answer:?}");
+    drop(held);
+    until("a new connection after others were closed", async || {
+        exchange(address, b"PING\r\n").await.0 == "+PONG\r\n"
+    })
+    .await;
+}
+
+/// PITFALLS 66: the leader must accept a value at the size limit. It must refuse a larger value
+/// without proposing it.
+#[tokio::test]
+async fn value_above_the_limit_is_refused_and_never_retried() {
+    const MOST: usize = 1 << 20;
+    let cluster = start(3, |spec| spec.behaviour.command_bytes_max = MOST as u64).await;
+    let mut client = Client::new(cluster.target(), 0);
+    let fits = vec![b'x'; MOST - 200];
+    assert_eq!(call(&mut client, &[b"SET", b"big", &fits]).await, Reply::Simple("OK".into()));
+    let result = client.call(&[b"SET", b"big", &vec![b'y'; MOST + 1]]).await;
+    assert!(!matches!(result, redis_client::CommandResult::Done(_)), "{result:?}");
+    others_are_served(&cluster, "too big").await;
+    let mut client = Client::new(cluster.target(), 0);
+    assert_eq!(call(&mut client, &[b"GET", b"big"]).await, Reply::Bulk(fits.into()));
+}
+
+#[tokio::test]
+async fn commands_before_authentication_are_refused() {
+    let password = "c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00c0ffee00";
+    let mut cluster =
+        start_with_users(3, &[APP, User { name: "reader", password, rules: "~* +@read" }]).await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let address = cluster.node(leader).listen.client;
+
+    let (answer, _) = exchange(address, b"SET k v\r\nGET k\r\nFLUSHALL\r\nCLUSTER NODES\r\n").await;
+    let refusals: Vec<&str> = answer.lines().collect();
+    assert!(refusals.iter().all(|line| line.starts_with("-NOAUTH")), "{answer}");
+    assert_eq!(refusals.len(), 4, "{answer}");
+    let (answer, _) = exchange(address, b"AUTH app wrong\r\nGET k\r\n").await;
+    assert!(answer.starts_with("-WRONGPASS") && answer.contains("\r\n-NOAUTH"), "{answer}");
+    // DESIGN §7: a node accepts only short commands before authentication.
+    let long = [&b"*2\r\n$4\r\nAUTH\r\n$65536\r\n"[..], &vec![b'x'; 65536], b"\r\n"].concat();
+    let (answer, closed) = exchange(address, &long).await;
+    assert!(closed && !answer.starts_with('+'), "{answer}");
+
+    let mut target = cluster.target();
+    target.credentials = Some(("app".into(), PASSWORD.into()));
+    let mut app = Client::new(target.clone(), 0);
+    assert_eq!(call(&mut app, &[b"SET", b"k", b"v"]).await, Reply::Simple("OK".into()));
+    target.credentials = Some(("reader".into(), password.into()));
+    let mut reader = Client::new(target, leader as usize - 1);
+    assert_eq!(call(&mut reader, &[b"GET", b"k"]).await, Reply::Bulk("v".into()));
+    let refused = redis_client::CommandResult::Refused("NOPERM".into());
+    assert_eq!(reader.call(&[b"SET", b"k", b"w"]).await, refused);
+    assert_eq!(call(&mut app, &[b"GET", b"k"]).await, Reply::Bulk("v".into()));
+}
+
+/// Starts the node, waits until it has exited with an error, and returns the end of its output.
+async fn refuses_to_start(cluster: &mut TestCluster, id: u32) -> String {
+    let node = cluster.node(id);
+    let _ = fs::remove_file(node.log_path());
+    node.start().unwrap();
+    until("the exit of the node", async || cluster.node(id).has_ended()).await;
+    let node = cluster.node(id);
+    let status = node.exit_status().expect("it ended by itself");
+    let said = last_lines(&node.log_path(), 10);
+    assert!(!status.success(), "the exit code must not be 0: {said}");
+    assert!(!said.contains("panicked"), "the node must exit with an error, not panic: {said}");
+    said
+}
+
+/// PITFALLS 8, 9, 27, 58: a node must refuse a data directory that belongs to another node or
+/// cannot be read. The other nodes continue. When the node gets its own data back, it must catch
+/// up.
+#[tokio::test]
+async fn wrong_data_directory_is_refused() {
+    let mut cluster = start(3, |_| ()).await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let victim = leader % 3 + 1;
+    let other = victim % 3 + 1;
+    let data = cluster.node(victim).data_dir();
+    let kept = data.with_file_name("kept");
+    cluster.node(victim).kill();
+    fs::rename(&data, &kept).unwrap();
+
+    // First case: a directory that was never formatted.
+    let said = refuses_to_start(&mut cluster, victim).await;
+    assert!(said.contains("format") && said.contains(data.to_str().unwrap()), "{said}");
+
+    // Second case: the data of another node. The id on the disk differs from the id in node.toml.
+    copy_dir(&cluster.node(other).data_dir(), &data);
+    let said = refuses_to_start(&mut cluster, victim).await;
+    assert!(said.contains(&format!("{other}")) && said.contains(&format!("{victim}")), "{said}");
+    fs::remove_dir_all(&data).unwrap();
+
+    // Third case: a file instead of a directory. (Missing permissions cannot be tested here,
+    // because root may read everything.)
+    fs::write(&data, b"somebody's file").unwrap();
+    let said = refuses_to_start(&mut cluster, victim).await;
+    assert!(said.contains(data.to_str().unwrap()), "{said}");
+    assert_eq!(fs::read(&data).unwrap(), b"somebody's file", "the node must not change the file");
+    fs::remove_file(&data).unwrap();
+
+    // Fourth case: the node's own data, but with one flipped bit in the file `identity`.
+    copy_dir(&kept, &data);
+    let identity = data.join("identity");
+    let mut bytes = fs::read(&identity).unwrap();
+    bytes[10] ^= 1;
+    fs::write(&identity, &bytes).unwrap();
+    let said = refuses_to_start(&mut cluster, victim).await;
+    assert!(said.contains("identity"), "{said}");
+    assert_eq!(fs::read(&identity).unwrap(), bytes, "the node must not change the damaged file");
+    fs::remove_dir_all(&data).unwrap();
+
+    others_are_served(&cluster, "wrong data").await;
+    fs::rename(&kept, &data).unwrap();
+    cluster.node(victim).start().unwrap();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+}
+
+/// PITFALLS 8 and 27: the disk of a node was formatted again, so the node has forgotten its
+/// promises. Its peers must refuse the node, because it must not vote again.
+#[tokio::test]
+async fn reformatted_node_is_refused_by_its_peers() {
+    let mut cluster = start(3, |_| ()).await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    others_are_served(&cluster, "before").await;
+    let victim = leader % 3 + 1;
+    cluster.node(victim).kill();
+    let data = cluster.node(victim).data_dir();
+    let kept = data.with_file_name("kept");
+    fs::rename(&data, &kept).unwrap();
+    cluster.node(victim).command("format").unwrap();
+    cluster.node(victim).start().unwrap();
+    // Wait long enough for many heartbeats. The refused node may exit. If it still runs, it must
+    // know no leader and no chosen entry.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    if let Some(status) = cluster.node(victim).status().await {
+        assert_eq!(status.leader, None, "its peers accepted it: {status:?}");
+        assert_eq!(status.chosen_slot, 0, "it received chosen entries");
+    }
+    still_leads(&cluster, leader).await;
+    others_are_served(&cluster, "with an impostor").await;
+    cluster.node(victim).kill();
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&kept, &data).unwrap();
+    cluster.node(victim).start().unwrap();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+}
+
+/// PITFALLS 76: a node of another cluster runs at the address of a member. Both sides must refuse
+/// the connection.
+#[tokio::test]
+async fn node_of_another_cluster_is_refused() {
+    let mut cluster = start(3, |_| ()).await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let victim = leader % 3 + 1;
+    cluster.node(victim).kill();
+
+    // The other cluster has the same addresses and node ids, but another uuid and other keys.
+    let foreign_dir = TempDir::new().unwrap();
+    let mut foreign_spec = cluster.spec.clone();
+    foreign_spec.dir = foreign_dir.path().to_owned();
+    let mut foreign = LocalCluster::prepare(foreign_spec).unwrap();
+    foreign.node(victim).start().unwrap();
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    // The node of the other cluster runs, but it knows no leader and no chosen entry.
+    let status = status_of(&foreign, victim).await;
+    assert_eq!((status.leader, status.chosen_slot), (None, 0), "its peers accepted it");
+    still_leads(&cluster, leader).await;
+    others_are_served(&cluster, "with a foreigner").await;
+    foreign.node(victim).kill();
+
+    cluster.node(victim).start().unwrap();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+}
+
+/// `paxos-node` must refuse a wrong settings file, and its message must name the file.
+#[test]
+fn wrong_settings_are_refused_with_their_file_name() {
+    let dir = TempDir::new().unwrap();
+    let path = dir.path().join("node.toml");
+    for text in ["", "schema = 1\nnonsense = true\n", "not toml at all"] {
+        fs::write(&path, text).unwrap();
+        let mut node = std::process::Command::new(node_binary());
+        let output = node.arg("--config").arg(&path).arg("--check").output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(!output.status.success(), "{text:?} was accepted");
+        assert!(said.contains("node.toml") && !said.contains("panicked"), "{said}");
+    }
+}

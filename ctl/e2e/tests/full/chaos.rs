@@ -1,0 +1,279 @@
+//! Tests with real nodes that inject faults into themselves on request (`paxos-node admin chaos`):
+//! a disk whose syncs take a second, a wall clock that is a year off, and a partition. Clients write
+//! meanwhile, and their results are verified at the end. The tests print their measurements.
+
+use std::time::{Duration, Instant};
+
+use crate::show;
+use e2e::local_cluster::{
+    SOON, TestCluster, admin, assert_no_lost_writes, call, start, status_of, wait_for_writes,
+};
+use proof::load::{Load, Spec as LoadSpec};
+use redis_client::resp::Reply;
+use redis_client::{Client, CommandResult};
+use test_support::wait::until;
+
+const SLOWER_MS: u64 = 1_000;
+/// The test observes the cluster for as long as this number of slow syncs takes.
+const SLOW_SYNCS: u64 = 4;
+const YEAR_MS: i64 = 365 * 24 * 3_600_000;
+
+async fn start_allowing_chaos() -> TestCluster {
+    start(3, |spec| spec.behaviour.chaos = true).await
+}
+
+/// Returns how often this node was elected as leader, according to its log.
+fn reigns(cluster: &mut TestCluster, id: u32) -> usize {
+    let said = std::fs::read_to_string(cluster.node(id).log_path()).expect("its log");
+    said.matches("this node leads").count()
+}
+
+/// Slows down the disk of `id`, and waits until the node has noticed a slow sync.
+async fn slow_down(cluster: &mut TestCluster, id: u32) {
+    let said = admin(cluster, id, &format!("chaos disk {SLOWER_MS} 600"));
+    assert!(said.as_ref().is_ok_and(|said| said.contains("disk")), "{said:?}");
+    until("a slow sync", async || {
+        let status = status_of(cluster, id).await;
+        let is_long = |reason: String| reason.contains("a sync has taken");
+        status.chaos == ["disk"] && status.can_accept_reason.is_some_and(is_long)
+    })
+    .await;
+}
+
+/// PITFALLS 44, 64: the disk of the leader becomes slow. Another node must take over, and the slow
+/// node must not lead again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_with_a_slow_disk_is_replaced_for_good_pitfall_44() {
+    let mut cluster = start_allowing_chaos().await;
+    let slow = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let load = Load::start(LoadSpec::new(cluster.target(), 8));
+    wait_for_writes(&load, 100).await;
+    load.stats().reset_gap();
+    let began = Instant::now();
+    slow_down(&mut cluster, slow).await;
+    cluster.wait_for_leader(SOON, |id| id != slow).await.unwrap();
+    let moved = began.elapsed();
+    wait_for_writes(&load, 100).await;
+    let gap = load.stats().longest_gap();
+    show(&format!("syncs of {SLOWER_MS} ms: moved within {moved:?}, no write for {gap:?}"));
+
+    let reigns_of_slow = reigns(&mut cluster, slow);
+    for _ in 0..SLOW_SYNCS {
+        tokio::time::sleep(Duration::from_millis(SLOWER_MS)).await;
+        wait_for_writes(&load, 100).await;
+    }
+    assert_eq!(status_of(&cluster, slow).await.chaos, ["disk"], "the disk must still be slow");
+    assert_eq!(
+        reigns(&mut cluster, slow),
+        reigns_of_slow,
+        "the slow node must not be elected again"
+    );
+    let said = admin(&cluster, slow, "chaos heal").unwrap();
+    assert!(said.contains("[]"), "{said}");
+    until("a fast disk", async || status_of(&cluster, slow).await.can_accept).await;
+    cluster.wait_until_close(SOON, 1_000).await.unwrap();
+    assert_no_lost_writes(load.stop().await, &cluster.target()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_disk_of_a_follower_changes_no_leader() {
+    let mut cluster = start_allowing_chaos().await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let slow = leader % 3 + 1;
+    let ballot = status_of(&cluster, leader).await.ballot;
+    let load = Load::start(LoadSpec::new(cluster.target(), 8));
+    wait_for_writes(&load, 100).await;
+    slow_down(&mut cluster, slow).await;
+    load.stats().reset_gap();
+    for _ in 0..SLOW_SYNCS {
+        tokio::time::sleep(Duration::from_millis(SLOWER_MS)).await;
+        wait_for_writes(&load, 100).await;
+    }
+    assert_eq!(status_of(&cluster, slow).await.chaos, ["disk"], "the disk must still be slow");
+    assert_eq!(status_of(&cluster, leader).await.ballot, ballot, "the leader must not change");
+    show(&format!("a slow follower: no write for {:?}", load.stats().longest_gap()));
+    assert_no_lost_writes(load.stop().await, &cluster.target()).await;
+}
+
+/// The old leader and the other nodes ignore each other's messages, although all connections work.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partitioned_leader_is_replaced_and_follows_when_the_fault_ends() {
+    let mut cluster = start_allowing_chaos().await;
+    let old = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let load = Load::start(LoadSpec::new(cluster.target(), 8));
+    wait_for_writes(&load, 100).await;
+    for id in 1..=3 {
+        let others: Vec<String> =
+            (1..=3).filter(|id| *id != old).map(|id| id.to_string()).collect();
+        let ignored = if id == old { others.join(",") } else { old.to_string() };
+        admin(&cluster, id, &format!("chaos partition {ignored} 600")).unwrap();
+        assert_eq!(status_of(&cluster, id).await.chaos, ["partition"]);
+    }
+    cluster.wait_for_leader(SOON, |id| id != old).await.unwrap();
+    wait_for_writes(&load, 100).await;
+    for id in 1..=3 {
+        admin(&cluster, id, "chaos heal").unwrap();
+    }
+    cluster.wait_until_close(SOON, 1_000).await.unwrap();
+    assert_no_lost_writes(load.stop().await, &cluster.target()).await;
+}
+
+/// All clocks are a year behind while the cluster writes. The fault ends with the processes, so the
+/// next start has correct clocks, and sees an outage of a year.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_survive_a_cold_start_after_wrong_clocks_and_the_leader_logs_it() {
+    let mut cluster = start_allowing_chaos().await;
+    let mut client = Client::new(cluster.target(), 0);
+    call(&mut client, &[b"SET", b"month", b"v", b"EX", b"2592000"]).await;
+    let past_s = (status_of(&cluster, 1).await.time_ms as i64 - YEAR_MS / 2) / 1_000;
+    for id in 1..=3 {
+        admin(&cluster, id, &format!("chaos clock -{YEAR_MS} 600")).unwrap();
+    }
+    until("a write with the wrong wall time", async || {
+        call(&mut client, &[b"SET", b"probe", b"v", b"EXAT", past_s.to_string().as_bytes()]).await;
+        call(&mut client, &[b"EXISTS", b"probe"]).await == Reply::Integer(1)
+    })
+    .await;
+    (1..=3).for_each(|id| cluster.node(id).kill());
+    (1..=3).for_each(|id| cluster.node(id).start().unwrap());
+
+    let left_ms = left_ms(&mut client, "month").await;
+    assert!(left_ms > 29 * 24 * 3_600_000, "{left_ms} ms are left");
+    until("a warning of the leader", async || {
+        let mut logs = cluster.nodes.iter().map(|node| std::fs::read_to_string(node.log_path()));
+        logs.any(|log| log.unwrap().contains("the outage does not count against TTLs"))
+    })
+    .await;
+}
+
+/// PITFALLS 107: the clock of one of three nodes is a year off, forwards or backwards. Long TTLs
+/// must not end early, and short ones must still end, whichever node leads.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clock_a_year_off_does_not_change_ttls_pitfall_107() {
+    let mut cluster = start_allowing_chaos().await;
+    let mut client = Client::new(cluster.target(), 0);
+    let hour_ms = 3_600_000;
+    let began = Instant::now();
+    let set = call(&mut client, &[b"SET", b"long", b"v", b"PX", b"3600000"]).await;
+    assert_eq!(set, Reply::Simple("OK".into()));
+    let mut off = cluster.wait_until_caught_up(SOON).await.unwrap();
+    for off_ms in [YEAR_MS, -YEAR_MS] {
+        let said = admin(&cluster, off, &format!("chaos clock {off_ms} 600"));
+        assert!(said.as_ref().is_ok_and(|said| said.contains("clock")), "{said:?}");
+        until("a wall clock that is off", async || {
+            let there = status_of(&cluster, off).await;
+            let here = status_of(&cluster, off % 3 + 1).await;
+            let apart_ms = (there.time_ms as i64 - here.time_ms as i64).abs();
+            there.chaos == ["clock"] && apart_ms > YEAR_MS / 2
+        })
+        .await;
+        // Let the node with the wrong clock lead, then another node, then the node with the wrong
+        // clock again.
+        for to in [None, Some(off % 3 + 1), Some(off)] {
+            if let Some(to) = to {
+                transfer(&mut cluster, to).await;
+            }
+            let set = call(&mut client, &[b"SET", b"short", b"v", b"PX", b"300"]).await;
+            assert_eq!(set, Reply::Simple("OK".into()));
+            until("the end of a short TTL", async || {
+                call(&mut client, &[b"GET", b"short"]).await == Reply::Nil
+            })
+            .await;
+            let left_ms = left_ms(&mut client, "long").await;
+            let passed_ms = began.elapsed().as_millis() as i64 + 1_000;
+            let lasts_ms = hour_ms - passed_ms..=hour_ms;
+            assert!(lasts_ms.contains(&left_ms), "{left_ms} ms are left, led by {to:?}");
+        }
+        admin(&cluster, off, "chaos heal").unwrap();
+        off = off % 3 + 1;
+        transfer(&mut cluster, off).await;
+    }
+}
+
+/// PITFALLS 108: after a long time without a leader, all wall clocks are far ahead of the time in
+/// the log. The next leader must not expire short locks because of this. The test sets the clocks
+/// ahead instead of waiting.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn election_expires_no_short_lock_pitfall_108() {
+    const AHEAD_MS: i64 = 55_000;
+    const TTL_MS: i64 = 30_000;
+    let mut cluster = start_allowing_chaos().await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let mut client = Client::new(cluster.target(), 0);
+    let began = Instant::now();
+    let ttl = TTL_MS.to_string();
+    for lock in 0..50 {
+        let key = format!("lock:{lock}");
+        let words = [b"SET", key.as_bytes(), b"holder", b"PX", ttl.as_bytes()];
+        assert_eq!(call(&mut client, &words).await, Reply::Simple("OK".into()));
+    }
+    for id in 1..=3 {
+        admin(&cluster, id, &format!("chaos clock {AHEAD_MS} 600")).unwrap();
+    }
+    cluster.node(leader).kill();
+    cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
+    for lock in 0..50 {
+        let key = format!("lock:{lock}");
+        let left_ms = left_ms(&mut client, &key).await;
+        let passed_ms = began.elapsed().as_millis() as i64 + 1_000;
+        assert!(left_ms >= TTL_MS - passed_ms, "{key} has {left_ms} ms left after {passed_ms}");
+        assert!(left_ms > 0 || passed_ms >= TTL_MS, "{key} has ended");
+    }
+}
+
+/// Returns the remaining TTL of a key. Repeats the request until a leader answers it.
+async fn left_ms(client: &mut Client, key: &str) -> i64 {
+    let mut left = None;
+    until("PTTL", async || {
+        if let CommandResult::Done(Reply::Integer(ms)) =
+            client.call(&[b"PTTL", key.as_bytes()]).await
+        {
+            left = Some(ms);
+        }
+        left.is_some()
+    })
+    .await;
+    left.expect("just answered")
+}
+
+/// Transfers the leadership to `to`. Repeats the request, because the leader refuses a transfer to
+/// a node that lags.
+async fn transfer(cluster: &mut TestCluster, to: u32) {
+    let deadline = Instant::now() + SOON;
+    loop {
+        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        if leader == to {
+            return;
+        }
+        let said = admin(cluster, leader, &format!("transfer {to}"));
+        assert!(Instant::now() < deadline, "n{to} does not take over: {said:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn faults_are_refused_without_permission_and_end_by_themselves() {
+    let sane = start(1, |_| ()).await;
+    for words in ["chaos partition 2 60", "chaos disk 1000 60", "chaos clock 1000 60", "chaos heal"]
+    {
+        let said = admin(&sane, 1, words).expect_err("not allowed");
+        assert!(said.contains("`chaos = true`"), "{said}");
+    }
+    assert_eq!(status_of(&sane, 1).await.chaos, Vec::<String>::new());
+
+    let broken = start(1, |spec| spec.behaviour.chaos = true).await;
+    let said = admin(&broken, 1, "chaos disk 100000 60").expect_err("too much");
+    assert!(said.contains("MS = `100000` is not a number from 1 to 10000"), "{said}");
+    // Each fault ends after one second. If the first one has ended before the status is read,
+    // inject them again.
+    until("all at once", async || {
+        admin(&broken, 1, "chaos clock -31536000000 1").unwrap();
+        admin(&broken, 1, "chaos disk 200 1").unwrap();
+        admin(&broken, 1, "chaos partition 2,3 1").unwrap();
+        status_of(&broken, 1).await.chaos == ["clock", "disk", "partition"]
+    })
+    .await;
+    until("the end of all", async || status_of(&broken, 1).await.chaos.is_empty()).await;
+    let time_ms = status_of(&broken, 1).await.time_ms;
+    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap();
+    assert!(now.as_millis() as u64 - time_ms < 60_000, "the clock must be correct again");
+}

@@ -1,0 +1,214 @@
+//! Counts how often a client library sends the same write if the connection always closes before
+//! the reply (PITFALLS 82). A relay between client and node counts the commands. `node/clients/errors.md`
+//! lists the numbers for several versions of each library. These tests check the installed version.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use bytes::BytesMut;
+use ctl::local::LocalCluster;
+use redis_client::resp::{self, Reply};
+use redis_client::{Client, Target};
+use tempfile::TempDir;
+
+use super::{has_redis_cli, has_ruby_redis, node_js, python, redis_rs_builder};
+use crate::show;
+use e2e::local_cluster::{SOON, TestCluster, counter, spec};
+
+/// The clients increment this key, and never get a reply.
+const KEY: &str = "unanswered";
+
+/// A cluster of one node. All clients connect through a relay, which counts the writes.
+struct Relayed {
+    cluster: TestCluster,
+    relay: SocketAddr,
+    arrived: Arc<AtomicU32>,
+}
+
+impl Relayed {
+    async fn start() -> Relayed {
+        let dir = TempDir::with_prefix("paxos-test-").unwrap();
+        let spec = spec(1, &dir);
+        let listener = TcpListener::bind((spec.address, 0)).unwrap();
+        let relay = listener.local_addr().unwrap();
+        let mut cluster = TestCluster { cluster: LocalCluster::prepare(spec).unwrap(), dir };
+        let node = cluster.node(1).listen.client;
+        let members = cluster.node(1).dir.join("members.toml");
+        let text = std::fs::read_to_string(&members).unwrap();
+        assert_eq!(text.matches(&node.to_string()).count(), 1, "{text}");
+        std::fs::write(&members, text.replace(&node.to_string(), &relay.to_string())).unwrap();
+        cluster.node(1).start().unwrap();
+        cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let arrived = Arc::new(AtomicU32::new(0));
+        let counted = arrived.clone();
+        std::thread::spawn(move || {
+            for client in listener.incoming().map_while(Result::ok) {
+                let (node, arrived) = (TcpStream::connect(node).unwrap(), counted.clone());
+                std::thread::spawn(move || pass_on(client, node, &arrived));
+            }
+        });
+        Relayed { cluster, relay, arrived }
+    }
+
+    /// Call this after a client has given up its write. Checks that the number of its attempts is
+    /// the number in `node/clients/errors.md`.
+    async fn check(&self, name: &str, version: &str) {
+        let sent = self.arrived.load(Ordering::SeqCst);
+        assert!(sent > 0, "{name} gave up before it sent its write");
+        let node = self.cluster.nodes[0].listen.client.to_string();
+        let mut ours = Client::new(Target::open(vec![node]), 0);
+        let done = counter(&mut ours, KEY).await;
+        assert_eq!(done, i64::from(sent), "{name}: the node must execute each write that arrives");
+        show(&format!("{name} {version} sends a write without a reply {sent} times"));
+        let guide = concat!(env!("CARGO_MANIFEST_DIR"), "/../../node/clients/errors.md");
+        let guide = std::fs::read_to_string(guide).unwrap();
+        let head = format!("| {name} | ");
+        let rows: Vec<&str> = guide.lines().filter_map(|line| line.strip_prefix(&head)).collect();
+        assert!(!rows.is_empty(), "node/clients/errors.md does not tell of {name}");
+        // `node/clients/errors.md` may not list the installed version of the library. Then only print a
+        // message.
+        match rows.iter().find_map(|row| row.strip_prefix(&format!("{version} | "))) {
+            Some(told) => assert_eq!(told, format!("{sent} |"), "node/clients/errors.md: {name}"),
+            None => show(&format!("node/clients/errors.md tells of other versions of {name}")),
+        }
+    }
+
+    /// Runs a program that prints the version of its library, tries the write once, and ends.
+    async fn check_program(&self, name: &str, mut command: Command) {
+        command.args([self.relay.to_string(), KEY.to_owned()]);
+        command.stdin(Stdio::null()).stderr(Stdio::inherit());
+        let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
+        let said = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success(), "{name}: {said}");
+        self.check(name, said.lines().next().unwrap_or_default()).await;
+    }
+}
+
+/// Forwards all data in both directions, except the reply to the write. Instead of forwarding that
+/// reply, it closes the connection.
+fn pass_on(mut client: TcpStream, mut node: TcpStream, arrived: &AtomicU32) {
+    let is_next_reply_kept = Arc::new(AtomicBool::new(false));
+    let kept = is_next_reply_kept.clone();
+    let (mut replies, mut back) = (node.try_clone().unwrap(), client.try_clone().unwrap());
+    std::thread::spawn(move || {
+        let mut bytes = [0; 16 << 10];
+        while let Ok(length @ 1..) = replies.read(&mut bytes) {
+            if kept.load(Ordering::SeqCst) || back.write_all(&bytes[..length]).is_err() {
+                break;
+            }
+        }
+        // Ignore errors here, because the client or the node may have closed its connection
+        // already.
+        let _ = (back.shutdown(Shutdown::Both), replies.shutdown(Shutdown::Both));
+    });
+    let (mut input, mut bytes) = (BytesMut::new(), [0; 16 << 10]);
+    while let Ok(length @ 1..) = client.read(&mut bytes) {
+        input.extend_from_slice(&bytes[..length]);
+        // A command has the same form as a reply with an array, so the parser for replies can read
+        // it.
+        while let Some(Reply::Array(words)) = resp::take(&mut input).unwrap() {
+            let word = |word: &Reply| match word {
+                Reply::Bulk(bytes) => bytes.clone(),
+                other => panic!("{other:?} in a command"),
+            };
+            let words: Vec<_> = words.iter().map(word).collect();
+            if words.iter().any(|word| word == KEY) {
+                is_next_reply_kept.store(true, Ordering::SeqCst);
+                arrived.fetch_add(1, Ordering::SeqCst);
+            }
+            let mut command = BytesMut::new();
+            resp::encode(&mut command, &words.iter().map(|word| &word[..]).collect::<Vec<_>>());
+            if node.write_all(&command).is_err() {
+                return;
+            }
+        }
+    }
+    let _ = node.shutdown(Shutdown::Write);
+}
+
+fn inline(program: &str, flag: &str, text: &str) -> Command {
+    let mut command = Command::new(program);
+    command.args([flag, text]);
+    command
+}
+
+#[tokio::test]
+async fn redis_py_resends() {
+    let Some(python) = python() else { return };
+    let text = r#"
+import redis, sys
+from redis.cluster import RedisCluster
+host, port = sys.argv[1].rsplit(":", 1)
+client = RedisCluster(host=host, port=int(port))
+print(redis.__version__)
+try:
+    client.incr(sys.argv[2])
+    raise SystemExit("it was answered")
+except (redis.RedisError, redis.exceptions.RedisClusterException):
+    pass
+"#;
+    Relayed::start().await.check_program("redis-py", inline(python, "-c", text)).await;
+}
+
+#[tokio::test]
+async fn node_redis_resends() {
+    let Some(mut command) = node_js("-e") else { return };
+    let text = r#"
+const { createCluster } = require('redis');
+const [address, key] = process.argv.slice(1);
+const cluster = createCluster({ rootNodes: [{ url: `redis://${address}` }] });
+cluster.on('error', () => {});
+console.log(require('redis/package.json').version);
+// node-redis may wait for the reply for ever, so the program gives up after ten seconds. All
+// retries are sent by then, because node-redis does not pause between them.
+const late = new Promise((resolve, reject) => setTimeout(() => reject(new Error('late')), 10000));
+cluster.connect()
+  .then(() => Promise.race([cluster.incr(key), late]))
+  .then(() => process.exit(1), () => process.exit(0));
+"#;
+    command.arg(text);
+    Relayed::start().await.check_program("node-redis", command).await;
+}
+
+#[tokio::test]
+async fn ruby_redis_resends() {
+    if !has_ruby_redis() {
+        return;
+    }
+    let text = r#"
+require "redis"
+client = Redis.new(cluster: ["redis://#{ARGV[0]}"])
+puts Redis::VERSION
+begin
+  client.incr(ARGV[1])
+  abort "it was answered"
+rescue Redis::BaseError
+end
+"#;
+    Relayed::start().await.check_program("ruby-redis", inline("ruby", "-e", text)).await;
+}
+
+#[tokio::test]
+async fn redis_cli_resends() {
+    if !has_redis_cli() {
+        return;
+    }
+    let text = r#"redis-cli --version | cut -d ' ' -f 2; redis-cli -c -u "redis://$0" INCR "$1" >&2; true"#;
+    Relayed::start().await.check_program("redis-cli", inline("sh", "-c", text)).await;
+}
+
+#[tokio::test]
+async fn redis_rs_resends() {
+    let relayed = Relayed::start().await;
+    let client = redis_rs_builder([relayed.relay.to_string()]).build().unwrap();
+    let mut connection = client.get_async_connection().await.unwrap();
+    let answer: redis::RedisResult<i64> =
+        redis::cmd("INCR").arg(KEY).query_async(&mut connection).await;
+    answer.expect_err("nobody answers");
+    let lock = include_str!("../../../../../Cargo.lock");
+    let (_, version) = lock.split_once("name = \"redis\"\nversion = \"").expect("it is locked");
+    relayed.check("redis-rs", version.split('"').next().expect("a version")).await;
+}

@@ -1,0 +1,251 @@
+//! No node votes or serves with a file that is damaged, or that belongs to another node.
+//!
+//! This file tests single cases. `damage/table.rs` goes through all files and all kinds of damage.
+
+mod btrfs;
+mod cell;
+pub(crate) mod folder;
+mod keys;
+mod table;
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use api::status::NodeStatus;
+use ctl::local::{LocalCluster, Spec};
+use redis_client::CommandResult;
+use redis_client::resp::Reply;
+use tempfile::TempDir;
+use test_support::wait::until;
+
+use self::btrfs::Btrfs;
+use self::folder::{Kind, flip_bit, offset_of};
+use self::keys::{Keys, client_of};
+use crate::skipped;
+use e2e::local_cluster::{
+    SOON, TestCluster, admin, current_leader, repaired_count, scrub, spec, start, status_of,
+};
+
+/// Formats three nodes, and starts none. The first nodes have their folders on `disks`.
+fn prepare(disks: &[Btrfs], change: impl FnOnce(&mut Spec)) -> TestCluster {
+    let dir = TempDir::with_prefix("paxos-test-").unwrap();
+    for (id, disk) in (1..).zip(disks) {
+        std::os::unix::fs::symlink(disk.root(), dir.path().join(format!("n{id}"))).unwrap();
+    }
+    let mut spec = spec(3, &dir);
+    change(&mut spec);
+    TestCluster { cluster: LocalCluster::prepare(spec).unwrap(), dir }
+}
+
+/// Starts these nodes, and waits until all running nodes have caught up.
+async fn start_nodes(cluster: &mut TestCluster, ids: &[u32]) {
+    for &id in ids {
+        cluster.node(id).start().unwrap();
+    }
+    cluster.wait_until_caught_up(SOON).await.unwrap_or_else(|error| panic!("{error}"));
+}
+
+async fn stop_node(cluster: &mut TestCluster, id: u32) {
+    cluster.node(id).terminate();
+    until("the end of the node", async || cluster.node(id).has_ended()).await;
+}
+
+fn file_of(cluster: &TestCluster, id: u32, kind: Kind) -> PathBuf {
+    let data_dir = cluster.nodes[id as usize - 1].data_dir();
+    test_support::wait::blocking::eventually(&format!("{kind:?} of n{id}"), || {
+        folder::list(&data_dir).remove(&kind)
+    })
+}
+
+/// Lets a node write one more snapshot. It must have applied a write since its last one.
+async fn take_snapshot(cluster: &TestCluster, id: u32) {
+    let request = |below: u64| {
+        let answer = admin(cluster, id, &format!("snapshot {below}")).ok()?;
+        serde_json::from_str::<serde_json::Value>(&answer).unwrap()["below"].as_u64()
+    };
+    let former =
+        test_support::wait::blocking::eventually("the slot of the last snapshot", || request(0));
+    until("a new snapshot", async || request(former + 1) > Some(former)).await;
+}
+
+/// Returns a cluster of one node with these keys, and its snapshot of them.
+async fn cluster_with_snapshot(keys: &mut Keys, count: usize) -> (TestCluster, PathBuf) {
+    let cluster = start(1, |_| ()).await;
+    keys.write(&cluster, 1, count).await;
+    take_snapshot(&cluster, 1).await;
+    let snapshot = file_of(&cluster, 1, Kind::NewestSnapshot);
+    (cluster, snapshot)
+}
+
+/// Lets n1 lead, and change a setting of the cluster.
+async fn change_setting_at_n1(cluster: &mut TestCluster) {
+    until("the new setting", async || {
+        // A request can fail while the leader changes.
+        let _ = match current_leader(cluster).await {
+            Some(1) | None => admin(cluster, 1, "member settings --drift-percent 25"),
+            Some(leader) => admin(cluster, leader, "transfer 1"),
+        };
+        status_of(cluster, 1).await.configuration.drift_percent == Some(25)
+    })
+    .await;
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+}
+
+/// Returns the open segment of a node, and the offset of this key in it.
+fn place_of(cluster: &TestCluster, id: u32, key: &str) -> (PathBuf, usize) {
+    let segment = file_of(cluster, id, Kind::OpenSegment);
+    let offset = test_support::wait::blocking::eventually("the key in the journal", || {
+        offset_of(&segment, key)
+    });
+    (segment, offset)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn snapshot_of_another_cluster_is_refused_by_name() {
+    let (_other, snapshot) = cluster_with_snapshot(&mut Keys::new("foreign"), 300).await;
+    let name = snapshot.file_name().unwrap().to_str().unwrap();
+    let mut cluster = start(3, |_| ()).await;
+    let mut keys = Keys::new("own");
+    keys.write(&cluster, 1, 20).await;
+    change_setting_at_n1(&mut cluster).await;
+    stop_node(&mut cluster, 1).await;
+    let snapshots = cluster.node(1).data_dir().join("snapshots");
+    fs::copy(&snapshot, snapshots.join(name)).unwrap();
+
+    start_nodes(&mut cluster, &[1]).await;
+    for id in [3, 2, 1] {
+        keys.assert_at(&cluster, id).await;
+    }
+    until("an error that names the file", async || {
+        let log_file = fs::read_to_string(cluster.node(1).log_path()).unwrap();
+        let words = ["ERROR", name, "belongs to cluster"];
+        log_file.lines().any(|line| words.iter().all(|word| line.contains(word)))
+    })
+    .await;
+    until("the repair", async || repaired_count(&cluster, 1).await > 0).await;
+    assert!(snapshots.join(format!("foreign-{name}")).exists(), "the file was not kept");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changed_address_in_the_list_of_members_reaches_no_node() {
+    let mut cluster = start(3, |_| ()).await;
+    let addresses = cluster.client_addresses();
+    stop_node(&mut cluster, 1).await;
+    let members = file_of(&cluster, 1, Kind::Members);
+    let last_digit = offset_of(&members, &addresses[1]).unwrap() + addresses[1].len() - 1;
+    flip_bit(&members, last_digit);
+
+    start_nodes(&mut cluster, &[1]).await;
+    let repaired_count = scrub(&cluster, 1).await;
+    change_setting_at_n1(&mut cluster).await;
+    for id in [3, 2, 1] {
+        let known = status_of(&cluster, id).await.configuration.members;
+        let known = Vec::from_iter(known.into_iter().map(|member| member.client));
+        assert_eq!(known, addresses, "the addresses at n{id}");
+    }
+    assert!(offset_of(&members, &addresses[1]).is_some(), "the file is still wrong");
+    assert_eq!(repaired_count, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restored_nodes_that_lose_their_first_snapshot_fetch_it() {
+    let mut keys = Keys::new("restored");
+    let (_source, backup) = cluster_with_snapshot(&mut keys, 300).await;
+    let mut cluster = prepare(&[], |spec| spec.backup = Some(backup));
+    for id in [1, 2] {
+        let copy = cluster.node(id).data_dir().join("backup-copy");
+        assert!(copy.exists());
+        cluster.node(id).start().unwrap();
+        // The pauses of `until` are too long: the node would finish its start before the kill.
+        let began = Instant::now();
+        while copy.exists() {
+            assert!(began.elapsed() < SOON, "n{id} does not take the backup");
+            std::thread::sleep(Duration::from_micros(100));
+        }
+        cluster.node(id).kill();
+        fs::remove_file(file_of(&cluster, id, Kind::NewestSnapshot)).unwrap();
+    }
+
+    // These two nodes are a quorum, but only n3 has the data.
+    cluster.node(1).start().unwrap();
+    cluster.node(2).start().unwrap();
+    let has_peer = |status: NodeStatus| status.peers.iter().any(|peer| peer.connected);
+    until("a link between n1 and n2", async || has_peer(status_of(&cluster, 1).await)).await;
+    // A node holds each read for some seconds, which is enough for an election.
+    for id in [1, 2] {
+        let result = client_of(&cluster, id).call(&[b"GET", keys.name(0).as_bytes()]).await;
+        assert!(
+            !matches!(result, CommandResult::Done(Reply::Nil)),
+            "n{id} serves without the data"
+        );
+    }
+    start_nodes(&mut cluster, &[3]).await;
+    for id in 1..=3 {
+        keys.assert_at(&cluster, id).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
+async fn unreadable_old_write_at_two_nodes_is_repaired() {
+    let disks = match Result::<Vec<Btrfs>, String>::from_iter([Btrfs::mount(), Btrfs::mount()]) {
+        Ok(disks) => disks,
+        Err(why) => return skipped(&why),
+    };
+    let mut cluster = prepare(&disks, |_| ());
+    start_nodes(&mut cluster, &[1, 2, 3]).await;
+    let mut keys = Keys::new("key");
+    keys.write(&cluster, 1, 300).await;
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    assert!(cluster.stop(SOON).await.is_empty());
+    for (id, disk) in (1..).zip(&disks) {
+        let (segment, offset) = place_of(&cluster, id, &keys.name(100));
+        disk.make_unreadable(&segment, offset);
+    }
+
+    start_nodes(&mut cluster, &[1, 2, 3]).await;
+    for id in [1, 2] {
+        until("the repair", async || repaired_count(&cluster, id).await > 0).await;
+        keys.assert_at(&cluster, id).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_read_for_a_lagging_peer_starts_the_repair() {
+    // With this window, only the newest writes stay in memory.
+    let mut cluster = start(3, |spec| spec.behaviour.window_bytes = 64 << 10).await;
+    stop_node(&mut cluster, 3).await;
+    let mut keys = Keys::new("key");
+    keys.write(&cluster, 1, 300).await;
+    // n3 may ask either peer.
+    for id in [1, 2] {
+        let (segment, offset) = place_of(&cluster, id, &keys.name(100));
+        flip_bit(&segment, offset);
+    }
+
+    start_nodes(&mut cluster, &[3]).await;
+    keys.assert_at(&cluster, 3).await;
+    until("a repair without an operator", async || {
+        repaired_count(&cluster, 1).await + repaired_count(&cluster, 2).await > 0
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_whose_open_segment_is_removed_keeps_later_writes_on_its_disk() {
+    let mut cluster = start(3, |_| ()).await;
+    stop_node(&mut cluster, 3).await;
+    let mut keys = Keys::new("key");
+    keys.write(&cluster, 1, 20).await;
+    fs::remove_file(file_of(&cluster, 1, Kind::OpenSegment)).unwrap();
+    keys.write(&cluster, 1, 20).await;
+    until("a repair without an operator", async || repaired_count(&cluster, 1).await > 0).await;
+    keys.write(&cluster, 1, 20).await;
+
+    // n3 has seen no write, so all keys must come from the disk of n1.
+    cluster.node(1).kill();
+    cluster.node(2).kill();
+    start_nodes(&mut cluster, &[1, 3]).await;
+    keys.assert_at(&cluster, 1).await;
+}

@@ -1,0 +1,108 @@
+//! A btrfs in a loop file. After a bit has changed in this file, a read of its block fails with `EIO`,
+//! like a read of a bad sector.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use rustix::fs::{Advice, fadvise, syncfs};
+use rustix::io::{Errno, pread};
+use tempfile::TempDir;
+
+use super::folder::flip_bit;
+
+const BLOCK_BYTES: usize = 4096;
+const IMAGE_BYTES: u64 = 256 << 20;
+
+/// The file system is unmounted and removed when this value is dropped.
+pub(super) struct Btrfs {
+    dir: TempDir,
+}
+
+impl Btrfs {
+    /// The error is the reason to skip a test. `.ci/run` knows its first words.
+    pub(super) fn mount() -> Result<Btrfs, String> {
+        if !rustix::process::geteuid().is_root() {
+            return Err("a btrfs in a loop file needs root".to_owned());
+        }
+        let disk = Btrfs { dir: TempDir::with_prefix("paxos-btrfs-").unwrap() };
+        File::create(disk.image()).unwrap().set_len(IMAGE_BYTES).unwrap();
+        fs::create_dir(disk.root()).unwrap();
+        run("mkfs.btrfs --data single --metadata single", &[&disk.image()])?;
+        // Without `max_inline=0`, btrfs stores small files inside its metadata.
+        run("mount -t btrfs -o loop,max_inline=0", &[&disk.image(), &disk.root()])
+            .map_err(|error| format!("cannot mount a btrfs: {error}"))?;
+        Ok(disk)
+    }
+
+    pub(super) fn root(&self) -> PathBuf {
+        self.dir.path().join("root")
+    }
+
+    fn image(&self) -> PathBuf {
+        self.dir.path().join("image")
+    }
+
+    /// Makes the block with this byte unreadable. No process may write to the file meanwhile.
+    pub(super) fn make_unreadable(&self, path: &Path, offset: usize) {
+        self.flip_bit_in_image(path, offset);
+        let file = File::open(path).unwrap();
+        test_support::wait::blocking::until("a read that fails with EIO", || {
+            fadvise(&file, 0, None, Advice::DontNeed).unwrap();
+            pread(&file, &mut [0], offset as u64) == Err(Errno::IO)
+        });
+    }
+
+    /// Changes this byte below the file system. Reads succeed as long as its block is in the cache.
+    pub(super) fn flip_bit_in_image(&self, path: &Path, offset: usize) {
+        let file = File::options().read(true).write(true).open(path).unwrap();
+        // Write the same byte again, because a block that was only allocated has no checksum.
+        let mut byte = [0];
+        file.read_exact_at(&mut byte, offset as u64).unwrap();
+        file.write_all_at(&byte, offset as u64).unwrap();
+        syncfs(&file).unwrap();
+
+        let block = offset / BLOCK_BYTES;
+        flip_bit(&self.image(), self.offset_in_image(path, block) + offset % BLOCK_BYTES);
+    }
+
+    fn offset_in_image(&self, path: &Path, block: usize) -> usize {
+        let map = format!("btrfs-map-logical -b {BLOCK_BYTES} -l {}", address_of(path, block));
+        // The output is like `mirror 1 logical 13631488 physical 13631488 device image`.
+        let output = run(&map, &[&self.image()]).unwrap();
+        let mut words = output.split_whitespace().skip_while(|word| *word != "physical");
+        words.nth(1).expect(&output).parse().unwrap()
+    }
+}
+
+impl Drop for Btrfs {
+    fn drop(&mut self) {
+        let _ = run("umount --lazy", &[&self.root()]);
+    }
+}
+
+/// Returns the address that btrfs uses for this block of a file.
+fn address_of(path: &Path, block: usize) -> usize {
+    let extents = run(&format!("filefrag -v -b{BLOCK_BYTES}"), &[path]).unwrap();
+    // The line of an extent is like `0:  0..  15:  3328..  3343:  16:`.
+    for line in extents.lines() {
+        let words = line.split([' ', '.', ':']).filter(|word| !word.is_empty());
+        let numbers: Vec<usize> = words.map_while(|word| word.parse().ok()).collect();
+        if let [_, first, last, address, ..] = numbers[..]
+            && (first..=last).contains(&block)
+        {
+            return (address + block - first) * BLOCK_BYTES;
+        }
+    }
+    panic!("no extent has block {block}: {extents}");
+}
+
+/// Runs a command with `paths` as its last arguments. Returns its output or its error message.
+fn run(command: &str, paths: &[&Path]) -> Result<String, String> {
+    let (program, options) = command.split_once(' ').unwrap();
+    let output = Command::new(program).args(options.split(' ')).args(paths).output();
+    let output = output.map_err(|error| format!("cannot run {program}: {error}"))?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}

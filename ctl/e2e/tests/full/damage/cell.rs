@@ -1,0 +1,280 @@
+//! One cell of the table: damages one file of n1 in a new cluster, and finds out what follows.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+
+use api::status::Configuration;
+use ctl::local::last_lines;
+use test_support::wait::until;
+
+use super::btrfs::Btrfs;
+use super::folder::{self, Kind, flip_bit, middle_of, offset_of};
+use super::keys::Keys;
+use super::{file_of, prepare, start_nodes, stop_node, take_snapshot};
+use e2e::local_cluster::{SOON, TestCluster, description, member, scrub, status_of};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Harm {
+    /// One bit in the middle of the content is flipped.
+    Changed,
+    /// The file ends in the middle of its content.
+    Cut,
+    Removed,
+    /// The block in the middle of the content answers `EIO`.
+    Unreadable,
+    /// The file has an earlier content. A snapshot has the content of an earlier snapshot.
+    Older,
+    /// The file has the content of the same kind of file of n2.
+    OtherNode,
+    /// The file has the content of the same kind of file of n1 in another cluster.
+    OtherCluster,
+}
+
+/// The state of the node at the time of the damage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum State {
+    Stopped,
+    Running,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// The node serves all keys, and counts no repair.
+    Harmless,
+    /// The node serves all keys, and counts a repair.
+    Repaired,
+    /// The node finds the damage, and does not start. A replacement under a new id works.
+    Refused,
+    /// Like `Refused`, but a peer has found that the node has forgotten something.
+    Fenced,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Cell {
+    pub(super) state: State,
+    pub(super) kind: Kind,
+    pub(super) harm: Harm,
+}
+
+pub(super) type Contents = BTreeMap<Kind, Vec<u8>>;
+
+/// Three nodes, of which n1 and n2 have files of all kinds.
+pub(super) struct Experiment {
+    cluster: TestCluster,
+    /// The disk of n1, if the cell needs a btrfs.
+    disk: Option<Btrfs>,
+    keys: Keys,
+    /// What the files of n1 held earlier.
+    older: Contents,
+}
+
+impl Cell {
+    /// Panics if the cell has none of the outcomes. `foreign` has the files of another cluster.
+    pub(super) async fn run(self, foreign: &Contents) -> Outcome {
+        let disk = (self.harm == Harm::Unreadable).then(|| Btrfs::mount().unwrap());
+        let mut experiment = Experiment::start(disk, Keys::new("own")).await;
+        match self.state {
+            State::Running => {
+                experiment.pause().await;
+                experiment.damage(self, foreign);
+                experiment.cluster.node(1).resume();
+            }
+            State::Stopped => {
+                // A repair of the open segment needs the marker of a planned stop.
+                if self.kind == Kind::OpenSegment {
+                    stop_node(&mut experiment.cluster, 1).await;
+                }
+                experiment.cluster.node(1).kill();
+                experiment.damage(self, foreign);
+                if let Err(refusal) = experiment.restart().await {
+                    experiment.restart().await.expect_err("the second start must fail too");
+                    experiment.rebuild().await;
+                    return refusal;
+                }
+            }
+        }
+        experiment.use_file(self.kind).await;
+        let has_socket = self.kind != Kind::AdminSocket || self.state == State::Stopped;
+        let is_repaired = has_socket && scrub(&experiment.cluster, 1).await > 0;
+        experiment.keys.assert_at(&experiment.cluster, 1).await;
+
+        assert_eq!(experiment.restart().await, Ok(()), "the start after the repair");
+        assert_eq!(scrub(&experiment.cluster, 1).await, 0, "some damage was left");
+        experiment.keys.assert_at(&experiment.cluster, 1).await;
+        experiment.cluster.nobody_died().unwrap();
+        if is_repaired { Outcome::Repaired } else { Outcome::Harmless }
+    }
+}
+
+impl Experiment {
+    pub(super) async fn start(disk: Option<Btrfs>, keys: Keys) -> Experiment {
+        let cluster = prepare(disk.as_slice(), |spec| {
+            spec.behaviour.command_bytes_max = 16 << 10;
+            spec.behaviour.segment_bytes = 64 << 10;
+            // The first election comes sooner. No cell depends on which node leads.
+            spec.behaviour.silence_ms = 600;
+        });
+        let mut experiment = Experiment { cluster, disk, keys, older: Contents::new() };
+        experiment.skip("1000000.1.1.1.0");
+        let skipped = experiment.content(1, Kind::Skipped);
+        experiment.skip("2000000.1.1.1.0");
+        start_nodes(&mut experiment.cluster, &[1, 2, 3]).await;
+        experiment.take_snapshots().await;
+        // This waits for the file, which another thread of the node writes.
+        file_of(&experiment.cluster, 1, Kind::LeaderChanges);
+        experiment.older = experiment.contents();
+        experiment.older.insert(Kind::Skipped, skipped);
+        for kind in [Kind::FormerSnapshot, Kind::SpareSnapshot] {
+            experiment.older.insert(kind, experiment.content(1, Kind::NewestSnapshot));
+        }
+
+        stop_node(&mut experiment.cluster, 1).await;
+        experiment.restart().await.unwrap();
+        experiment.take_snapshots().await;
+        experiment.take_snapshots().await;
+        // Both segments get writes that no snapshot covers, and that their older contents lack.
+        experiment.older.insert(Kind::ClosedSegment, experiment.content(1, Kind::OpenSegment));
+        experiment.fill_segment().await;
+        experiment.older.insert(Kind::OpenSegment, experiment.content(1, Kind::OpenSegment));
+        for _ in 0..6 {
+            experiment.write_to_journal().await;
+        }
+        experiment
+    }
+
+    /// Returns the content of one file of each kind that n1 has. That of the socket is empty.
+    pub(super) fn contents(&self) -> Contents {
+        let files = folder::list(&self.cluster.nodes[0].data_dir());
+        files.into_iter().map(|(kind, path)| (kind, fs::read(path).unwrap_or_default())).collect()
+    }
+
+    fn content(&self, id: u32, kind: Kind) -> Vec<u8> {
+        // The node may rename a spare file just now.
+        test_support::wait::blocking::eventually("a file", || {
+            fs::read(file_of(&self.cluster, id, kind)).ok()
+        })
+    }
+
+    fn skip(&self, position: &str) {
+        for node in &self.cluster.nodes {
+            node.command(&format!("skip {position}")).unwrap();
+        }
+    }
+
+    /// Lets n1 and n2 write snapshots of different slots.
+    async fn take_snapshots(&mut self) {
+        for id in [2, 1] {
+            self.keys.write(&self.cluster, id, 1).await;
+            take_snapshot(&self.cluster, id).await;
+        }
+    }
+
+    /// Writes a key, and waits until it is in the journal of n1. The quorum does not need n1.
+    async fn write_to_journal(&mut self) {
+        self.keys.write(&self.cluster, 1, 1).await;
+        let (data_dir, key) = (self.cluster.node(1).data_dir(), self.keys.newest_name());
+        until("the key in the journal", async || {
+            let files = folder::list(&data_dir);
+            let segments = [files.get(&Kind::OpenSegment), files.get(&Kind::ClosedSegment)];
+            segments.into_iter().flatten().any(|path| offset_of(path, &key).is_some())
+        })
+        .await;
+    }
+
+    async fn fill_segment(&mut self) {
+        let open = file_of(&self.cluster, 1, Kind::OpenSegment);
+        while file_of(&self.cluster, 1, Kind::OpenSegment) == open {
+            self.write_to_journal().await;
+        }
+    }
+
+    /// Pauses n1, so that its writes do not mix with the damage.
+    async fn pause(&mut self) {
+        self.cluster.node(1).pause();
+        let threads = format!("/proc/{}/task", self.cluster.node(1).pid().unwrap());
+        until("the pause of all threads", async || {
+            fs::read_dir(&threads).unwrap().flatten().all(|thread| {
+                fs::read_to_string(thread.path().join("stat")).is_ok_and(|it| it.contains(") T "))
+            })
+        })
+        .await;
+    }
+
+    fn damage(&self, Cell { state, kind, harm }: Cell, foreign: &Contents) {
+        let path = file_of(&self.cluster, 1, kind);
+        match harm {
+            Harm::Changed => flip_bit(&path, middle_of(&path)),
+            Harm::Cut => {
+                let file = File::options().write(true).open(&path).unwrap();
+                file.set_len(middle_of(&path) as u64).unwrap();
+            }
+            Harm::Removed => fs::remove_file(path).unwrap(),
+            // A running node maps this file, so its block cannot leave the cache.
+            Harm::Unreadable if (state, kind) == (State::Running, Kind::Applying) => {
+                self.disk.as_ref().unwrap().flip_bit_in_image(&path, middle_of(&path))
+            }
+            Harm::Unreadable => {
+                self.disk.as_ref().unwrap().make_unreadable(&path, middle_of(&path))
+            }
+            Harm::Older => fs::write(path, &self.older[&kind]).unwrap(),
+            Harm::OtherNode => fs::write(path, self.content(2, kind)).unwrap(),
+            Harm::OtherCluster => fs::write(path, &foreign[&kind]).unwrap(),
+        }
+    }
+
+    /// Writes through n1. Damage to a spare file can show only when the node takes this file.
+    async fn use_file(&mut self, kind: Kind) {
+        match kind {
+            // These keys fill four segments, which is more than the node has spare files.
+            Kind::SpareSegment => self.keys.write(&self.cluster, 1, 60).await,
+            Kind::SpareSnapshot => self.take_snapshots().await,
+            _ => self.keys.write(&self.cluster, 1, 1).await,
+        }
+    }
+
+    /// Kills and starts n1. Waits until it serves and both peers accept it, or until it exits.
+    async fn restart(&mut self) -> Result<(), Outcome> {
+        let node = self.cluster.node(1);
+        node.kill();
+        fs::remove_file(node.log_path()).unwrap();
+        node.start().unwrap();
+        until("n1 serves or exits", async || {
+            let Some(status) = node.status().await else { return node.has_ended() };
+            let peer_count = status.peers.iter().filter(|peer| peer.connected).count();
+            peer_count == 2 && status.leader.is_some() && status.cannot_serve.is_none()
+        })
+        .await;
+        let Some(exit) = node.exit_status() else { return Ok(()) };
+        let said = last_lines(&node.log_path(), 20);
+        let code = if node.data_dir().join("identity").exists() { 74 } else { 4 };
+        assert!(exit.code() == Some(code) && said.contains("member rebuild"), "{exit}: {said}");
+        Err(if said.contains("is fenced") { Outcome::Fenced } else { Outcome::Refused })
+    }
+
+    /// Replaces n1 by an empty node with a new id, as `paxosctl member rebuild` does.
+    async fn rebuild(&mut self) {
+        self.cluster.node(1).kill();
+        let new = self.cluster.prepare_another().unwrap();
+        self.cluster.node(new.id).start().unwrap();
+        self.change_members(&description("add", &new), |it| it.member(new.id).is_some()).await;
+        self.change_members(&["replace", "n1", &new.name], |it| it.is_voter(new.id)).await;
+        // Without n3, a write needs the vote of the new node.
+        stop_node(&mut self.cluster, 3).await;
+        self.keys.write(&self.cluster, new.id, 1).await;
+        self.keys.assert_at(&self.cluster, new.id).await;
+    }
+
+    async fn change_members(
+        &mut self,
+        words: &[impl AsRef<str>],
+        is_done: impl Fn(&Configuration) -> bool,
+    ) {
+        until("the change of the members", async || {
+            let leader = self.cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+            // A request can take effect although it has failed, if the leader changes.
+            member(&self.cluster, leader, words).is_ok()
+                || is_done(&status_of(&self.cluster, leader).await.configuration)
+        })
+        .await;
+    }
+}

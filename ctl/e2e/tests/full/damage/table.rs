@@ -1,0 +1,205 @@
+//! What follows from each kind of damage to each file of a data folder.
+//!
+//! `CELLS='Stopped Starts'` runs only the cells whose names have all these words.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::thread;
+
+use super::btrfs::Btrfs;
+use super::cell::{Cell, Contents, Experiment, Harm, Outcome, State};
+use super::folder::Kind;
+use super::keys::Keys;
+use crate::{show, skipped};
+
+/// The columns of both tables.
+const HARMS: [Harm; 7] = [
+    Harm::Changed,
+    Harm::Cut,
+    Harm::Removed,
+    Harm::Unreadable,
+    Harm::Older,
+    Harm::OtherNode,
+    Harm::OtherCluster,
+];
+
+/// The outcomes that a cell may have.
+type Expected = &'static [Outcome];
+type Row = (Kind, [Expected; HARMS.len()]);
+
+const HARMLESS: Expected = &[Outcome::Harmless];
+const REPAIRED: Expected = &[Outcome::Repaired];
+const REFUSED: Expected = &[Outcome::Refused];
+const FENCED: Expected = &[Outcome::Fenced];
+/// The node notices a bad block only if its first write covers just a part of this block.
+const SERVES: Expected = &[Outcome::Harmless, Outcome::Repaired];
+/// This damage cannot happen, because the file has no content.
+const NONE: Expected = &[];
+
+/// A start cannot know that `skipped` or `longest_lease_us` is missing or older. That is harmless here,
+/// because the journal has no skipped request, and the length of the lease never changes.
+#[rustfmt::skip]
+const STOPPED: &[Row] = &[
+    //                       changed   cut       removed   EIO       older     of n2     of another cluster
+    (Kind::Identity,        [REFUSED,  REFUSED,  REFUSED,  REFUSED,  HARMLESS, REFUSED,  REFUSED]),
+    (Kind::Starts,          [HARMLESS, REFUSED,  REFUSED,  HARMLESS, FENCED,   REFUSED,  REFUSED]),
+    (Kind::Members,         [REPAIRED, REPAIRED, REPAIRED, REPAIRED, HARMLESS, REPAIRED, REPAIRED]),
+    (Kind::Skipped,         [REFUSED,  REFUSED,  HARMLESS, REFUSED,  HARMLESS, HARMLESS, REFUSED]),
+    (Kind::LongestLease,    [REPAIRED, REPAIRED, HARMLESS, REPAIRED, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::OpenSegment,     [REPAIRED, REFUSED,  REFUSED,  REPAIRED, FENCED,   REFUSED,  REFUSED]),
+    (Kind::ClosedSegment,   [REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED]),
+    (Kind::SpareSegment,    [HARMLESS, HARMLESS, HARMLESS, SERVES,   HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::JournalLock,     [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::NewestSnapshot,  [REPAIRED, REPAIRED, HARMLESS, REPAIRED, REPAIRED, REPAIRED, REPAIRED]),
+    (Kind::FormerSnapshot,  [REPAIRED, REPAIRED, HARMLESS, REPAIRED, REPAIRED, REPAIRED, REPAIRED]),
+    (Kind::SpareSnapshot,   [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::SnapshotLock,    [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::Applying,        [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::LeaderChanges,   [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::RecentStarts,    [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::Trace,           [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::AdminSocket,     [NONE,     NONE,     HARMLESS, NONE,     NONE,     NONE,     NONE]),
+];
+
+/// In the harmless cells of the first five rows, the other file has the same content.
+///
+/// No cell cuts `applying` to zero bytes. The node maps this file, so it would crash once with `SIGBUS`.
+#[rustfmt::skip]
+const RUNNING: &[Row] = &[
+    //                       changed   cut       removed   EIO       older     of n2     of another cluster
+    (Kind::Identity,        [REPAIRED, REPAIRED, REPAIRED, REPAIRED, HARMLESS, REPAIRED, REPAIRED]),
+    (Kind::Starts,          [REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED]),
+    (Kind::Members,         [REPAIRED, REPAIRED, REPAIRED, REPAIRED, HARMLESS, REPAIRED, REPAIRED]),
+    (Kind::Skipped,         [REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, HARMLESS, REPAIRED]),
+    (Kind::LongestLease,    [REPAIRED, REPAIRED, REPAIRED, REPAIRED, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::OpenSegment,     [REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED]),
+    (Kind::ClosedSegment,   [REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED]),
+    (Kind::SpareSegment,    [HARMLESS, HARMLESS, HARMLESS, SERVES,   HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::JournalLock,     [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::NewestSnapshot,  [REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED]),
+    (Kind::FormerSnapshot,  [REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED, REPAIRED]),
+    (Kind::SpareSnapshot,   [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::SnapshotLock,    [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::Applying,        [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::LeaderChanges,   [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::RecentStarts,    [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::Trace,           [HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS, HARMLESS]),
+    (Kind::AdminSocket,     [NONE,     NONE,     HARMLESS, NONE,     NONE,     NONE,     NONE]),
+];
+
+const TABLES: [(State, &[Row]); 2] = [(State::Stopped, STOPPED), (State::Running, RUNNING)];
+
+/// This many cells run at the same time, because a cell mostly waits.
+const THREAD_COUNT: usize = 4;
+
+/// The outcome of each cell that has run, or `None` if it has panicked.
+type Results = BTreeMap<Cell, Option<Outcome>>;
+
+/// Runs every `step`-th cell, and prints the outcomes.
+fn check_cells(step: usize) {
+    let foreign =
+        block_on(async { Experiment::start(None, Keys::new("foreign")).await.contents() });
+    for (state, rows) in TABLES {
+        let kinds = BTreeSet::from_iter(rows.iter().map(|(kind, _)| kind));
+        assert_eq!(kinds, foreign.keys().collect(), "{state:?} needs one row for each file");
+    }
+    let mut cells = Vec::from_iter(expected_outcomes().into_iter().step_by(step));
+    let wanted = std::env::var("CELLS").unwrap_or_default();
+    cells.retain(|(cell, _)| wanted.split_whitespace().all(|word| name_of(cell).contains(word)));
+    assert!(!cells.is_empty(), "no cell has the words `{wanted}`");
+    if let Err(why) = Btrfs::mount() {
+        skipped(&why);
+        cells.retain(|(cell, _)| cell.harm != Harm::Unreadable);
+    }
+
+    let results = run_all(cells.iter().map(|(cell, _)| *cell).collect(), &foreign);
+    show_tables(&results);
+    let mut wrong = String::new();
+    for (cell, expected) in cells {
+        if !results[&cell].is_some_and(|outcome| expected.contains(&outcome)) {
+            wrong += &format!("\nCELLS='{}' must be {expected:?}", name_of(&cell));
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong}");
+}
+
+fn expected_outcomes() -> Vec<(Cell, Expected)> {
+    let mut cells = Vec::new();
+    for (state, rows) in TABLES {
+        for &(kind, outcomes) in rows {
+            for (harm, expected) in HARMS.into_iter().zip(outcomes) {
+                if expected != NONE {
+                    cells.push((Cell { state, kind, harm }, expected));
+                }
+            }
+        }
+    }
+    cells
+}
+
+fn name_of(Cell { state, kind, harm }: &Cell) -> String {
+    format!("{state:?} {kind:?} {harm:?}")
+}
+
+fn run_all(cells: Vec<Cell>, foreign: &Contents) -> Results {
+    let waiting = Mutex::new(cells.into_iter());
+    let next_cell = || waiting.lock().unwrap().next();
+    let results = Mutex::new(Results::new());
+    thread::scope(|scope| {
+        for _ in 0..THREAD_COUNT {
+            scope.spawn(|| {
+                while let Some(cell) = next_cell() {
+                    let outcome = run_on_own_thread(cell, foreign);
+                    results.lock().unwrap().insert(cell, outcome);
+                }
+            });
+        }
+    });
+    results.into_inner().unwrap()
+}
+
+/// A panic ends only this cell, and its message has the name of the cell.
+fn run_on_own_thread(cell: Cell, foreign: &Contents) -> Option<Outcome> {
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().name(name_of(&cell));
+        thread.spawn_scoped(scope, || block_on(cell.run(foreign))).unwrap().join().ok()
+    })
+}
+
+fn block_on<T>(work: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(work)
+}
+
+fn show_tables(results: &Results) {
+    for (state, rows) in TABLES {
+        show_row(&format!("{state:?} node"), HARMS.map(|harm| format!("{harm:?}")));
+        for &(kind, _) in rows {
+            let words = HARMS.map(|harm| match results.get(&Cell { state, kind, harm }) {
+                Some(Some(outcome)) => format!("{outcome:?}").to_lowercase(),
+                Some(None) => "FAILED".to_owned(),
+                None => "-".to_owned(),
+            });
+            show_row(&format!("  {kind:?}"), words);
+        }
+    }
+}
+
+fn show_row(title: &str, words: [String; HARMS.len()]) {
+    let columns = words.map(|word| format!("{word:11}")).concat();
+    show(&format!("{title:18}{}", columns.trim_end()));
+}
+
+/// Every fifth cell includes each kind of damage, and each file with content.
+#[test]
+#[ignore = "needs root"]
+fn sample_of_damages_is_harmless_repaired_or_refused() {
+    check_cells(5);
+}
+
+mod long_runs {
+    #[test]
+    #[ignore = "long run"]
+    fn each_damage_to_each_file_is_harmless_repaired_or_refused() {
+        super::check_cells(1);
+    }
+}

@@ -1,0 +1,79 @@
+//! Tests the commands `lab` and `compose` of `xtask`, and that `paxosctl` does not contain them.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::inventory::paxosctl;
+use crate::lab_site::Said;
+use crate::skipped;
+use e2e::binaries::xtask_binary;
+
+pub(crate) fn xtask(args: &[&str]) -> Said {
+    Said::of(Command::new(xtask_binary()).args(args).output().unwrap())
+}
+
+#[test]
+fn tools_for_developers_are_not_shipped() {
+    for tool in ["lab", "load", "greedy", "compose", "dist", "nemesis"] {
+        xtask(&[tool, "--help"]).expect(0).never_says("--inventory");
+        paxosctl(&[tool, "--help"]).expect(2);
+        paxosctl(&["dev", tool, "--help"]).expect(2);
+    }
+}
+
+#[test]
+fn invalid_compose_project_is_refused_before_anything_is_written() {
+    let folder = tempfile::tempdir().unwrap();
+    let out = folder.path().join("compose");
+    let refuse = |args: &[&str]| {
+        let answer = xtask(&[&["compose", "--out", out.to_str().unwrap()], args].concat());
+        assert_eq!(answer.code, 2, "{}", answer.stderr);
+        assert!(!out.exists());
+        answer.stderr
+    };
+    assert!(
+        refuse(&["--servers", "0"]).contains("SERVERS is `0`, but must be a number from 1 to 9")
+    );
+    assert!(
+        refuse(&["--clients", "x"]).contains("CLIENTS is `x`, but must be a number from 0 to 100")
+    );
+    assert!(refuse(&["--config", "highestid"]).contains("did you mean `highest-id`?"));
+    assert!(refuse(&["--base-port", "65530"]).contains("BASE_PORT is 65530, but must be"));
+    assert!(refuse(&["--binary", "/nowhere/paxos-node"]).contains("make compile"));
+    if !cfg!(target_feature = "crt-static") {
+        // The program of this test is dynamically linked. `xtask compose` must refuse it, because the
+        // container image has no shared libraries.
+        let own = std::env::current_exe().unwrap();
+        assert!(refuse(&["--binary", own.to_str().unwrap()]).contains("is not statically linked"));
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_lab_is_made_listed_and_removed() {
+    if let Err(missing) = lab::requirements() {
+        return skipped(&missing.to_string());
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let name = format!("c{}", std::process::id());
+    let place = ["--name", &name, "--dir", folder.path().to_str().unwrap()];
+    let up = xtask(&[&["lab", "up", "--hosts", "2", "-o", "json"], &place[..]].concat());
+    let down = || xtask(&[&["lab", "down"], &place[..]].concat());
+    if up.code != 0 {
+        down();
+        panic!("{}", up.stderr);
+    }
+    let said: serde_json::Value = serde_json::from_str(&up.stdout).unwrap();
+    let inventory = said["inventory"].as_str().unwrap();
+    assert_eq!(
+        hosts::load(inventory).unwrap().hosts.len(),
+        said["hosts"].as_array().unwrap().len()
+    );
+    assert!(xtask(&["lab", "list"]).stdout.contains(&name));
+    let removed = down();
+    assert_eq!(removed.code, 0, "{}", removed.stderr);
+    assert!(removed.stderr.contains("2 hosts"), "{}", removed.stderr);
+    assert!(!Path::new(inventory).exists());
+    assert!(down().stderr.contains("there is no lab"));
+    assert!(!xtask(&["lab", "list"]).stdout.contains(&name));
+}

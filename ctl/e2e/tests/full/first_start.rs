@@ -1,0 +1,46 @@
+//! Tests the first start of a real node after an interrupted `paxos-node format`.
+
+use std::fs;
+
+use ctl::local::{LocalCluster, last_lines};
+use e2e::local_cluster::{SOON, TestCluster, call, spec};
+use tempfile::TempDir;
+use test_support::wait::until;
+
+/// `format` was interrupted after it had created the identity of the node, but not its journal. A
+/// node with this data has never promised anything, so the first start may create the journal. This
+/// must also work if earlier starts have failed.
+#[tokio::test]
+async fn first_start_completes_an_interrupted_format() {
+    let dir = TempDir::with_prefix("paxos-test-").unwrap();
+    let cluster = LocalCluster::prepare(spec(1, &dir)).unwrap();
+    let mut cluster = TestCluster { cluster, dir };
+    let data = cluster.node(1).data_dir();
+    fs::remove_dir_all(data.join("journal")).unwrap();
+    let in_the_way = data.join("snapshots");
+    let _ = fs::remove_dir_all(&in_the_way);
+    fs::write(&in_the_way, b"somebody's file").unwrap();
+
+    for _ in 0..2 {
+        cluster.node(1).start().unwrap();
+        until("the exit of the node", async || cluster.node(1).has_ended()).await;
+        let node = cluster.node(1);
+        assert!(node.exit_status().is_some_and(|status| !status.success()));
+        let said = last_lines(&node.log_path(), 10);
+        assert!(said.contains("snapshots"), "{said}");
+    }
+
+    fs::remove_file(&in_the_way).unwrap();
+    cluster.node(1).start().unwrap();
+    cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let mut client = redis_client::Client::new(cluster.target(), 0);
+    call(&mut client, &[b"SET", b"k", b"v"]).await;
+    cluster.node(1).kill();
+
+    // The node has now acknowledged a write, so it must refuse to start without its journal.
+    fs::remove_dir_all(data.join("journal")).unwrap();
+    cluster.node(1).start().unwrap();
+    until("the exit of a node without its journal", async || cluster.node(1).has_ended()).await;
+    let said = last_lines(&cluster.node(1).log_path(), 10);
+    assert!(said.contains("journal"), "{said}");
+}

@@ -1,0 +1,148 @@
+//! A real `paxosctl gateway`, and a client that compares the bytes of its replies.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
+
+use ctl::local::{self, ChildProcess, spawn_child};
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::NamedTempFile;
+use test_support::wait::blocking::eventually;
+
+use e2e::binaries::paxosctl_binary;
+use e2e::local_cluster::{PASSWORD, SOON};
+
+pub(crate) struct Gateway {
+    process: ChildProcess,
+    log_file: NamedTempFile,
+}
+
+impl Gateway {
+    /// Starts a gateway at free ports, whose clients wait as long as the tests.
+    pub(crate) fn start(arguments: &str) -> Gateway {
+        Gateway::start_with(&[], &format!("{arguments} --listen 127.0.0.1:0 --hold 2m"))
+    }
+
+    /// `limits` are options of `prlimit`. The process has no inventory, no `HOME`, and cannot write to its folder.
+    pub(crate) fn start_with(limits: &[&str], arguments: &str) -> Gateway {
+        Gateway::start_program(paxosctl_binary(), limits, arguments)
+    }
+
+    pub(crate) fn start_program(paxosctl: &str, limits: &[&str], arguments: &str) -> Gateway {
+        let log_file = NamedTempFile::new().unwrap();
+        let mut command = Command::new("prlimit");
+        command.args(limits).args([paxosctl, "gateway", "--http=127.0.0.1:0"]);
+        command.args(arguments.split_whitespace());
+        command.env_clear().current_dir("/proc").stderr(log_file.reopen().unwrap());
+        Gateway { process: spawn_child(command).unwrap(), log_file }
+    }
+
+    pub(crate) fn log(&self) -> String {
+        std::fs::read_to_string(&self.log_file).unwrap()
+    }
+
+    /// Waits for a text in the log, and returns the rest of its line.
+    #[track_caller]
+    pub(crate) fn says(&self, text: &str) -> String {
+        eventually(text, || Some(self.log().split_once(text)?.1.split_once('\n')?.0.to_owned()))
+    }
+
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.says("listening for clients at ").split(' ').next().unwrap().parse().unwrap()
+    }
+
+    pub(crate) fn http(&self) -> SocketAddr {
+        self.says("serving HTTP pages at ").parse().unwrap()
+    }
+
+    pub(crate) async fn code_of(&self, page: &str) -> u16 {
+        monitoring::http::get(&self.http().to_string(), page, SOON).await.unwrap().code
+    }
+
+    pub(crate) async fn until_metric(&self, name: &str, is_wanted: impl Fn(f64) -> bool) {
+        let (http, name) = (self.http(), format!("paxos_gateway_{name}"));
+        test_support::wait::until(&name, async || {
+            local::metric(http, &name).await.is_some_and(&is_wanted)
+        })
+        .await;
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.process.0.id()
+    }
+
+    pub(crate) fn terminate(&self) {
+        self.signal(Signal::TERM);
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.process.0), signal).unwrap();
+    }
+
+    pub(crate) fn exit_code(&mut self) -> Option<i32> {
+        eventually("the gateway ends", || self.process.0.try_wait().unwrap()).code()
+    }
+
+    pub(crate) fn connect(&self) -> Client {
+        let stream = TcpStream::connect(self.address()).unwrap();
+        stream.set_read_timeout(Some(SOON)).unwrap();
+        Client(stream)
+    }
+
+    pub(crate) fn log_in(&self) -> Client {
+        let mut client = self.connect();
+        client.call(&format!("AUTH app {PASSWORD}"), "+OK");
+        client
+    }
+}
+
+impl Drop for Gateway {
+    fn drop(&mut self) {
+        crate::show(&format!("the log of the gateway:\n{}", self.log()));
+    }
+}
+
+/// In all texts, `|` stands for the end of a line.
+pub(crate) struct Client(pub(crate) TcpStream);
+
+impl Client {
+    pub(crate) fn send(&mut self, lines: &str) {
+        self.0.write_all((lines.replace('|', "\r\n") + "\r\n").as_bytes()).unwrap();
+    }
+
+    #[track_caller]
+    pub(crate) fn expect(&mut self, lines: &str) {
+        let expected = lines.replace('|', "\r\n") + "\r\n";
+        let mut received = String::new();
+        let result = (&self.0).take(expected.len() as u64).read_to_string(&mut received);
+        assert!(received == expected, "{received:.300} instead of {lines:.300} ({result:?})");
+    }
+
+    #[track_caller]
+    pub(crate) fn call(&mut self, commands: &str, replies: &str) {
+        self.send(commands);
+        self.expect(replies);
+    }
+
+    /// Returns all lines up to `last`.
+    pub(crate) fn read_through(&mut self, last: &str) -> String {
+        let mut received = String::new();
+        while !received.ends_with(&format!("{last}\r\n")) {
+            assert_eq!((&self.0).take(1).read_to_string(&mut received).unwrap(), 1, "{received}");
+        }
+        received.replace("\r\n", "|")
+    }
+
+    /// Sets the key `large`, and returns the reply to a `GET` of it.
+    pub(crate) fn set_large(&mut self) -> String {
+        let value = format!("$900000|{}", "123456789".repeat(100_000));
+        self.call(&format!("*3|$3|SET|$5|large|{value}"), "+OK");
+        value
+    }
+
+    /// Checks that the connection ends here, without a reset.
+    #[track_caller]
+    pub(crate) fn expect_end(self) {
+        assert_eq!(std::io::read_to_string(self.0).unwrap(), "");
+    }
+}

@@ -1,0 +1,216 @@
+//! Tests leadership transfers while clients are running: on request, and when the leader is told to
+//! stop. The tests print how long no write succeeded. They check that clients get no errors, that
+//! no write is lost or has an unknown outcome, and that the requested node leads.
+//!
+//! `cargo xtask measures` measures the numbers for a report.
+
+use std::collections::BTreeMap;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use crate::show;
+use e2e::binaries::node_binary;
+use e2e::local_cluster::{
+    SOON, TestCluster, admin, assert_no_lost_writes, number_from_env, show_times, start,
+    start_patient, wait_for_writes, within,
+};
+use monitoring::metrics::FAILOVERS;
+use proof::load::{Load, Spec as LoadSpec};
+use redis_client::Target;
+use test_support::wait::until;
+
+const CLOSE_SLOTS: u64 = 200;
+
+fn load_on(cluster: &TestCluster, clients: usize) -> LoadSpec {
+    let mut target = cluster.target();
+    target.patience = SOON;
+    LoadSpec::new(target, clients)
+}
+
+fn rounds() -> u64 {
+    number_from_env("HANDOVERS").unwrap_or(6)
+}
+
+/// A test workload whose clients send many commands before they wait for replies.
+fn pipelined(cluster: &TestCluster) -> LoadSpec {
+    let prefix = "pipelines".to_owned();
+    LoadSpec { pipeline: 16, prefix, seed: 2, ..load_on(cluster, 4) }
+}
+
+/// Stops the test workloads. Checks that clients got no errors, that every command was answered,
+/// and that no write is lost.
+async fn assert_no_errors(loads: [Load; 2], target: &Target) {
+    for load in loads {
+        let finished = load.stop().await;
+        let total = finished.stats.total();
+        show(&format!("clients were told: {:?}; unknown outcome {}", total.words, total.unknown));
+        assert_eq!(total.unknown, 0, "no write has an unknown outcome: {:?}", total.words);
+        assert!(total.words.is_empty(), "{:?}", total.words);
+        assert_no_lost_writes(finished, target).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transfer_costs_clients_no_error() {
+    let mut cluster = start_patient().await;
+    let load = Load::start(load_on(&cluster, 8));
+    let pipelines = Load::start(pipelined(&cluster));
+    let (mut gaps, mut undisturbed) = (Vec::new(), Vec::new());
+    for _ in 0..rounds() {
+        let leader = cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+        let stats = load.stats();
+        wait_for_writes(&load, 20).await;
+        stats.reset_gap();
+        let began = Instant::now();
+        let to = leader % 3 + 1;
+        let answer = admin(&cluster, leader, &format!("transfer {to}"));
+        assert!(answer.as_ref().is_ok_and(|text| text.contains("took_us")), "{answer:?}");
+        assert_eq!(cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap(), to);
+        wait_for_writes(&load, 100).await;
+        gaps.push(stats.longest_gap());
+        // For comparison, measure the longest time without a write while no transfer happens.
+        let took = began.elapsed();
+        stats.reset_gap();
+        tokio::time::sleep(took).await;
+        undisturbed.push(stats.longest_gap());
+    }
+    let (_, worst) = show_times("transfer, time without a write", gaps);
+    within("transfer", worst, Duration::from_millis(50));
+    show_times("the same without a transfer", undisturbed);
+    assert_no_errors([load, pipelines], &cluster.target()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stopping_leader_transfers_its_leadership_first() {
+    let mut cluster = start_patient().await;
+    let load = Load::start(load_on(&cluster, 8));
+    let pipelines = Load::start(pipelined(&cluster));
+    let mut gaps = Vec::new();
+    for _ in 0..rounds().min(20) {
+        let leader = cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+        let stats = load.stats();
+        wait_for_writes(&load, 20).await;
+        stats.reset_gap();
+        cluster.node(leader).terminate();
+        until("the node has ended", async || cluster.node(leader).has_ended()).await;
+        cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
+        wait_for_writes(&load, 100).await;
+        gaps.push(stats.longest_gap());
+        let status = cluster.node(leader).exit_status();
+        assert!(status.is_none_or(|status| status.success()), "{status:?}");
+        cluster.node(leader).kill();
+        cluster.node(leader).start().unwrap();
+    }
+    let (_, worst) = show_times("SIGTERM of the leader, time without a write", gaps);
+    within("SIGTERM of the leader", worst, Duration::from_millis(50));
+    assert_no_errors([load, pipelines], &cluster.target()).await;
+}
+
+/// Returns the metric `paxos_failovers_total` of a node. The alert `PaxosFrequentLeaderChanges` uses it.
+async fn failovers(cluster: &mut TestCluster, id: u32) -> f64 {
+    let mut count = None;
+    until("the metrics of the node", async || {
+        count = ctl::local::metric(cluster.node(id).listen.http, FAILOVERS.name).await;
+        count.is_some()
+    })
+    .await;
+    count.expect("just seen")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rolling_restart_is_no_failover_but_a_crash_is() {
+    let mut cluster = start_patient().await;
+    // On a busy machine, the start of the cluster may have needed more than one election.
+    let mut expected = BTreeMap::new();
+    for id in 1..=3 {
+        expected.insert(id, failovers(&mut cluster, id).await);
+    }
+    for _ in 0..4 {
+        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        cluster.node(leader).terminate();
+        until("the node has ended", async || cluster.node(leader).has_ended()).await;
+        cluster.node(leader).kill();
+        cluster.node(leader).start().unwrap();
+        expected.insert(leader, 0.0);
+        cluster.wait_until_caught_up(SOON).await.unwrap();
+        for (id, count) in &expected {
+            assert_eq!(failovers(&mut cluster, *id).await, *count, "n{id}, after a planned stop");
+        }
+    }
+
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.node(leader).kill();
+    expected.remove(&leader);
+    for (id, before) in expected {
+        until("the crash is counted", async || failovers(&mut cluster, id).await > before).await;
+    }
+}
+
+/// A transfer is requested during a membership change. The leader must finish the change, and tell the
+/// administrator to try again. `paxosctl` then repeats the request.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transfer_during_a_membership_change_can_be_repeated() {
+    let mut cluster = start(3, |_| ()).await;
+    let (mut refused, mut round) = (0, 0);
+    while refused == 0 || round < 5 {
+        round += 1;
+        assert!(round < 200, "no transfer was requested during a change");
+        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        // The membership change of this round adds a learner that never runs. The change succeeds,
+        // because the leader does not wait for the learner.
+        let id = 10 + round;
+        let port = |door: u32| format!("127.0.0.1:{}", 20_000 + 10 * id + door);
+        let words = [
+            ["admin", "member", "add"].map(str::to_owned).to_vec(),
+            vec![id.to_string(), format!("x{id}"), format!("{id:016x}"), format!("{id:064x}")],
+            vec![port(0), port(1), port(2)],
+            vec!["--store-version-newest".to_owned(), e2e::binaries::store_version().to_string()],
+        ]
+        .concat();
+        let config = cluster.node(leader).config_path();
+        let mut add = Command::new(node_binary());
+        let mut add = add.arg("--config").arg(config).args(words).spawn().expect("run paxos-node");
+        // Each round requests the transfer at a different moment of the change.
+        std::thread::sleep(Duration::from_micros(u64::from(round) * 137 % 12_000));
+        match admin(&cluster, leader, "transfer") {
+            Ok(text) => assert!(text.contains("took_us"), "{text}"),
+            Err(text) if text.contains("change is in progress: try again") => refused += 1,
+            // The leader may refuse the transfer, but it must name a clear reason.
+            Err(text) => {
+                let clear = ["does not lead", "did not take over", "cannot be reached"];
+                assert!(clear.iter().any(|words| text.contains(words)), "{text}");
+            }
+        }
+        add.wait().expect("it ends");
+    }
+    show(&format!("{refused} of {round} transfers met a change"));
+}
+
+/// PITFALLS 79: a transfer to a node that cannot lead is refused with the reason, and nothing
+/// changes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transfer_to_a_node_that_cannot_lead_is_refused() {
+    let mut cluster = start(3, |_| ()).await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let follower = leader % 3 + 1;
+    for (at, to, reason) in [
+        (leader, leader.to_string().as_str(), "already the leader"),
+        (leader, "9", "not a voter"),
+        (leader, "two", "no member is called `two`"),
+        (follower, "1", "does not lead: ask"),
+    ] {
+        let refusal = admin(&cluster, at, &format!("transfer {to}")).expect_err(reason);
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+    cluster.node(follower).kill();
+    // An earlier transfer could end the ballot of the leader, and the third node could be elected.
+    until("the dead node is missed", async || {
+        let status = cluster.nodes[leader as usize - 1].status().await;
+        status.is_some_and(|status| status.peers.iter().any(|p| p.id == follower && !p.connected))
+    })
+    .await;
+    let refusal = admin(&cluster, leader, &format!("transfer {follower}")).unwrap_err();
+    assert!(refusal.contains("cannot be reached"), "{refusal}");
+    tokio::time::sleep(Duration::from_millis(300)).await;
+    assert_eq!(cluster.wait_for_leader(SOON, |_| true).await.unwrap(), leader);
+}

@@ -1,0 +1,141 @@
+//! Tests the commands that create an inventory, and generate files from it.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::process::Command;
+
+use crate::lab_site::Said;
+use e2e::binaries::paxosctl_binary;
+
+pub(crate) fn paxosctl(args: &[&str]) -> Said {
+    let mut command = Command::new("timeout");
+    command.args(["60", paxosctl_binary()]).args(args).env_remove("PAXOS_INVENTORY");
+    Said::of(command.output().unwrap())
+}
+
+/// Creates an inventory of three machines in a new folder.
+fn initialised() -> (tempfile::TempDir, String) {
+    let folder = tempfile::tempdir().unwrap();
+    let answer = paxosctl(&["init", "10.0.0.11", "ops@10.0.0.12", "10.0.0.13:8022"]);
+    assert_eq!(answer.code, 0, "{}", answer.stderr);
+    let path = folder.path().join("mine.toml");
+    std::fs::write(&path, answer.stdout).unwrap();
+    let path = path.to_str().unwrap().to_owned();
+    (folder, path)
+}
+
+fn read(path: &str) -> hosts::Inventory {
+    hosts::load(path).unwrap_or_else(|problems| panic!("{problems}"))
+}
+
+#[test]
+fn init_writes_an_inventory_for_a_closed_cluster() {
+    let (_folder, path) = initialised();
+    let inventory = read(&path);
+    assert_eq!(inventory.hosts.len(), 3);
+    assert_eq!(inventory.hosts[2].ssh.port, Some(8022));
+    assert!(inventory.needs_login());
+}
+
+#[test]
+fn init_refuses_what_ssh_would_take_for_an_option() {
+    let answer = paxosctl(&["init", "--", "-oProxyCommand=touch owned"]);
+    assert_eq!((answer.code, answer.stdout.as_str()), (2, ""));
+    assert!(answer.stderr.contains("an address never begins with `-`"), "{}", answer.stderr);
+}
+
+#[test]
+fn invalid_inventory_shows_all_errors_and_exits_with_2() {
+    let (_folder, path) = initialised();
+    let text = std::fs::read_to_string(&path).unwrap();
+    let text = text.replace("id = 2", "id = 1").replace("max_lag_slots", "max_lag_slot");
+    std::fs::write(&path, text).unwrap();
+    let answer = paxosctl(&["-i", &path, "user", "add", "app"]);
+    assert_eq!((answer.code, answer.stdout.as_str()), (2, ""));
+    assert!(answer.stderr.contains("error: two hosts have the id 1"), "{}", answer.stderr);
+    assert!(answer.stderr.contains("did you mean `max_lag_slots`?"), "{}", answer.stderr);
+    assert!(answer.stderr.contains("has 2 errors"), "{}", answer.stderr);
+}
+
+#[test]
+fn bootstrap_needs_an_account_and_a_public_key() {
+    let (_folder, path) = initialised();
+    paxosctl(&["-i", &path, "bootstrap"]).expect(2).says("names no account for the node");
+    paxosctl(&["-i", &path, "-n", "n2", "bootstrap", "--dry-run"]).expect(0).says("account ops");
+    let private = paxosctl(&["-i", &path, "-n", "n2", "bootstrap", "--key", &path]);
+    assert_eq!(private.code, 2, "not one line with a public key");
+    let word = path.replace("mine.toml", "word.pub");
+    std::fs::write(&word, "END_OF_KEYS\n").unwrap();
+    paxosctl(&["-i", &path, "-n", "n2", "bootstrap", "--key", &word])
+        .expect(2)
+        .says("with a public key");
+}
+
+#[test]
+fn misspelt_command_gets_a_suggestion_and_no_arguments_print_the_groups() {
+    paxosctl(&["-i", "mine.toml", "destory"]).expect(2).says("'destroy'");
+    let help = paxosctl(&["--help"]).expect(0).says("\nSet up  init ").stdout;
+    assert_eq!(paxosctl(&[]).expect(2).stderr, help);
+}
+
+#[test]
+fn completions_and_the_man_page_are_generated() {
+    assert!(paxosctl(&["completions", "bash"]).stdout.contains("_paxosctl()"));
+    assert!(paxosctl(&["man"]).stdout.contains(".TH paxosctl"));
+}
+
+#[test]
+fn inventory_on_stdin_is_never_taken_for_a_folder() {
+    let current = tempfile::tempdir().unwrap();
+    std::fs::create_dir(current.path().join("-")).unwrap();
+    std::fs::write(current.path().join("-/members.toml"), "").unwrap();
+    let mut command = Command::new(paxosctl_binary());
+    command.args(["-i", "-", "call", "GET", "k"]).current_dir(&current);
+    let said = Said::of(command.output().unwrap());
+    assert!(said.code != 0 && !said.stderr.contains("members.toml"), "{}", said.stderr);
+}
+
+#[test]
+fn paths_that_other_programs_would_misread_are_refused() {
+    let (folder, path) = initialised();
+    let run = |current: &Path, line: &str| {
+        let mut command = Command::new(paxosctl_binary());
+        Said::of(command.args(line.split(' ')).current_dir(current).output().unwrap())
+    };
+    let plain = |line: &str| run(folder.path(), &format!("-i mine.toml {line}"));
+    // Prometheus would also read the rules in `run1`.
+    plain("monitor render --dir run[1]").expect(2).says("its path contains '['");
+    // The settings of ssh and Prometheus would name another folder, with U+FFFD in its name.
+    let latin = folder.path().join(OsStr::from_bytes(b"caf\xe9"));
+    std::fs::create_dir(&latin).unwrap();
+    std::fs::copy(&path, latin.join("mine.toml")).unwrap();
+    for line in ["-i mine.toml status", &format!("-i {path} monitor render")] {
+        run(&latin, line).expect(2).says("is not valid UTF-8");
+    }
+}
+
+#[test]
+fn paxosctl_without_a_node_program_says_how_to_build_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let alone = folder.path().join("paxosctl");
+    std::fs::copy(paxosctl_binary(), &alone).unwrap();
+    let output = Command::new(alone).arg("run").current_dir(&folder).output();
+    Said::of(output.unwrap()).expect(2).says("cannot find the node program").says("make compile");
+}
+
+#[test]
+fn passwords_are_refused_as_arguments() {
+    // All hosts of this inventory have loopback addresses.
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../hosts/inventories/loopback.toml");
+    for (args, variable) in [
+        (&["import", "redis://ann:secret@127.0.0.1:1"][..], "REDISCLI_AUTH"),
+        (&["import", "redis://secret@127.0.0.1:1"], "REDISCLI_AUTH"),
+        (&["import", "redis://127.0.0.1:1/0?password=secret"], "REDISCLI_AUTH"),
+        (&["call", "AUTH", "ann", "secret"], "PAXOS_PASSWORD"),
+        (&["call", "hello", "3", "auth", "ann", "secret"], "PAXOS_PASSWORD"),
+    ] {
+        let said = paxosctl(&[&["-i", path], args].concat()).expect(2).says(variable);
+        assert!(!said.stderr.contains("secret"), "{}", said.stderr);
+    }
+}

@@ -1,0 +1,539 @@
+//! Helpers for tests on lab hosts: network namespaces on this machine, each with its own sshd. The
+//! lab is removed at the end of the test. The helpers run `paxosctl` as a person would, and return
+//! its exit code, stdout and stderr.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+
+use crate::skipped;
+use e2e::binaries::paxosctl_binary;
+use e2e::local_cluster::PATIENT;
+
+use lab::{Lab, LabSettings};
+use rustix::process::{Pid, Signal, kill_process};
+use test_support::wait::blocking::eventually;
+
+/// Name of the nftables table with the rules that drop packets on a host.
+pub(crate) const TABLE: &str = "inet cut";
+
+/// The lab hosts of one test. Dropping this value removes the hosts and their files, even after a
+/// panic.
+pub(crate) struct Site {
+    pub(crate) lab: Lab,
+    pub(crate) folder: tempfile::TempDir,
+    name: String,
+}
+
+impl Site {
+    /// Creates a lab with this number of hosts. If this machine cannot run a lab, prints the reason
+    /// and returns `None`.
+    pub(crate) fn new(purpose: &str, hosts: usize) -> Option<Site> {
+        Site::create(purpose, hosts, false)
+    }
+
+    /// Creates a lab like [`Site::new`], but systemd is the first process of each host.
+    pub(crate) fn with_systemd(purpose: &str, hosts: usize) -> Option<Site> {
+        if let Err(reason) = lab::requirements_of_systemd() {
+            skipped(&reason.to_string());
+            return None;
+        }
+        Site::create(purpose, hosts, true)
+    }
+
+    fn create(purpose: &str, hosts: usize, systemd: bool) -> Option<Site> {
+        if let Err(reason) = lab::requirements() {
+            skipped(&reason.to_string());
+            return None;
+        }
+        let folder = folder_on_a_disk();
+        let name = format!("{purpose}-{}", std::process::id());
+        let dir = folder.path().join("labs");
+        let settings = LabSettings { name: name.clone(), dir, hosts, systemd };
+        let lab = match Lab::up(&settings) {
+            Err(error) if systemd => {
+                skipped(&format!(
+                    "systemd does not run in the namespaces of this machine: {error}"
+                ));
+                Lab::down(&settings.dir, &name).unwrap();
+                return None;
+            }
+            lab => lab.unwrap(),
+        };
+        Some(Site { lab, folder, name })
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    pub(crate) fn address(&self, host: &str) -> String {
+        self.lab.address_of(host).unwrap().to_string()
+    }
+
+    /// Runs `paxosctl -i <inventory> args…` without a terminal.
+    pub(crate) fn ctl(&self, inventory: &Path, args: &[&str]) -> Said {
+        Said::of(self.command(inventory, args).output().unwrap())
+    }
+
+    pub(crate) fn command(&self, inventory: &Path, args: &[&str]) -> Command {
+        self.command_of(paxosctl_binary(), inventory, args)
+    }
+
+    pub(crate) fn command_of(&self, paxosctl: &str, inventory: &Path, args: &[&str]) -> Command {
+        let mut command = Command::new(paxosctl);
+        command
+            .current_dir(self.folder.path())
+            .env_remove("PAXOS_INVENTORY")
+            .env_remove("PAXOS_PASSWORD")
+            .stdin(Stdio::null())
+            .arg("-i")
+            .arg(inventory)
+            .args(args);
+        command
+    }
+
+    /// Kills the node of a host, and the watcher that would start it again. So the node stays down
+    /// until a command starts it. Returns the number of killed nodes.
+    pub(crate) fn kill_node(&self, host: &str) -> usize {
+        let nodes = || self.lab.processes(host, "paxos-node").unwrap().len();
+        let count = nodes();
+        for pid in self.lab.processes(host, "paxos-host").unwrap() {
+            if command_line(pid).contains("\0watch\0") {
+                kill(pid);
+            }
+        }
+        eventually("the node ends with its watcher", || (nodes() == 0).then_some(()));
+        count
+    }
+
+    /// Starts the node of a host without `paxosctl`, as cron does at boot.
+    pub(crate) fn start_node(&self, host: &str) {
+        self.lab.output(host, START_WATCHER).unwrap();
+    }
+
+    /// Cuts a host off from the network: it drops all packets silently, until [`Site::heal`] is
+    /// called.
+    pub(crate) fn cut(&self, host: &str) {
+        let chain = |way: &str, device: &str| {
+            format!(
+                "chain {way} {{ type filter hook {way} priority -200; {device} lo accept; counter drop; }};"
+            )
+        };
+        let chains = chain("input", "iif") + &chain("output", "oif");
+        self.lab.output(host, &format!("nft 'table {TABLE} {{ {chains} }}'")).expect("nftables");
+    }
+
+    pub(crate) fn heal(&self, host: &str) {
+        self.lab.output(host, &format!("nft delete table {TABLE}")).unwrap();
+    }
+
+    /// Holds the operator lock of a host for another operator, until the returned file is dropped.
+    pub(crate) fn hold_lock(&self, host: &str) -> fs::File {
+        self.hold_lock_in(host, "opt/paxos")
+    }
+
+    pub(crate) fn hold_lock_in(&self, host: &str, deploy_dir: &str) -> fs::File {
+        let holder = serde_json::json!({
+            "token": "abc", "who": "ann@desk", "what": "upgrade", "since": "2026-01-02T03:04:05Z",
+        });
+        let folder = self.disk(host).join(deploy_dir);
+        fs::create_dir_all(&folder).unwrap();
+        let mut file = fs::File::create(folder.join("lock")).unwrap();
+        file.lock().unwrap();
+        writeln!(file, "{}", serde_json::json!({ "holder": holder, "is_ending": false })).unwrap();
+        file
+    }
+
+    /// Returns whether a command holds the operator lock of a host.
+    pub(crate) fn is_locked(&self, host: &str) -> bool {
+        let file = fs::File::open(self.disk(host).join("opt/paxos/lock"));
+        file.is_ok_and(|file| file.try_lock_shared().is_err())
+    }
+
+    /// Runs a `paxosctl` command, and kills it at the first line on stderr for which `is_mark`
+    /// returns true. Then returns `None`. If the command ends by itself, returns its exit code and
+    /// its stderr.
+    pub(crate) fn kill_at(
+        &self,
+        inventory: &Path,
+        args: &[&str],
+        mut is_mark: impl FnMut(&str) -> bool,
+    ) -> Option<Said> {
+        self.disturb(inventory, args, |line, _| is_mark(line))
+    }
+
+    /// Like [`Site::kill_at`], but `is_mark` also gets the process of the command.
+    fn disturb(
+        &self,
+        inventory: &Path,
+        args: &[&str],
+        mut is_mark: impl FnMut(&str, Pid) -> bool,
+    ) -> Option<Said> {
+        let mut command = self.command(inventory, args);
+        let mut tool = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let (mut stderr, mut is_killed) = (String::new(), false);
+        for line in BufReader::new(tool.stderr.take().unwrap()).lines() {
+            let line = line.unwrap();
+            if is_mark(&line, Pid::from_child(&tool)) {
+                tool.kill().unwrap();
+                is_killed = true;
+                break;
+            }
+            stderr += &format!("{line}\n");
+        }
+        let code = tool.wait().unwrap().code().unwrap_or(-1);
+        (!is_killed).then_some(Said { code, stdout: String::new(), stderr })
+    }
+
+    /// Runs a `paxosctl` command, and presses Ctrl-C at the first line on stderr that contains
+    /// `mark`.
+    pub(crate) fn ctrl_c_at(&self, inventory: &Path, args: &[&str], mark: &str) -> Said {
+        let mut command = self.command(inventory, args);
+        let mut tool = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let pid = Pid::from_child(&tool);
+        let mut stderr = String::new();
+        for line in BufReader::new(tool.stderr.take().unwrap()).lines() {
+            let line = line.unwrap();
+            if line.contains(mark) && !stderr.contains(mark) {
+                kill_process(pid, Signal::INT).unwrap();
+            }
+            stderr += &format!("{line}\n");
+        }
+        Said { code: tool.wait().unwrap().code().unwrap_or(-1), stdout: String::new(), stderr }
+    }
+
+    /// Runs a command repeatedly, and breaks each run off at the first step that no earlier run has
+    /// reached. A step is a new phase or a new progress line about a host. `breaks` says what happens at
+    /// these steps. After each break, calls `check` with its kind and the line of the step. Returns the
+    /// output of the first run without a break.
+    pub(crate) fn break_at_each_step(
+        &self,
+        inventory: &Path,
+        args: &[&str],
+        breaks: Breaks,
+        mut check: impl FnMut(Break, &str),
+    ) -> Said {
+        let hosts = self.lab.host_names();
+        // A progress line about a host starts with the name of the host, in a column of 12
+        // characters.
+        let host_of =
+            |line: &str| hosts.iter().find(|host| line.starts_with(&format!("{host:12} ")));
+        let (mut seen, mut breaks) = (BTreeSet::new(), breaks.iter().cycle());
+        for _ in 0..100 {
+            let mut step = None;
+            let ended = self.disturb(inventory, args, |line, tool| {
+                let (first, text) = line.split_once(' ').unwrap_or((line, ""));
+                // Ignore digits, because process ids, slots and times differ from run to run.
+                let words: String = text.chars().filter(|c| !c.is_ascii_digit()).collect();
+                let is_step = line.starts_with("==> ") || host_of(line).is_some();
+                if step.is_some() || !is_step || !seen.insert(format!("{first} {words}")) {
+                    return false;
+                }
+                let Some(how) = *breaks.next().unwrap() else { return false };
+                step = Some((how, line.to_owned()));
+                if how == Break::CutSsh {
+                    // Freeze the command, or it would be several steps further at the cut.
+                    kill_process(tool, Signal::STOP).unwrap();
+                    for host in host_of(line).map_or(&hosts[..], std::slice::from_ref) {
+                        self.cut_ssh(host);
+                    }
+                    kill_process(tool, Signal::CONT).unwrap();
+                }
+                how == Break::Kill
+            });
+            let Some((how, step)) = step else { return ended.unwrap() };
+            if let Some(said) = ended {
+                said.never_says("panicked").never_says("error[INTERNAL]");
+            }
+            check(how, &step);
+        }
+        panic!("the command never finishes its work: {seen:#?}");
+    }
+
+    /// Ends all ssh connections of a host. Its sshd accepts new ones.
+    fn cut_ssh(&self, host: &str) {
+        // Since OpenSSH 9.8, the processes of a connection have a name of their own.
+        self.lab.kill_processes(host, "sshd-session").unwrap();
+        for pid in self.lab.processes(host, "sshd").unwrap() {
+            if !command_line(pid).contains("[listener]") {
+                kill(pid);
+            }
+        }
+    }
+
+    /// Returns the folder with the disk of a host.
+    pub(crate) fn disk(&self, host: &str) -> PathBuf {
+        self.lab.dir().join("hosts").join(host).join("disk")
+    }
+
+    /// Returns the name of the release that the node of a host runs.
+    pub(crate) fn running_release(&self, host: &str) -> Option<String> {
+        let [pid] = self.lab.processes(host, "paxos-node").unwrap()[..] else { return None };
+        let program = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
+        Some(program.parent()?.file_name()?.to_str()?.to_owned())
+    }
+
+    /// Kills the node of a host, and waits until the host has started it again.
+    pub(crate) fn crash_node(&self, host: &str) {
+        let nodes = || self.lab.processes(host, "paxos-node").unwrap();
+        let before = nodes();
+        assert_eq!(self.lab.kill_processes(host, "paxos-node").unwrap(), 1, "on {host}");
+        eventually("the node runs again", || nodes().into_iter().find(|pid| !before.contains(pid)));
+    }
+
+    /// Writes `count` keys at the node of a host, each in its own slot. The value of the key `a7` begins with
+    /// `<a7-begin>`, and ends with `<a7-end>`.
+    pub(crate) fn write_keys(&self, host: &str, prefix: &str, count: usize) {
+        let client = redis::Client::open((self.address(host), 6379)).unwrap();
+        let mut connection = client.get_connection().unwrap();
+        for number in 0..count {
+            let key = format!("{prefix}{number}");
+            let value = format!("<{key}-begin>{}<{key}-end>", "v".repeat(500));
+            redis::cmd("SET").arg(key).arg(value).exec(&mut connection).unwrap();
+        }
+    }
+
+    pub(crate) fn key_count(&self, inventory: &Path, host: &str) -> usize {
+        let said = self.ctl(inventory, &["call", "-n", host, "DBSIZE"]).expect(0);
+        said.stdout.trim().parse().unwrap()
+    }
+
+    pub(crate) fn status(&self, inventory: &Path) -> serde_json::Value {
+        self.ctl(inventory, &["status", "-o", "json"]).json()
+    }
+
+    /// Waits until `paxosctl status` exits with `code` and its output contains all `words`.
+    #[track_caller]
+    pub(crate) fn until_said(&self, inventory: &Path, code: i32, words: &[&str]) {
+        let mut former_code = None;
+        eventually(&format!("a status of {code} with {words:?}"), || {
+            let said = self.ctl(inventory, &["status"]);
+            if former_code.replace(said.code) != Some(said.code) {
+                crate::show(&said.stdout);
+            }
+            (said.code == code && words.iter().all(|word| said.stdout.contains(word))).then_some(())
+        });
+    }
+
+    /// Returns an inventory where clients need no password. Its timeouts are long, so the leader
+    /// changes only if the test causes it. (The lab's own inventory has the default timeouts.)
+    pub(crate) fn open_inventory(&self) -> PathBuf {
+        self.open_inventory_with("")
+    }
+
+    /// Returns the same inventory as [`Site::open_inventory`], with additional settings for the
+    /// nodes.
+    pub(crate) fn open_inventory_with(&self, behaviour: &str) -> PathBuf {
+        let inventory = self.lab.dir().join("open.toml");
+        if !inventory.exists() {
+            let patient = self.path("patient.toml");
+            fs::write(&patient, fs::read_to_string(PATIENT).unwrap() + behaviour).unwrap();
+            let text = fs::read_to_string(self.lab.inventory()).unwrap();
+            let default = "config = \"default\"";
+            assert!(text.contains(default), "{text}");
+            let patient = format!("config = \"{}\"", patient.display());
+            fs::write(&inventory, text.replace(default, &patient)).unwrap();
+        }
+        inventory
+    }
+}
+
+/// `up` asks before it uses a host whose disk is in memory, and `/tmp` is in memory on some systems.
+fn folder_on_a_disk() -> tempfile::TempDir {
+    const TMPFS: rustix::fs::FsWord = 0x0102_1994;
+    let usual = std::env::temp_dir();
+    let is_in_memory = rustix::fs::statfs(&usual).unwrap().f_type == TMPFS;
+    tempfile::tempdir_in(if is_in_memory { "/var/tmp".into() } else { usual }).unwrap()
+}
+
+/// How a test breaks off a command of `paxosctl`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Break {
+    Kill,
+    CutSsh,
+}
+
+/// The breaks for the steps of a command. The list repeats itself. `None` lets a step pass.
+pub(crate) type Breaks = &'static [Option<Break>];
+
+pub(crate) const KILL_FIRST: Breaks = &[Some(Break::Kill), Some(Break::CutSsh)];
+pub(crate) const CUT_FIRST: Breaks = &[Some(Break::CutSsh), Some(Break::Kill)];
+pub(crate) const EVERY_OTHER_STEP: Breaks = &[Some(Break::Kill), None, Some(Break::CutSsh), None];
+
+fn command_line(pid: i32) -> String {
+    fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default()
+}
+
+fn kill(pid: i32) {
+    let pid = Pid::from_raw(pid).unwrap();
+    let _ = kill_process(pid, Signal::KILL);
+}
+
+/// A shell command that starts the watcher of a host in the background.
+pub(crate) const START_WATCHER: &str = "setsid setpriv --reuid paxos --regid paxos --clear-groups \
+    /opt/paxos/paxos-host watch /opt/paxos </dev/null >/dev/null 2>&1 &";
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        let removed = Lab::down(&self.folder.path().join("labs"), &self.name);
+        if !std::thread::panicking() {
+            removed.unwrap();
+        }
+    }
+}
+
+/// A command that waits until the cluster is healthy. The timeout is long, because the machine may
+/// be busy.
+pub(crate) const HEALTHY: [&str; 5] = ["status", "--wait", "healthy", "--timeout", "300s"];
+
+/// Settings for [`Site::open_inventory_with`]: segments of 1 MiB, and a snapshot after each 4 MiB.
+pub(crate) const SMALL_FILES: &str =
+    "segment_bytes = 1048576\ncommand_bytes_max = 262144\nsnapshot_every_bytes = 4194304\n";
+
+/// The output and the exit code of a command.
+#[derive(Debug)]
+pub(crate) struct Said {
+    pub(crate) code: i32,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
+}
+
+impl Said {
+    pub(crate) fn of(output: Output) -> Said {
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        let code = output.status.code().unwrap_or(-1);
+        Said { code, stdout: text(output.stdout), stderr: text(output.stderr) }
+    }
+
+    #[track_caller]
+    pub(crate) fn expect(self, code: i32) -> Said {
+        assert_eq!(self.code, code, "stdout:\n{}\nstderr:\n{}", self.stdout, self.stderr);
+        self
+    }
+
+    #[track_caller]
+    pub(crate) fn says(self, word: &str) -> Said {
+        let (out, err) = (&self.stdout, &self.stderr);
+        assert!(out.contains(word) || err.contains(word), "no `{word}` in:\n{out}\n{err}");
+        self
+    }
+
+    #[track_caller]
+    pub(crate) fn never_says(self, word: &str) -> Said {
+        let (out, err) = (&self.stdout, &self.stderr);
+        assert!(!out.contains(word) && !err.contains(word), "`{word}` in:\n{out}\n{err}");
+        self
+    }
+
+    /// Returns the commands that the hints suggest, without `paxosctl -i INVENTORY`.
+    ///
+    /// Leaves out the advice about a slow leader or disk, because it depends on the load of the machine.
+    pub(crate) fn suggested(&self) -> Vec<String> {
+        let lines = self.stdout.lines().chain(self.stderr.lines());
+        let hints =
+            lines.filter(|line| line.starts_with("hint: ") && !line.contains("measures the disk"));
+        let quoted = hints.flat_map(|hint| hint.split('`').skip(1).step_by(2));
+        let commands = quoted.filter_map(|text| text.splitn(4, ' ').nth(3));
+        commands.filter(|it| !it.starts_with("member lead ")).map(str::to_owned).collect()
+    }
+
+    /// Returns the lines on stderr that begin with `error`. The error lines of `make` begin
+    /// differently.
+    pub(crate) fn complaints(&self) -> Vec<&str> {
+        self.stderr.lines().filter(|line| line.starts_with("error")).collect()
+    }
+
+    #[track_caller]
+    pub(crate) fn json(&self) -> serde_json::Value {
+        let line = self.stdout.lines().last().unwrap_or_default();
+        serde_json::from_str(line)
+            .unwrap_or_else(|error| panic!("{error}: {}\n{}", self.stdout, self.stderr))
+    }
+}
+
+/// Reads until `mark` has appeared. Reads single bytes, so that the output after `mark` stays in
+/// the pipe.
+pub(crate) fn read_until(voice: &mut impl Read, mark: &str) -> String {
+    let mut said = Vec::new();
+    let mut byte = [0];
+    while !said.ends_with(mark.as_bytes()) {
+        let count = voice.read(&mut byte).unwrap();
+        assert!(count > 0, "ended without `{mark}`: {}", String::from_utf8_lossy(&said));
+        said.push(byte[0]);
+    }
+    String::from_utf8_lossy(&said).into_owned()
+}
+
+/// A lab whose nodes run a copy of `paxos-node` that belongs to the test. The test changes this
+/// file to create a new release.
+pub(crate) struct Releases {
+    pub(crate) site: Site,
+    pub(crate) inventory: PathBuf,
+    pub(crate) binary: PathBuf,
+}
+
+impl Releases {
+    pub(crate) fn new(purpose: &str) -> Option<Releases> {
+        Some(Releases::of(Site::new(purpose, 3)?))
+    }
+
+    pub(crate) fn of(site: Site) -> Releases {
+        let (inventory, binary) = (site.path("mine.toml"), site.path("paxos-node"));
+        fs::copy(e2e::binaries::node_binary(), &binary).unwrap();
+        let text = fs::read_to_string(site.open_inventory()).unwrap();
+        let text = text.replace("[cluster]", "[cluster]\nbinary = \"paxos-node\"");
+        fs::write(&inventory, text).unwrap();
+        for name in ["id_ed25519", "known_hosts"] {
+            fs::copy(site.lab.dir().join(name), site.path(name)).unwrap();
+        }
+        Releases { site, inventory, binary }
+    }
+
+    /// Creates a new release: the same program with some more bytes, so that it has another digest.
+    /// Returns the name of the release.
+    pub(crate) fn build(&self, name: &str) -> String {
+        let mut program = fs::read(e2e::binaries::node_binary()).unwrap();
+        program.extend_from_slice(name.as_bytes());
+        fs::write(&self.binary, &program).unwrap();
+        self.name()
+    }
+
+    pub(crate) fn name(&self) -> String {
+        deploy::digest::name(&deploy::digest::of_file(&self.binary).unwrap()).to_owned()
+    }
+
+    /// Creates a program that answers `--version`, but exits with an error when it is started as a
+    /// node. Returns the name of its release.
+    pub(crate) fn build_one_that_does_not_run(&self) -> Option<String> {
+        let shim = "int puts(const char*); int main(int n, char **v) { \
+                    if (n == 2) { puts(\"paxos-node 9\"); return 0; } \
+                    puts(\"I will not run\"); return 3; }";
+        let source = self.site.path("shim.c");
+        fs::write(&source, shim).unwrap();
+        let mut compiler = Command::new("cc");
+        let compiled = compiler.arg("-o").arg(&self.binary).arg(&source).status();
+        if !compiled.is_ok_and(|status| status.success()) {
+            skipped("cc cannot compile (Debian: gcc, libc6-dev)");
+            return None;
+        }
+        Some(self.name())
+    }
+
+    /// Runs `up` until the first node has been restarted, and returns the name of that node.
+    pub(crate) fn up_until_a_restart(&self) -> (Child, String) {
+        let mut up = self.site.command(&self.inventory, &["up"]);
+        let mut tool = up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut voice = BufReader::with_capacity(1, tool.stderr.take().unwrap());
+        let mut line = String::new();
+        while !line.contains(" started ") {
+            line.clear();
+            assert!(voice.read_line(&mut line).unwrap() > 0, "no node was restarted");
+        }
+        let name = line.split_whitespace().next().unwrap().to_owned();
+        tool.stderr = Some(voice.into_inner());
+        (tool, name)
+    }
+}

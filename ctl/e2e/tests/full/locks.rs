@@ -1,0 +1,142 @@
+//! Tests the method of `node/clients/locks.md` for locks. A lock with a TTL alone does not guarantee
+//! mutual exclusion: its holder may be paused until the lock has expired, and then continue as if
+//! it still held the lock. So each holder also gets a number when it takes the lock. The protected
+//! resource remembers the highest number, and refuses every lower number (PITFALLS 83).
+
+use std::time::{Duration, Instant};
+
+use crate::show;
+use e2e::local_cluster::{SOON, TestCluster, call, start, within};
+use redis_client::resp::Reply;
+use redis_client::{Client, Command, CommandResult};
+use test_support::wait::until;
+
+/// Time to live of the lock: ten minutes, so that it does not expire during the test.
+const TTL_MS: &str = "600000";
+
+/// Takes the lock for the client `token`. Returns the number of the new holder, or `None` if
+/// another client has the lock.
+async fn take(cluster: &TestCluster, token: &str) -> Option<i64> {
+    let lines = [
+        "MULTI".to_owned(),
+        format!("SET lock {token} NX PX {TTL_MS}"),
+        "INCR lock:number".to_owned(),
+        "EXEC".to_owned(),
+    ];
+    let word = |word: &str| word.to_owned().into();
+    let commands = lines.map(|line| line.split(' ').map(word).collect::<Command>());
+    let mut client = Client::new(cluster.target(), 0);
+    let mut results = Vec::new();
+    until("an answer to EXEC", async || {
+        results = client.run(&commands).await;
+        !matches!(results.last(), Some(CommandResult::Refused(_)))
+    })
+    .await;
+    match results.pop() {
+        Some(CommandResult::Done(Reply::Array(replies))) => match &replies[..] {
+            [Reply::Simple(ok), Reply::Integer(number)] if ok == "OK" => Some(*number),
+            [Reply::Nil, Reply::Integer(_)] => None,
+            other => panic!("{other:?}"),
+        },
+        other => panic!("{other:?} after {results:?}"),
+    }
+}
+
+/// The resource that the lock protects. It is outside the cluster.
+#[derive(Default)]
+struct Guarded {
+    highest: i64,
+}
+
+impl Guarded {
+    fn write(&mut self, number: i64) -> Result<(), i64> {
+        if number < self.highest {
+            return Err(self.highest);
+        }
+        self.highest = number;
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn paused_lock_holder_is_refused_after_expiry_pitfall_83() {
+    let mut cluster = start(3, |_| ()).await;
+    let mut guarded = Guarded::default();
+    let first = take(&cluster, "first").await.expect("the lock is free");
+    guarded.write(first).expect("the first holder");
+    assert_eq!(take(&cluster, "second").await, None, "the lock is taken");
+
+    // The first holder is paused until its lock has expired, and the leader changes meanwhile.
+    // Shorten the TTL, so that the test does not have to wait for ten minutes.
+    let mut client = Client::new(cluster.target(), 0);
+    call(&mut client, &[b"PEXPIRE", b"lock", b"400"]).await;
+    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    cluster.node(leader).kill();
+    cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
+    let mut second = None;
+    until("the lock running out", async || {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        second = take(&cluster, "second").await;
+        second.is_some()
+    })
+    .await;
+    let second = second.expect("just taken");
+    assert!(second > first, "{second} after {first}");
+    guarded.write(second).expect("the holder");
+
+    // The first holder continues, but it no longer holds the lock. The resource refuses its old
+    // number.
+    assert_eq!(guarded.write(first), Err(second));
+    let freed = call(&mut client, &[b"DELEX", b"lock", b"IFEQ", b"first"]).await;
+    assert_eq!(freed, Reply::Integer(0), "the first holder must not free the lock of the second");
+    cluster.node(leader).start().unwrap();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+}
+
+/// Runs `command`, which sets a key with a time to live. Returns the time from the start of the
+/// command until the key is gone.
+async fn lifetime(client: &mut Client, command: &str) -> Duration {
+    let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+    // This read makes the client find the leader. Otherwise the client might have to send the next
+    // command twice, which is wrong for a command with `NX`.
+    call(client, &[b"GET", words[1]]).await;
+    let began = Instant::now();
+    assert_eq!(call(client, &words).await, Reply::Simple("OK".into()), "{command}");
+    until("the end of the key", async || call(client, &[b"GET", words[1]]).await == Reply::Nil)
+        .await;
+    began.elapsed()
+}
+
+/// Keys expire by a clock that the leader writes into the log. This clock stops while the cluster
+/// has no leader. A key that is set after the next election must still live exactly as long as the
+/// client asked.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_set_after_a_time_without_a_leader_live_as_long_as_asked() {
+    const DOWN: Duration = Duration::from_secs(3);
+    const TTL: Duration = Duration::from_secs(2);
+    let mut cluster = start(3, |_| ()).await;
+    let mut client = Client::new(cluster.target(), 0);
+    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    cluster.node(leader).kill();
+    cluster.wait_for_leader(SOON, |id| id != leader).await.unwrap();
+    let after_election = lifetime(&mut client, "SET k v PX 2000").await;
+
+    cluster.node(leader).start().unwrap();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    (1..=3).for_each(|id| cluster.node(id).kill());
+    tokio::time::sleep(DOWN).await;
+    (1..=3).for_each(|id| cluster.node(id).start().unwrap());
+    cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let after_restart = lifetime(&mut client, "SET lock A NX PX 2000").await;
+
+    show(&format!(
+        "of {TTL:?}: {after_election:?} after an election, {after_restart:?} after a restart"
+    ));
+    for lived in [after_election, after_restart] {
+        assert!(
+            lived >= TTL * 99 / 100,
+            "a key was to live for {TTL:?}, and was gone after {lived:?}"
+        );
+        within("lifetime of a key", lived, TTL * 101 / 100 + Duration::from_millis(20));
+    }
+}

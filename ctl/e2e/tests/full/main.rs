@@ -1,0 +1,56 @@
+//! The end-to-end tests of `make test-full`. They form one binary, because linking one for each file
+//! would take longer than many of the tests. `cargo test -p e2e locks::` runs those of `locks.rs`.
+
+mod bad_input;
+mod builds;
+mod cannot_serve;
+mod chaos;
+mod clients;
+mod compatibility;
+mod damage;
+mod dev_tools;
+mod disk_trouble;
+mod failover;
+mod first_start;
+mod five_minutes;
+mod floor_plan;
+mod follower_reads;
+mod gateway;
+mod greedy;
+mod guides;
+mod handover;
+mod inventory;
+mod lab_site;
+mod last_copy;
+mod locks;
+mod long_writes;
+mod make_target;
+mod measures;
+mod membership;
+mod memory;
+mod mixed_presets;
+mod mixed_processors;
+mod moved_data;
+mod moving;
+mod no_doubt;
+mod other_nodes;
+mod page;
+mod pitfalls;
+mod plain_clients;
+mod run;
+mod scenarios;
+mod scrub;
+mod skips;
+mod small_machines;
+mod snapshots;
+mod sources;
+mod ssh;
+mod stats;
+mod suggested_commands;
+mod team;
+mod terminal;
+mod tls;
+mod users;
+mod wan;
+
+use e2e::{show, skipped};

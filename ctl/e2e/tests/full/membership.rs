@@ -1,0 +1,485 @@
+//! Tests membership changes of real nodes while clients write. The tests make the changes with
+//! `paxos-node admin member`. In some tests, the connections between the nodes use TLS, in others
+//! they are not encrypted. The tests print how long no write succeeded. They check that each change
+//! is made or refused as expected, that a removed member stops by itself and stays stopped, and
+//! that no acknowledged write is lost.
+
+mod stopped_members;
+
+use std::fs;
+use std::time::Duration;
+
+use crate::show;
+use api::status::{MemberRole, Role};
+use config::{MemberConfig, Members, PeerSecurity};
+use ctl::local::{LocalCluster, last_lines};
+use e2e::local_cluster::{
+    SOON, TestCluster, admin, ask_node, assert_no_lost_writes, call, description, member, start,
+    status_of, wait_for_writes,
+};
+use proof::load::{Load, Spec as LoadSpec};
+use redis_client::{Client, Target};
+use serde_json::Value;
+use test_support::wait::until;
+
+const CLIENTS: usize = 8;
+const CLOSE_SLOTS: u64 = 500;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_come_and_go_over_tls() {
+    come_and_go(PeerSecurity::Tls).await;
+}
+
+/// Adds a learner and promotes it, removes a follower, replaces another follower in one step, and
+/// removes the leader. PITFALLS 24: a removed member must stop, stay stopped, and disturb no other
+/// node.
+async fn come_and_go(peers: PeerSecurity) {
+    let mut cluster = start(3, |spec| spec.peers = peers).await;
+    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let follower = |nth: u32| (leader - 1 + nth) % 3 + 1;
+    let load = start_load(&cluster);
+
+    let four = join(&mut cluster, &load).await;
+    let status = status_of(&cluster, four).await;
+    assert_eq!(status.role, Role::Learner);
+    let promoted = change(&mut cluster, &load, &["promote", "n4"]).await;
+    assert_eq!(voters(&mut cluster).await, [1, 2, 3, 4]);
+
+    let gone = follower(1);
+    let removed = change(&mut cluster, &load, &["remove", &gone.to_string()]).await;
+    stops_for_good(&mut cluster, gone).await;
+
+    let five = join(&mut cluster, &load).await;
+    let swapped = follower(2);
+    let (old, new) = (format!("n{swapped}"), format!("n{five}"));
+    let replaced = change(&mut cluster, &load, &["replace", &old, &new]).await;
+    stops_for_good(&mut cluster, swapped).await;
+    let mut left = vec![leader, four, five];
+    left.sort_unstable();
+    assert_eq!(voters(&mut cluster).await, left);
+
+    let led_by = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let removed_leader = change(&mut cluster, &load, &["remove", &led_by.to_string()]).await;
+    stops_for_good(&mut cluster, led_by).await;
+    left.retain(|id| *id != led_by);
+    assert_eq!(voters(&mut cluster).await, left);
+    show(&format!(
+        "{peers:?} links, no write for: promote {promoted:?}, remove {removed:?}, replace \
+         {replaced:?}, remove the leader {removed_leader:?}"
+    ));
+    verify(&mut cluster, load).await;
+}
+
+/// A single change replaces all three voters, including the leader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_change_replaces_all_three_voters() {
+    let mut cluster = start(3, |spec| spec.peers = PeerSecurity::Tls).await;
+    let load = start_load(&cluster);
+    for _ in 0..3 {
+        join(&mut cluster, &load).await;
+    }
+    let pause = change(&mut cluster, &load, &["voters", "n4", "n5", "n6"]).await;
+    for id in 1..=3 {
+        stops_for_good(&mut cluster, id).await;
+    }
+    assert_eq!(voters(&mut cluster).await, [4, 5, 6]);
+    show(&format!("all three voters by three others at once: no write for {pause:?}"));
+    verify(&mut cluster, load).await;
+}
+
+/// PITFALLS 25, 27, 77: a harmful change must be refused with the reason, and must have no effect.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn harmful_change_is_refused_with_its_reason() {
+    let mut cluster = start(3, |spec| {
+        spec.peers = PeerSecurity::Tls;
+        spec.behaviour.window_slots = 16;
+        spec.behaviour.chaos = true;
+    })
+    .await;
+    // Write 150 large values, each in its own slot. A new node with a slow disk needs a while to
+    // catch up.
+    fill(&cluster, 150, 200 << 10).await;
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    let before = configuration(&mut cluster).await;
+    let four = start_another(&mut cluster);
+    let five = cluster.prepare_another().unwrap();
+
+    cannot(&mut cluster, &["promote", "n4"], "n4 is not a member: add it first").await;
+    cannot(&mut cluster, &["promote", "n1"], "n1 is a voter already").await;
+    cannot(&mut cluster, &["remove", "somebody"], "no member is called `somebody`").await;
+    cannot(&mut cluster, &["replace", "n1", "n9"], "n9 is not a member").await;
+    until("a follower saying who leads", async || {
+        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        refused(&cluster, leader % 3 + 1, &["promote", "n1"]).contains("does not lead: ask")
+    })
+    .await;
+    assert_eq!(configuration(&mut cluster).await, before, "a refused change had an effect");
+
+    // While the disk of n4 is slow, n4 lags, and its promotion is refused. Then the test ends the
+    // fault, and n4 is promoted.
+    chaos(&cluster, four.id, "disk 300 600").await;
+    make(&mut cluster, &description("add", &four)).await;
+    let mut reasons = Vec::new();
+    until("n4 becoming a voter", async || {
+        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let answer = member(&cluster, leader, &["promote", "n4"]);
+        if let Err(reason) = &answer {
+            if reason.contains("slots behind") {
+                chaos(&cluster, four.id, "heal").await;
+            }
+            reasons.push(reason.clone());
+        }
+        answer.is_ok()
+    })
+    .await;
+    assert!(reasons.iter().any(|reason| reason.contains("slots behind")), "{reasons:?}");
+
+    // n5 was never started, so the leader cannot reach it and must not make it a voter.
+    make(&mut cluster, &description("add", &five)).await;
+    for words in [&["promote", "n5"][..], &["replace", "n1", "n5"]] {
+        cannot(&mut cluster, words, "n5 cannot be reached").await;
+    }
+    make(&mut cluster, &["remove", "n5"]).await;
+    // The id of n5 cannot be used again, although n5 never ran.
+    cannot(&mut cluster, &description("add", &five), "never used again").await;
+
+    // If too few of the new voters can be reached, the leader must refuse the change before it
+    // proposes it.
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let others: Vec<u32> = (1..=4).filter(|id| *id != leader).collect();
+    cluster.node(others[0]).kill();
+    let to_three = format!("n{}", others[1]);
+    let dead = format!("n{}", others[0]);
+    until("the dead node being missed", async || {
+        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let status = cluster.nodes[leader as usize - 1].status().await;
+        status.is_some_and(|s| s.peers.iter().any(|peer| peer.name == dead && !peer.connected))
+    })
+    .await;
+    let two = ["voters", &dead, &format!("n{leader}")];
+    let missing = format!("can be reached and accept writes, 2 are needed; missing: {dead}");
+    cannot(&mut cluster, &two, &missing).await;
+    assert_eq!(voters(&mut cluster).await.len(), 4);
+    // A running member may be removed, because two of the remaining three voters can be reached.
+    make(&mut cluster, &["remove", &to_three]).await;
+    stops_for_good(&mut cluster, others[1]).await;
+    cluster.node(others[0]).start().unwrap();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+}
+
+/// PITFALLS 74: after every change and every restart, all nodes must report the same members.
+/// `member export` must write the same members to a file.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_nodes_report_the_same_members_after_changes_and_restarts() {
+    // Take snapshots often, so that restarted nodes read the members from a snapshot.
+    let mut cluster = start(3, |spec| {
+        spec.peers = PeerSecurity::Tls;
+        spec.behaviour.snapshot_every_bytes = spec.behaviour.segment_bytes;
+    })
+    .await;
+    let load = start_load(&cluster);
+    join(&mut cluster, &load).await;
+    change(&mut cluster, &load, &["promote", "n4"]).await;
+    change(&mut cluster, &load, &["remove", "n1"]).await;
+    stops_for_good(&mut cluster, 1).await;
+    fill(&cluster, 60, 200 << 10).await;
+    verify(&mut cluster, load).await;
+    for id in 2..=4 {
+        until("a snapshot", async || status_of(&cluster, id).await.snapshot_slot > 0).await;
+    }
+    let said = configuration(&mut cluster).await;
+    assert_eq!(said["removed"], serde_json::json!([1]));
+    let agree = async |cluster: &mut TestCluster| {
+        cluster.wait_until_caught_up(SOON).await.unwrap();
+        for id in 2..=4 {
+            let mut own = member(cluster, id, &["list"]).unwrap();
+            own["change_under_way"] = Value::Bool(false);
+            assert_eq!(own, said, "n{id}");
+            let exported = member(cluster, id, &["export"]).unwrap();
+            let toml = exported["members_toml"].as_str().expect("text").to_owned();
+            for name in ["n2", "n3", "n4"] {
+                assert!(toml.contains(&format!("name = \"{name}\"")), "n{id} exports {toml}");
+            }
+            assert_eq!(exported["number"], said["number"], "n{id}");
+        }
+    };
+    agree(&mut cluster).await;
+    for id in 2..=4 {
+        cluster.node(id).kill();
+        cluster.node(id).start().unwrap();
+    }
+    agree(&mut cluster).await;
+    // PITFALLS 27: the id of a removed node must never be used again. After the restart, only the
+    // snapshots of the nodes show that n1 was removed.
+    let members = Members::load(cluster.node(1).dir.join("members.toml")).unwrap();
+    cannot(&mut cluster, &description("add", &members.members[0]), "never used again").await;
+}
+
+/// Changes the lease length and the bound for clock drift while clients write. A restarted node
+/// must use the values of the configuration in the log, not those in its `node.toml`. The leader
+/// must refuse inconsistent values, and a store version that a member does not support.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cluster_settings_change_under_load() {
+    let mut cluster = start(3, |spec| {
+        spec.peers = PeerSecurity::Plain;
+        (spec.behaviour.lease_ms, spec.behaviour.phase1_ms) = (100, 200);
+    })
+    .await;
+    let load = start_load(&cluster);
+    let founded = status_of(&cluster, 1).await;
+    assert_eq!(founded.configuration.lease_ms, Some(100));
+    assert_eq!(
+        (founded.configuration.store_version, founded.file_differs),
+        (e2e::binaries::store_version(), Vec::new())
+    );
+
+    let shorter = change(&mut cluster, &load, &["settings", "--lease-ms", "60"]).await;
+    let both = ["settings", "--lease-ms", "80", "--drift-percent", "30"];
+    let both = change(&mut cluster, &load, &both).await;
+    let follower = cluster.wait_for_leader(SOON, |_| true).await.unwrap() % 3 + 1;
+    cluster.node(follower).kill();
+    cluster.node(follower).start().unwrap();
+    for id in 1..=3 {
+        until("the cluster settings", async || {
+            let configuration = status_of(&cluster, id).await.configuration;
+            (configuration.lease_ms, configuration.drift_percent) == (Some(80), Some(30))
+        })
+        .await;
+        let differs = status_of(&cluster, id).await.file_differs;
+        assert_eq!(differs[0], "lease_ms = 100, but the cluster uses 80", "n{id}");
+        assert_eq!(differs[1], "drift_percent = 20, but the cluster uses 30", "n{id}");
+    }
+    until("a lease by the new settings", async || {
+        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        status_of(&cluster, leader).await.lease_remaining_us > 0
+    })
+    .await;
+
+    cannot(&mut cluster, &["settings", "--lease-ms", "101"], "does not fit the timing").await;
+    cannot(&mut cluster, &["settings", "--lease-ms", "80"], "these settings are already in effect")
+        .await;
+    cannot(&mut cluster, &["settings", "--store-version", "0"], "cannot be lowered").await;
+    let newest = e2e::binaries::store_version();
+    let next = (newest + 1).to_string();
+    let beyond = ["settings", "--store-version", &next];
+    cannot(&mut cluster, &beyond, &format!("supports store versions up to {newest}, not {next}"))
+        .await;
+    show(&format!("no write for: a shorter L {shorter:?}, L and ρ {both:?}"));
+    verify(&mut cluster, load).await;
+}
+
+/// Starts clients that know the addresses of nine nodes. Some of these nodes are added later.
+fn start_load(cluster: &TestCluster) -> Load {
+    let addresses = (1..=9).map(|id| cluster.spec.listen(id).client.to_string());
+    // If a node is not running, its host refuses the connection immediately, and the client tries
+    // the next address.
+    Load::start(LoadSpec::new(Target::open(addresses.collect()), CLIENTS))
+}
+
+/// Creates the settings and the data of another node, and starts this node. It is not a member
+/// of the cluster yet.
+fn start_another(cluster: &mut TestCluster) -> MemberConfig {
+    let new = cluster.prepare_another().unwrap_or_else(|error| panic!("{error}"));
+    cluster.node(new.id).start().unwrap();
+    new
+}
+
+/// A hostile leader has added its own key, with an unused id, to the members file of a new node.
+/// The new node must stop trusting this key without a restart.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_member_forgets_a_key_that_was_planted_in_its_members_file() {
+    let mut cluster = start(3, |spec| spec.peers = PeerSecurity::Tls).await;
+    let load = start_load(&cluster);
+    let [new, planted] = [(); 2].map(|()| cluster.prepare_another().unwrap());
+    let file = cluster.node(new.id).dir.join("members.toml");
+    let mut members = Members::parse(&fs::read_to_string(&file).unwrap(), "").unwrap();
+    members.members.push(planted.clone());
+    fs::write(file, members.to_toml()).unwrap();
+    cluster.node(new.id).start().unwrap();
+    add(&mut cluster, &load, &new).await;
+    let closed = format!("closing its connections peer=n{}", planted.id);
+    until("the end of the trust in the planted key", async || {
+        last_lines(&cluster.node(new.id).log_path(), 200).contains(&closed)
+    })
+    .await;
+    verify(&mut cluster, load).await;
+}
+
+/// Adds a learner, waits until it has caught up, and returns its id.
+async fn join(cluster: &mut TestCluster, load: &Load) -> u32 {
+    let new = start_another(cluster);
+    add(cluster, load, &new).await;
+    new.id
+}
+
+/// Adds a learner and waits until it has caught up. Returns the longest time without a successful
+/// write.
+async fn add(cluster: &mut TestCluster, load: &Load, new: &MemberConfig) -> Duration {
+    let pause = change(cluster, load, &description("add", new)).await;
+    until("the learner catching up", async || {
+        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let status = status_of(cluster, leader).await;
+        let peer = status.peers.iter().find(|peer| peer.id == new.id);
+        peer.is_some_and(|peer| peer.connected && peer.lag_slots < CLOSE_SLOTS)
+    })
+    .await;
+    pause
+}
+
+/// Changes the members while clients write. Returns the longest time without a successful write.
+async fn change(cluster: &mut TestCluster, load: &Load, words: &[impl AsRef<str>]) -> Duration {
+    wait_for_writes(load, 50).await;
+    load.stats().reset_gap();
+    make(cluster, words).await;
+    wait_for_writes(load, 200).await;
+    load.stats().longest_gap()
+}
+
+/// Changes the members. Repeats the request if it was refused for a temporary reason.
+async fn make(cluster: &mut TestCluster, words: &[impl AsRef<str>]) {
+    until("the change", async || {
+        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        match member(cluster, leader, words) {
+            Ok(answer) => answer["configuration"].as_u64().is_some(),
+            Err(refusal) => {
+                let passes =
+                    ["slots behind", "no leader that can take requests", "does not lead: ask"];
+                assert!(passes.iter().any(|words| refusal.contains(words)), "{refusal}");
+                false
+            }
+        }
+    })
+    .await;
+}
+
+/// Injects a fault into a node (`admin chaos`), or ends the faults with `heal`.
+async fn chaos(cluster: &LocalCluster, id: u32, fault: &str) {
+    let command = format!("chaos {fault}");
+    until("an injected fault", async || admin(cluster, id, &command).is_ok()).await;
+}
+
+/// Checks that the leader refuses the change for this reason. Repeats the request while the cluster
+/// has no leader.
+async fn cannot(cluster: &mut TestCluster, words: &[impl AsRef<str>], reason: &str) {
+    until(reason, async || {
+        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let refusal = refused(cluster, leader, words);
+        let passes = ["no leader that can take requests", "does not lead: ask"];
+        let is_early = passes.iter().any(|words| refusal.contains(words));
+        assert!(is_early || refusal.contains(reason), "{refusal}");
+        !is_early
+    })
+    .await;
+}
+
+fn refused(cluster: &LocalCluster, at: u32, words: &[impl AsRef<str>]) -> String {
+    member(cluster, at, words).expect_err("it must be refused")
+}
+
+async fn configuration(cluster: &mut TestCluster) -> Value {
+    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    member(cluster, leader, &["list"]).unwrap()
+}
+
+async fn voters(cluster: &mut TestCluster) -> Vec<u32> {
+    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let status = status_of(cluster, leader).await;
+    let voters = status.configuration.members.iter();
+    voters.filter(|member| member.role == MemberRole::Voter).map(|member| member.id).collect()
+}
+
+/// Checks that a removed node exits by itself with code 0, and leaves the file `tombstone` in its
+/// data directory. The node must not start again, and its error must say that it was removed.
+async fn stops_for_good(cluster: &mut TestCluster, id: u32) {
+    until(&format!("n{id} stopping"), async || cluster.node(id).has_ended()).await;
+    let node = cluster.node(id);
+    let status = node.exit_status().expect("it ended by itself");
+    assert!(status.success(), "n{id} {status}: {}", last_lines(&node.log_path(), 10));
+    let tombstone = fs::read_to_string(node.data_dir().join("tombstone")).expect("a tombstone");
+    assert!(tombstone.starts_with("removed by configuration "), "{tombstone}");
+    let said = ask_node(node, []).expect_err("a removed node must not start again");
+    let first = tombstone.lines().next().expect("a line");
+    for words in ["was removed from the cluster", first, "never used again"] {
+        assert!(said.contains(words), "no `{words}` in: {said}");
+    }
+    // The node has already stopped by itself. `kill` only records that it should stay stopped.
+    cluster.node(id).kill();
+}
+
+/// Writes `count` values, each in its own slot.
+async fn fill(cluster: &TestCluster, count: usize, length: usize) {
+    let mut client = Client::new(cluster.target(), 0);
+    let value = vec![b'x'; length];
+    for number in 0..count {
+        let key = format!("fill:{number}");
+        call(&mut client, &[b"SET", key.as_bytes(), &value]).await;
+    }
+}
+
+/// Checks that no acknowledged write is lost, and that all nodes have caught up.
+async fn verify(cluster: &mut TestCluster, load: Load) {
+    let target =
+        Target::open((1..=9).map(|id| cluster.spec.listen(id).client.to_string()).collect());
+    let finished = load.stop().await;
+    let total = finished.stats.total();
+    show(&format!(
+        "  {} writes, told: {:?}, unknown outcome {}",
+        total.writes_ok, total.words, total.unknown
+    ));
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    assert_no_lost_writes(finished, &target).await;
+}
+
+mod long_runs {
+    use super::*;
+
+    /// The cluster grows from 1 node to 9 and shrinks back, one node at a time. Every second removal
+    /// removes the leader.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long run"]
+    async fn a_cluster_grows_from_one_to_nine_and_shrinks_back() {
+        let mut cluster = start(1, |spec| spec.peers = PeerSecurity::Tls).await;
+        let load = start_load(&cluster);
+        let (mut added, mut promoted) = (Vec::new(), Vec::new());
+        for size in 2..=9 {
+            let id = start_another(&mut cluster);
+            added.push(add(&mut cluster, &load, &id).await);
+            promoted.push(change(&mut cluster, &load, &["promote", &id.name]).await);
+            assert_eq!(voters(&mut cluster).await.len(), size);
+        }
+        cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+        let (mut removed, mut removed_leader) = (Vec::new(), Vec::new());
+        for size in (1..9).rev() {
+            let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+            let of_leader = size % 2 == 0;
+            let voters_now = voters(&mut cluster).await;
+            let goes = voters_now.iter().find(|id| (**id == leader) == of_leader).expect("a voter");
+            let pause = change(&mut cluster, &load, &["remove", &goes.to_string()]).await;
+            if of_leader {
+                removed_leader.push(pause)
+            } else {
+                removed.push(pause)
+            }
+            stops_for_good(&mut cluster, *goes).await;
+            assert_eq!(voters(&mut cluster).await.len(), size);
+        }
+        show("1 to 9 and back to 1, no write for (median, worst of each kind):");
+        for (kind, mut pauses) in [
+            ("add", added),
+            ("promote", promoted),
+            ("remove a follower", removed),
+            ("remove the leader", removed_leader),
+        ] {
+            pauses.sort_unstable();
+            let (median, worst) = (pauses[pauses.len() / 2], pauses[pauses.len() - 1]);
+            show(&format!("  {kind}, {} times: {median:?}, {worst:?}", pauses.len()));
+        }
+        verify(&mut cluster, load).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long run"]
+    async fn members_come_and_go_over_plain_links() {
+        come_and_go(PeerSecurity::Plain).await;
+    }
+}

@@ -1,0 +1,188 @@
+//! Tests members that are stopped for a while. Meanwhile, the membership changes, or an older copy
+//! replaces their data.
+
+use std::fs;
+use std::time::Duration;
+
+use api::status::Role;
+use config::PeerSecurity;
+use ctl::local::last_lines;
+use proof::load::Load;
+
+use super::{CLOSE_SLOTS, add, change, fill, start_another, start_load, stops_for_good, verify};
+use e2e::local_cluster::{
+    SOON, TestCluster, copy_dir, description, member, start, status_of, wait_for_writes,
+};
+use test_support::wait::until;
+
+/// Starts three nodes, stops a follower, and removes it while clients write. Returns the cluster,
+/// the clients, and the id of the removed node.
+async fn with_removed_member(peers: PeerSecurity) -> (TestCluster, Load, u32) {
+    let mut cluster = start(3, |spec| spec.peers = peers).await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let sleeper = leader % 3 + 1;
+    cluster.node(sleeper).kill();
+    let load = start_load(&cluster);
+    change(&mut cluster, &load, &["remove", &sleeper.to_string()]).await;
+    (cluster, load, sleeper)
+}
+
+/// PITFALLS 24: a node is stopped, then removed, then started again. It must not disturb the other
+/// nodes. It must learn that it was removed, stop, and stay stopped.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_removed_while_down_disturbs_no_other_node() {
+    for peers in [PeerSecurity::Plain, PeerSecurity::Tls] {
+        let (mut cluster, load, sleeper) = with_removed_member(peers).await;
+        cluster.node(sleeper).start().unwrap();
+        stops_for_good(&mut cluster, sleeper).await;
+        nobody_heard(&mut cluster, sleeper).await;
+        verify(&mut cluster, load).await;
+    }
+}
+
+/// A removed node starts after the other nodes have restarted. The other nodes refuse its
+/// connections, but no longer know that it was a member. So the removed node does not learn of its
+/// removal, and keeps trying to connect. It must not disturb the other nodes. When an operator
+/// gives it the current list of members, it must stop.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refused_removed_node_stops_when_an_operator_tells_it() {
+    for peers in [PeerSecurity::Plain, PeerSecurity::Tls] {
+        let (mut cluster, load, sleeper) = with_removed_member(peers).await;
+        verify(&mut cluster, load).await;
+        // Restart the other nodes. Then they know only the members of the newest configuration, and
+        // no longer know that the stopped node was a member.
+        for id in (1..=3).filter(|id| *id != sleeper) {
+            cluster.node(id).kill();
+            cluster.node(id).start().unwrap();
+        }
+        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        let _ = fs::remove_file(cluster.node(sleeper).log_path());
+        cluster.node(sleeper).start().unwrap();
+        until("the message that peers refuse the node", async || {
+            last_lines(&cluster.node(sleeper).log_path(), 200).contains("refuses this node")
+        })
+        .await;
+        // The removed node hears from no leader, so it could try to start an election. Give it time
+        // for this, then check that no other node has promised its ballot.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        nobody_heard(&mut cluster, sleeper).await;
+        // The status of the removed node must name the problem and the solution.
+        let advice = format!("`paxosctl member remove n{sleeper}` to stop it");
+        let mut alone = None;
+        until("the status that says why the node is isolated", async || {
+            alone = status_of(&cluster, sleeper).await.alone;
+            // On a busy machine, an attempt can also fail before the node has read the refusal.
+            alone.as_ref().is_some_and(|alone| alone.contains("refuses this node"))
+        })
+        .await;
+        let alone = alone.expect("just seen");
+        for words in ["run 'paxosctl up'", &advice.replace('`', "'")] {
+            assert!(alone.contains(words), "no `{words}` in: {alone}");
+        }
+        assert!(last_lines(&cluster.node(sleeper).log_path(), 200).contains(&advice));
+        assert_eq!(status_of(&cluster, leader).await.alone, None);
+        let exported = member(&cluster, leader, &["export"]).unwrap().to_string();
+        let told = member(&cluster, sleeper, &["import", &exported]).unwrap();
+        assert_eq!(told["removed_by"], 1, "{told}");
+        stops_for_good(&mut cluster, sleeper).await;
+    }
+}
+
+/// PITFALLS 113: while one member is stopped, all others are replaced. When this member starts
+/// again, it knows none of the new members. An operator must be able to give it the address of one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_that_knows_only_removed_peers_can_be_introduced() {
+    for (peers, by_export) in [(PeerSecurity::Plain, true), (PeerSecurity::Tls, false)] {
+        let mut cluster = start(3, |spec| spec.peers = peers).await;
+        let load = start_load(&cluster);
+        let leader = cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+        let sleeper = leader % 3 + 1;
+        cluster.node(sleeper).kill();
+        let mut new = Vec::new();
+        for _ in 0..2 {
+            new.push(start_another(&mut cluster));
+            add(&mut cluster, &load, new.last().unwrap()).await;
+        }
+        let all = [sleeper.to_string(), new[0].id.to_string(), new[1].id.to_string()];
+        change(&mut cluster, &load, &["voters", &all[0], &all[1], &all[2]]).await;
+        for id in (1..=3).filter(|id| *id != sleeper) {
+            stops_for_good(&mut cluster, id).await;
+        }
+        cluster.node(sleeper).start().unwrap();
+        // Wait long enough for many connection attempts between the restarted member and the new
+        // ones.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let status = status_of(&cluster, sleeper).await;
+        assert_eq!(status.leader, None, "{peers:?}: it found the cluster without an introduction");
+        let words = match by_export {
+            true => {
+                let exported = member(&cluster, new[0].id, &["export"]).unwrap();
+                vec!["import".to_owned(), exported.to_string()]
+            }
+            false => description("meet", &new[0]),
+        };
+        // First, the operator names a wrong node, with an unreachable address or an invalid key.
+        // The member must refuse this node, and must still accept the correct one afterwards.
+        let mut outsider = new[0].clone();
+        outsider.id += 50;
+        match peers {
+            PeerSecurity::Plain => outsider.peer = "10.0.0.1:7380".to_owned(),
+            PeerSecurity::Tls => outsider.public_key = "-".to_owned(),
+        }
+        let refusal = member(&cluster, sleeper, &description("meet", &outsider)).unwrap_err();
+        assert!(refusal.contains(&format!("n{}", outsider.id)), "{peers:?}: {refusal}");
+        member(&cluster, sleeper, &words).unwrap();
+        cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+        assert_eq!(status_of(&cluster, sleeper).await.role, Role::Follower, "{peers:?}");
+        // Check that the restarted member votes: after another node is killed, a quorum needs its
+        // vote.
+        cluster.node(new[1].id).kill();
+        cluster.wait_for_leader(SOON, |id| id != new[1].id).await.unwrap();
+        wait_for_writes(&load, 20).await;
+        cluster.node(new[1].id).start().unwrap();
+        verify(&mut cluster, load).await;
+    }
+}
+
+/// PITFALLS 10: a member starts with an older copy of its data, so it has forgotten its newer
+/// promises. It must exit at each start, until it has its own data back.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_with_an_older_copy_of_its_data_is_fenced() {
+    let mut cluster = start(3, |spec| spec.peers = PeerSecurity::Tls).await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let victim = leader % 3 + 1;
+    let data = cluster.node(victim).data_dir();
+    let (older, newer) = (data.with_file_name("older"), data.with_file_name("newer"));
+    cluster.node(victim).kill();
+    copy_dir(&data, &older);
+    cluster.node(victim).start().unwrap();
+    fill(&cluster, 20, 100).await;
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.node(victim).kill();
+    fs::rename(&data, &newer).unwrap();
+    copy_dir(&older, &data);
+    for _ in 0..2 {
+        let node = cluster.node(victim);
+        fs::remove_file(node.log_path()).unwrap();
+        node.start().unwrap();
+        until("the end of the fenced node", async || node.has_ended()).await;
+        let said = last_lines(&node.log_path(), 5);
+        assert_eq!(node.exit_status().unwrap().code(), Some(74), "{said}");
+        assert!(said.contains("is fenced") && said.contains("member rebuild"), "{said}");
+        assert!(data.join("outvoted").exists());
+        fill(&cluster, 20, 100).await;
+    }
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&newer, &data).unwrap();
+    cluster.node(victim).start().unwrap();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+}
+
+/// Checks that no other node has promised a ballot of the removed node.
+async fn nobody_heard(cluster: &mut TestCluster, removed: u32) {
+    cluster.wait_for_leader(SOON, |id| id != removed).await.unwrap();
+    for id in (1..=3).filter(|id| *id != removed) {
+        let ballot = status_of(cluster, id).await.ballot;
+        assert!(ballot.node != removed, "n{id} has promised {ballot} of the removed node");
+    }
+}

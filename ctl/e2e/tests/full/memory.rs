@@ -1,0 +1,228 @@
+//! Tests the memory use of real nodes. The data must stay within the limit. Clients that do not
+//! finish their commands must not use up the memory. Under overload, additional writes must wait at
+//! the clients.
+
+mod arrivals;
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
+
+use crate::show;
+use arrivals::Arrivals;
+use ctl::local::{last_lines, metric};
+use e2e::local_cluster::{
+    SOON, TestCluster, admin, call, number_from_env, resident_bytes, start, wait_for_writes,
+};
+use proof::load::{Load, Mix, Spec as LoadSpec};
+use redis_client::resp::Reply;
+use redis_client::{Client, CommandResult};
+use test_support::wait::until;
+
+const MIB: usize = 1 << 20;
+
+/// PITFALLS 45: many short `COPY` commands would create a lot of data. The leader must refuse them
+/// at the limit, and no node may exceed it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_stays_within_its_limit_on_all_nodes() {
+    const LIMIT: usize = 64 * MIB;
+    let mut cluster = start(3, |spec| spec.behaviour.store_bytes_max = LIMIT as u64).await;
+    let mut client = Client::new(cluster.target(), 0);
+    let shown = call(&mut client, &[b"CONFIG", b"GET", b"maxmemory"]).await;
+    assert!(format!("{shown:?}").contains(&LIMIT.to_string()), "{shown:?}");
+    call(&mut client, &[b"SET", b"long", &vec![b'v'; MIB - 200]]).await;
+    let mut copied = 0;
+    let refused = loop {
+        let name = format!("copy{copied}");
+        match client.call(&[b"COPY", b"long", name.as_bytes()]).await {
+            CommandResult::Done(_) => copied += 1,
+            CommandResult::Refused(word) if word == "OOM" => break word,
+            CommandResult::Refused(_) | CommandResult::Unknown(_) => {}
+        }
+        assert!(copied < 100, "the limit has no effect");
+    };
+    assert_eq!(refused, "OOM");
+    assert!(copied > 40, "{copied} copies");
+    for node in cluster.nodes.iter().map(|node| node.listen.http) {
+        until("the node showing its data", async || gauge(node, "paxos_store_bytes").await > 0)
+            .await;
+        assert!(gauge(node, "paxos_store_bytes").await <= LIMIT as u64);
+    }
+    // At the limit, reads and deletions must still succeed.
+    assert!(matches!(call(&mut client, &[b"GET", b"copy7"]).await, Reply::Bulk(_)));
+    call(&mut client, &[b"DEL", b"copy1", b"copy2"]).await;
+    call(&mut client, &[b"COPY", b"long", b"again"]).await;
+    assert!(matches!(call(&mut client, &[b"GET", b"again"]).await, Reply::Bulk(_)));
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+}
+
+/// A script writes the data, so that the log stays short. Its deletions leave a gap in each page of the
+/// allocator.
+#[tokio::test]
+async fn idle_node_returns_the_memory_of_flushed_data() {
+    let mut cluster = start(1, |_| ()).await;
+    let (mut client, pid) = (Client::new(cluster.target(), 0), cluster.node(1).pid().unwrap());
+    for first in (0..50_000).step_by(1_000) {
+        let fill =
+            format!("for i = {first}, {first} + 999 do redis.call('SETRANGE', i, 1900, 1) end");
+        call(&mut client, &[b"EVAL", fill.as_bytes(), b"0"]).await;
+    }
+    call(&mut client, &[b"EVAL", b"for i = 0, 50000, 10 do redis.call('DEL', i) end", b"0"]).await;
+    let full = resident_bytes(pid);
+    call(&mut client, &[b"FLUSHALL"]).await;
+    until("the return of the memory", async || resident_bytes(pid) + 60 * (MIB as u64) < full)
+        .await;
+}
+
+/// Each client sends one long inline command and the first byte of another one. Then it is idle.
+#[tokio::test]
+async fn idle_connections_keep_no_buffer_of_their_last_request() {
+    const CLIENTS: usize = 800;
+    let mut cluster = start(1, |_| ()).await;
+    let (address, pid) = (cluster.node(1).listen.client, cluster.node(1).pid().unwrap());
+    let request = format!("EXISTS {}\r\n*", "a".repeat(65_000));
+    let connect = |_| {
+        let mut socket = TcpStream::connect(address).unwrap();
+        socket.write_all(request.as_bytes()).unwrap();
+        socket.read_exact(&mut [0; 4]).unwrap();
+        socket
+    };
+    let before = resident_bytes(pid);
+    let _idle: Vec<TcpStream> = (0..CLIENTS).map(connect).collect();
+    let growth = resident_bytes(pid).saturating_sub(before) as usize;
+    assert!(growth < CLIENTS * request.len() / 2, "{growth} bytes");
+}
+
+/// PITFALLS 42: many clients begin a command and do not finish it. Each client stays within its own
+/// memory limit, but together they exceed the common limit. The node must close some of their
+/// connections, and must still serve other clients.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_unfinished_commands_stay_within_the_memory_limit() {
+    const LIMIT: usize = 8 * MIB;
+    const FRAME: usize = 900_000;
+    let mut cluster = start(1, |spec| spec.behaviour.clients_bytes_max = LIMIT as u64).await;
+    let (address, http) = (cluster.node(1).listen.client, cluster.node(1).listen.http);
+    let flood: Vec<_> =
+        (0..60).map(|_| std::thread::spawn(move || begin(address, FRAME))).collect();
+    let mut most = 0;
+    until("the end of some connections", async || {
+        most = most.max(gauge(http, "paxos_client_memory_bytes").await);
+        gauge(http, "paxos_client_evictions_total").await > 3
+    })
+    .await;
+    // The node may exceed the limit for a moment, before it closes a connection. So allow 2 MiB
+    // more.
+    assert!(most <= (LIMIT + 2 * MIB) as u64, "{most} bytes");
+    let mut client = Client::new(cluster.target(), 0);
+    let done = call(&mut client, &[b"SET", b"k", b"v"]).await;
+    assert_eq!(done, Reply::Simple("OK".into()));
+    drop(flood.into_iter().map(|thread| thread.join().expect("no panic")).collect::<Vec<_>>());
+    let said = last_lines(&cluster.node(1).log_path(), 200);
+    assert!(said.contains("the client has sent only a part of a command"), "{said}");
+    until("room again", async || gauge(http, "paxos_client_memory_bytes").await < LIMIT as u64 / 2)
+        .await;
+}
+
+/// PITFALLS 45: for OVERLOAD_SECONDS, more than twice as many writes arrive as the cluster can
+/// execute. The leader must stay within its memory limits and execute as many writes as before. It
+/// may refuse writes with an error, but must not close connections. Afterwards, writes must be as
+/// fast as before.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn overload_stays_within_the_memory_limits() {
+    const CLIENTS_LIMIT: usize = 8 * MIB;
+    /// Maximum growth of the leader's memory. It allows for batches in flight, the log, snapshots
+    /// and connections to peers, and for freed memory that the allocator still keeps.
+    const GROWTH_MAX: u64 = 64 * MIB as u64;
+    let lasts = Duration::from_secs(number_from_env("OVERLOAD_SECONDS").unwrap_or(5));
+    let mut cluster = start(3, |spec| {
+        spec.behaviour.chaos = true;
+        (spec.behaviour.command_bytes_max, spec.behaviour.window_bytes) = (64 << 10, 512 << 10);
+        // With frequent snapshots, only a short tail of the log stays in memory.
+        (spec.behaviour.snapshot_every_bytes, spec.behaviour.segment_bytes) = (8 << 20, 4 << 20);
+        spec.behaviour.clients_bytes_max = CLIENTS_LIMIT as u64;
+    })
+    .await;
+    // Slow down the disks. Then the disks limit the number of writes per second, and other programs
+    // on this machine hardly change this number.
+    slow_disks(&cluster, lasts);
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let address = cluster.node(leader).listen.client;
+    let began = Instant::now();
+    let full = Arrivals::at_rate(address, 1e6, Duration::from_secs(2)).await;
+    let capacity = full.done as f64 / began.elapsed().as_secs_f64();
+    let before = latency_of_one(&cluster).await;
+
+    let (http, pid) = (cluster.node(leader).listen.http, cluster.node(leader).pid().unwrap());
+    let resident_before = resident_bytes(pid);
+    // The test needs more than twice as many writes as the cluster can execute. Send six times as
+    // many, because the measured capacity may be too low. The additional writes in `noticed` would
+    // exceed `GROWTH_MAX` if the leader kept them in memory.
+    let noticed = 2.0 * GROWTH_MAX as f64 / arrivals::VALUE_BYTES as f64 / lasts.as_secs_f64();
+    let rate = 6.0 * capacity + noticed;
+    let arriving = tokio::spawn(Arrivals::at_rate(address, rate, lasts));
+    let (mut resident, mut held) = (0, 0);
+    while !arriving.is_finished() {
+        resident = resident.max(resident_bytes(pid));
+        held = held.max(gauge(http, "paxos_client_memory_bytes").await);
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let arrived = arriving.await.unwrap();
+    let mut after = Duration::ZERO;
+    until("writes as quick as before", async || {
+        after = latency_of_one(&cluster).await;
+        after < 3 * before + Duration::from_millis(250)
+    })
+    .await;
+    let growth = resident.saturating_sub(resident_before);
+    show(&format!(
+        "{capacity:.0} writes/s can be done. {rate:.0} of them for {lasts:?}: {arrived:?}; the leader grew by \
+         {growth} bytes, clients held {held}; a write took {before:?} before and {after:?} after"
+    ));
+    let excess = (arrived.count - arrived.done) * arrivals::VALUE_BYTES as u64;
+    assert!(arrived.count > 2 * arrived.done, "{arrived:?}: the cluster was not overloaded");
+    assert!(excess > GROWTH_MAX, "{excess} waiting bytes are too few to show a leak");
+    assert!(growth < GROWTH_MAX, "{growth} bytes");
+    assert!(held <= (CLIENTS_LIMIT + 2 * MIB) as u64, "{held} bytes");
+    // Overload must not reduce the work of the node to almost nothing. Require only a tenth of the
+    // capacity, because a busy machine may slow down the node too.
+    assert!(
+        arrived.done as f64 > capacity * lasts.as_secs_f64() / 10.0,
+        "overload reduced the work too much"
+    );
+    assert!(arrived.refused.keys().all(|word| word == "TRYAGAIN"), "{:?}", arrived.refused);
+    assert_eq!(arrived.unanswered, 0, "every write that was sent needs an answer");
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+}
+
+/// Makes each sync of all nodes take 50 ms longer, until after the end of the test.
+fn slow_disks(cluster: &TestCluster, lasts: Duration) {
+    for id in 1..=3 {
+        admin(cluster, id, &format!("chaos disk 50 {}", lasts.as_secs() + 120)).unwrap();
+    }
+}
+
+/// The median latency of a single client.
+async fn latency_of_one(cluster: &TestCluster) -> Duration {
+    let mut spec = LoadSpec::new(cluster.target(), 1);
+    spec.mix = Mix { set: 1, incr: 0, append: 0, get: 0, register: 0 };
+    let load = Load::start(spec);
+    wait_for_writes(&load, 15).await;
+    let latency = load.stats().total().latencies.percentile(50.0);
+    load.stop().await;
+    latency
+}
+
+/// Connects and sends a `SET` command that lacks its last byte.
+fn begin(address: SocketAddr, frame: usize) -> Option<TcpStream> {
+    let mut stream = TcpStream::connect(address).ok()?;
+    stream.set_write_timeout(Some(Duration::from_millis(500))).ok()?;
+    stream.write_all(format!("*3\r\n$3\r\nSET\r\n$1\r\nf\r\n${frame}\r\n").as_bytes()).ok()?;
+    // The write fails if the node stops reading or closes the connection.
+    let _ = stream.write_all(&vec![b'x'; frame - 1]);
+    Some(stream)
+}
+
+/// Returns a value from a node's metrics, or 0 if it is missing.
+async fn gauge(http: SocketAddr, name: &str) -> u64 {
+    metric(http, name).await.unwrap_or(0.0) as u64
+}

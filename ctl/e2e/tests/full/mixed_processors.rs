@@ -1,0 +1,125 @@
+//! A cluster with an emulated ARM node beside two nodes of this machine.
+
+use std::sync::Arc;
+
+use ctl::local::{LocalGateway, metric};
+use ctl::verification::agreement::compare_states;
+use gateway::Options;
+use monitoring::http;
+use proof::check::Verdict;
+use proof::delivery::Actors;
+use proof::load::{Load, Spec};
+use proof::mixed_load::Clients;
+use proof::routes::Routes;
+use redis_client::{Client, Target};
+use test_support::wait::until;
+use tokio::runtime::Handle;
+
+use crate::show;
+use e2e::local_cluster::{
+    SOON, TestCluster, admin, assert_no_lost_writes, call, current_leader, start, status_of,
+    trim_logs,
+};
+
+const X86: u32 = 1;
+const OTHER_X86: u32 = 2;
+const ARM: u32 = 3;
+/// The number of requests of all types that must have an effect under each leader.
+const VARIED_MIN: u64 = 200;
+
+async fn run_load_of_all_types(cluster: &mut TestCluster, leader: u32) {
+    until("the chosen leader", async || keep_leader(cluster, leader).await).await;
+    // The direct clients wait for the slow ARM node, and check its replies.
+    let address = vec![cluster.node(ARM).listen.client.to_string()];
+    let target = Target { patience: SOON, ..Target::open(address.clone()) };
+    call(&mut Client::new(target.clone(), 0), &[b"FLUSHALL"]).await;
+    let options = Options::new(address, (cluster.spec.address, 0).into());
+    let gateway = LocalGateway::start(Options { hold: SOON, ..options }).unwrap();
+    let load = Load::start(Spec { history_max: 0, ..Spec::new(target.clone(), 1) });
+    let routes = Routes::new(target.clone(), gateway.target(), Arc::clone(load.stats()));
+    let mixed = Clients::start(&Handle::current(), &routes, leader.into());
+    let actors = Actors::start(&Handle::current(), &routes, leader.into());
+    until("requests of all types", async || {
+        keep_leader(cluster, leader).await && mixed.shared.varied() >= VARIED_MIN
+    })
+    .await;
+
+    // The clients send the missing kinds of requests before they stop.
+    let ((shared, history), mut finished, (delivery, _)) =
+        tokio::join!(mixed.stop(), load.stop(), actors.finish(SOON));
+    cluster.nobody_died().unwrap();
+    assert_eq!(shared.strange(), [""; 0]);
+    assert_eq!(shared.missing(), [""; 0]);
+    assert_eq!(delivery, Verdict::Holds);
+    finished.history = history;
+    assert_no_lost_writes(finished, &target).await;
+    let (writes, varied) = (shared.writes_ok(), shared.varied());
+    show(&format!("leader n{leader}: {writes} checked writes, {varied} requests of all types"));
+}
+
+/// Returns true if this node leads. Otherwise asks the leader for a transfer.
+async fn keep_leader(cluster: &mut TestCluster, id: u32) -> bool {
+    cluster.nobody_died().unwrap();
+    let Some(leader) = current_leader(cluster).await else { return false };
+    leader == id || admin(cluster, leader, &format!("transfer {id}")).is_ok()
+}
+
+async fn send_snapshot(cluster: &mut TestCluster, sender: u32, receiver: u32) {
+    const INSTALLED: &str = r#"paxos_snapshots_total{kind="install",result="ok"}"#;
+    cluster.node(receiver).kill();
+    trim_logs(cluster, &[sender]).await;
+    // Now the data can only come from the sender.
+    cluster.node(OTHER_X86).kill();
+    cluster.node(receiver).start().unwrap();
+    until(&format!("a snapshot of n{sender} at n{receiver}"), async || {
+        cluster.nobody_died().unwrap();
+        metric(cluster.node(receiver).listen.http, INSTALLED).await >= Some(1.0)
+    })
+    .await;
+    cluster.node(OTHER_X86).start().unwrap();
+}
+
+/// Nodes show the hashes of only some slots. So this function fills slots until all show a new one.
+async fn wait_for_equal_states(cluster: &mut TestCluster) {
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let slot = status_of(cluster, leader).await.chosen_slot;
+    let mut client = Client::new(cluster.target(), 0);
+    until("the same state hash at all nodes", async || {
+        call(&mut client, &[b"INCR", b"filler"]).await;
+        cluster.nobody_died().unwrap();
+        let mut statuses = cluster.statuses().await;
+        for status in statuses.iter_mut().flatten() {
+            status.state_hashes.retain(|hash| hash.slot > slot);
+        }
+        compare_states(&statuses).unwrap() > 0
+    })
+    .await;
+    show(&format!("equal states after slot {slot}"));
+}
+
+mod manual {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "it needs a node for ARM; `cargo xtask test-arm` runs it"]
+    async fn arm_node_keeps_the_state_hash_as_follower_as_leader_and_through_snapshots() {
+        let program =
+            std::env::var_os("EMULATED_NODE").expect("`cargo xtask test-arm` names the node");
+        let mut cluster = start(3, |spec| spec.peers = config::PeerSecurity::Tls).await;
+        cluster.node(ARM).kill();
+        cluster.node(ARM).binary = program.into();
+        cluster.node(ARM).start().unwrap();
+        cluster.wait_until_caught_up(SOON).await.unwrap();
+        for node in &cluster.nodes {
+            let page = http::get(&node.listen.http.to_string(), "/metrics", SOON).await.unwrap();
+            assert_eq!(page.text.contains("arch=\"aarch64\""), node.id == ARM, "{}", node.name);
+        }
+
+        for (leader, follower) in [(X86, ARM), (ARM, X86)] {
+            run_load_of_all_types(&mut cluster, leader).await;
+            wait_for_equal_states(&mut cluster).await;
+            send_snapshot(&mut cluster, leader, follower).await;
+            wait_for_equal_states(&mut cluster).await;
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The two sides of a move: a real Redis or Valkey, and the cluster of `paxosctl run`.
+
+use std::io::{Seek, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::{Command, Stdio};
+
+use ctl::local::{ChildProcess, spawn_child};
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+use test_support::wait::blocking::eventually;
+
+use crate::clients::has_redis_cli;
+use crate::lab_site::{HEALTHY, Said, read_until};
+use crate::make_target::{checkout, free_base_port};
+use crate::run::nodes_of;
+use e2e::binaries::{node_binary, paxosctl_binary};
+use e2e::local_cluster::own_address;
+
+/// The Redis of this machine, which is 7.0 in Debian 12. Other names are those of `ctl/xtask/scripts/servers`.
+pub(crate) const INSTALLED: &str = "redis-server";
+
+/// Sends commands, one on each line. Returns the words of all replies, with a space between them.
+fn call(address: SocketAddr, lines: &str) -> String {
+    let mut input = tempfile::tempfile().unwrap();
+    writeln!(input, "{lines}").and_then(|()| input.rewind()).unwrap();
+    let mut cli = Command::new("redis-cli");
+    cli.args(["-c", "-u", &format!("redis://{address}")]).stdin(input);
+    let replies = String::from_utf8_lossy(&cli.output().unwrap().stdout).into_owned();
+    assert!(!replies.contains("ERR ") && !replies.contains("Invalid"), "{lines}:\n{replies}");
+    Vec::from_iter(replies.split_whitespace()).join(" ")
+}
+
+pub(crate) struct Redis {
+    _process: ChildProcess,
+    pub(crate) address: SocketAddr,
+    pub(crate) url: String,
+    pub(crate) folder: TempDir,
+}
+
+impl Redis {
+    /// Returns `None` if this server is not installed.
+    pub(crate) fn start(name: &str, options: &str) -> Option<Redis> {
+        let mut server = match name {
+            INSTALLED => Command::new(name),
+            _ => Command::new(checkout().join(format!("target/servers/{name}/bin/redis-server"))),
+        };
+        let (address, folder) = (SocketAddr::new(own_address(), 7379), TempDir::new().unwrap());
+        let ip = address.ip();
+        let options = format!(
+            "--bind {ip} --cluster-announce-ip {ip} --port 7379 --cluster-port 7380 --protected-mode no \
+             --enable-debug-command yes {options}"
+        );
+        server.args(["--save", ""]).args(options.split_whitespace());
+        server.current_dir(&folder).stdout(Stdio::null());
+        let (Ok(process), true) = (spawn_child(server), has_redis_cli()) else {
+            crate::skipped(&format!(
+                "a move, because there is no {name}; see ctl/xtask/scripts/servers"
+            ));
+            return None;
+        };
+        eventually("Redis answers", || TcpStream::connect(address).ok());
+        Some(Redis { _process: process, address, url: format!("redis://{address}"), folder })
+    }
+
+    pub(crate) fn call(&self, lines: &str) -> String {
+        call(self.address, lines)
+    }
+}
+
+pub(crate) struct Cluster {
+    _process: ChildProcess,
+    port: u16,
+    pub(super) folder: TempDir,
+}
+
+impl Cluster {
+    pub(crate) fn start(servers: u32) -> Cluster {
+        let (folder, port) = (TempDir::new().unwrap(), free_base_port());
+        let mut run = Command::new(paxosctl_binary());
+        run.args(
+            format!("run --clients 0 --servers {servers} --base-port {port} --binary").split(' '),
+        );
+        run.arg(node_binary()).arg("--dir").arg(folder.path()).stdout(Stdio::null());
+        let cluster = Cluster { _process: spawn_child(run).unwrap(), port, folder };
+        eventually("the gateway listens", || TcpStream::connect(cluster.gateway()).ok());
+        eventually("a healthy cluster", || (cluster.ctl(&HEALTHY).code == 0).then_some(()));
+        cluster
+    }
+
+    pub(crate) fn gateway(&self) -> SocketAddr {
+        ([127, 0, 0, 1], self.port + 3).into()
+    }
+
+    pub(crate) fn call(&self, lines: &str) -> String {
+        call(self.gateway(), lines)
+    }
+
+    pub(super) fn command(&self, words: &[&str]) -> Command {
+        let mut command = Command::new(paxosctl_binary());
+        command.arg("-i").arg(self.folder.path().join(self.port.to_string())).args(words);
+        command
+    }
+
+    pub(crate) fn ctl(&self, words: &[&str]) -> Said {
+        Said::of(self.command(words).output().unwrap())
+    }
+
+    /// Starts a command with `--follow`, and waits until it is ready for the switch.
+    pub(super) fn follow(&self, words: &[&str]) -> Following {
+        let mut command = self.command(words);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut following = Following(spawn_child(command).unwrap());
+        following.until("stop your programs");
+        following
+    }
+
+    pub(super) fn kill_leader(&self) {
+        let status = self.ctl(&[&HEALTHY[..], &["-o", "json"]].concat()).expect(0).json();
+        let folder = format!("{}/{}/", self.port, status["leader"]["name"].as_str().unwrap());
+        let pid = nodes_of(&self.folder.path().join(folder))[0];
+        kill_process(Pid::from_raw(pid as i32).unwrap(), Signal::KILL).unwrap();
+    }
+}
+
+/// A running move. Dropping it kills the process.
+pub(super) struct Following(ChildProcess);
+
+impl Following {
+    pub(super) fn until(&mut self, text: &str) -> String {
+        read_until(self.0.0.stderr.as_mut().unwrap(), text)
+    }
+
+    pub(super) fn press_enter(&mut self) {
+        writeln!(self.0.0.stdin.as_ref().unwrap()).unwrap();
+    }
+
+    /// Presses Enter, and ends the search for late writes with Ctrl-C.
+    pub(super) fn switch(mut self) -> Said {
+        self.press_enter();
+        let earlier = self.until(" your programs");
+        assert!(earlier.ends_with("start your programs"), "{earlier}");
+        kill_process(Pid::from_child(&self.0.0), Signal::INT).unwrap();
+        let said = self.end().expect(0);
+        Said { stderr: earlier + &said.stderr, ..said }
+    }
+
+    pub(super) fn end(mut self) -> Said {
+        let child = &mut self.0.0;
+        let stderr = std::io::read_to_string(child.stderr.take().unwrap()).unwrap();
+        let stdout = std::io::read_to_string(child.stdout.take().unwrap()).unwrap();
+        Said { code: child.wait().unwrap().code().unwrap_or(-1), stdout, stderr }
+    }
+}

@@ -1,0 +1,216 @@
+//! Tests `paxosctl run` as a person would use it.
+
+mod faults;
+mod logs;
+mod other_terminal;
+
+use std::ffi::OsStr;
+use std::io::{BufRead, BufReader, Read};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use crate::clients::python;
+use crate::lab_site::Said;
+use crate::make_target::{checkout, free_base_port};
+use e2e::binaries::{node_binary, paxosctl_binary};
+use rustix::process::{Pid, Signal, kill_process};
+use test_support::wait::blocking::eventually;
+
+/// Runs `paxosctl` until it ends. It must end within ten minutes, with this exit code.
+fn paxosctl(args: &[impl AsRef<OsStr>], code: i32) -> Said {
+    let output = Command::new("timeout").args(["600", paxosctl_binary()]).args(args).output();
+    Said::of(output.unwrap()).expect(code)
+}
+
+/// Runs a command that must be refused because of wrong arguments, and returns its error message.
+fn refusal(args: &[impl AsRef<OsStr>]) -> String {
+    let said = paxosctl(args, 2);
+    assert_eq!(said.stdout, "");
+    said.stderr
+}
+
+#[test]
+fn bad_numbers_get_one_clear_line() {
+    for servers in ["0", "10", "x", "-1", ""] {
+        let said = refusal(&["run", &format!("--servers={servers}")]);
+        let expected =
+            format!("error[USAGE]: SERVERS is `{servers}`, but must be a number from 1 to 9\n");
+        assert_eq!(said, expected);
+    }
+    let said = refusal(&["run", "--clients", "x"]);
+    assert_eq!(said, "error[USAGE]: CLIENTS is `x`, but must be a number from 0 to 10000\n");
+    let said = refusal(&["run", "--base-port", "65530"]);
+    assert!(said.starts_with("error[USAGE]: BASE_PORT is 65530"), "{said}");
+    let said = refusal(&["run", "--config", "no-such-preset"]);
+    assert!(said.contains("no-such-preset") && said.contains("highest-id"), "{said}");
+}
+
+#[test]
+fn a_taken_port_is_found_before_anything_starts() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path().join("run");
+    let (port_text, dir_text) = (port.to_string(), dir.to_str().unwrap());
+    let said = refusal(&["run", "--base-port", &port_text, "--dir", dir_text]);
+    assert!(said.contains(&format!("127.0.0.1:{port} is used by")), "{said}");
+    assert!(said.contains(&format!("(pid {})", std::process::id())), "{said}");
+    assert!(said.contains("hint: "), "{said}");
+    // The system has chosen this port, so it also uses it for outgoing connections.
+    assert!(said.contains("on for outgoing connections"), "{said}");
+    assert!(!dir.exists(), "nothing was made");
+}
+
+/// Returns the arguments for a run in `dir` with the current `paxos-node`.
+fn args(dir: &Path, base_port: u16, more: &[&str]) -> Vec<String> {
+    let node = node_binary();
+    let mut args: Vec<String> = ["run", "--dir", dir.to_str().unwrap(), "--binary"]
+        .into_iter()
+        .chain([node.to_str().unwrap(), "--base-port", &base_port.to_string()])
+        .map(str::to_owned)
+        .collect();
+    args.extend(more.iter().map(|word| (*word).to_owned()));
+    args
+}
+
+fn start(args: &[String]) -> Child {
+    let mut command = Command::new(paxosctl_binary());
+    // Without PATH, this machine seems to have no redis-cli.
+    let command = command.args(args).env("PATH", "/nowhere").stdin(Stdio::null());
+    command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+}
+
+/// Returns the process ids of the nodes in `dir`, which are found by their command lines.
+pub(crate) fn nodes_of(dir: &Path) -> Vec<u32> {
+    let mark = dir.to_str().unwrap();
+    let processes = std::fs::read_dir("/proc").unwrap().flatten();
+    let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    pids.filter(|pid| {
+        let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let line = String::from_utf8_lossy(&line).into_owned();
+        let program = line.split('\0').next().unwrap_or_default();
+        program.ends_with("/paxos-node") && line.contains(mark)
+    })
+    .collect()
+}
+
+#[test]
+fn runs_end_with_a_summary_and_a_verdict_and_can_go_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let port = free_base_port();
+    let run = |more: &[&str]| {
+        let said = paxosctl(&args(dir.path(), port, more), 0);
+        (said.stdout, said.stderr)
+    };
+    // Without clients, the summary contains no writes and no verdict.
+    let (out, _) = run(&["--duration", "1200ms", "--clients", "0"]);
+    assert!(out.contains("leader n") && !out.contains("writes") && !out.contains("proof"), "{out}");
+
+    let (out, talk) = run(&["--duration", "3s", "--clients", "4"]);
+    assert!(out.contains("leader n") && out.contains("writes/s") && out.contains("lag n"), "{out}");
+    assert!(out.contains("proof   passed: "), "{out}");
+    assert!(!talk.contains("warning"), "{talk}");
+    let data = dir.path().join(port.to_string());
+    let removed = format!("removed the data of the previous run in {} (`--keep`", data.display());
+    assert!(talk.contains(&removed), "{talk}");
+    assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process is left");
+
+    let (out, talk) = run(&["--duration", "3s", "--clients", "4", "--keep"]);
+    assert!(out.contains("proof   passed: ") && !talk.contains("removed"), "{out}\n{talk}");
+    // The existing data belongs to a cluster with another number of servers, so the command is
+    // refused.
+    let others = args(dir.path(), port, &["--keep", "--servers", "5", "--duration", "1s"]);
+    let said = refusal(&others);
+    assert!(said.contains("a cluster of 3") && said.contains("KEEP"), "{said}");
+
+    let more = ["--servers", "2", "--config", "highest-id", "--duration", "2s", "-o", "json"];
+    let (out, talk) = run(&[&more[..], &["--clients", "4"]].concat());
+    assert!(talk.contains("warning: a cluster of 2 servers survives no more failures"), "{talk}");
+    let last: serde_json::Value = serde_json::from_str(out.lines().last().unwrap()).unwrap();
+    crate::compatibility::check_json("run", &last.to_string());
+    assert_eq!(last["event"], "result", "{out}");
+    assert_eq!(last["verdict"], "holds", "{out}");
+}
+
+/// Returns the output up to and including the first line that contains `word`.
+fn lines_until(voice: &mut impl BufRead, word: &str) -> String {
+    let mut said = String::new();
+    loop {
+        let before = said.len();
+        assert!(voice.read_line(&mut said).unwrap() > 0, "it ended without `{word}`:\n{said}");
+        if said[before..].contains(word) {
+            return said;
+        }
+    }
+}
+
+/// Runs the Python program of README.
+pub(crate) fn connect_as_in_readme(page: &str, gateway_port: u16) {
+    let (_, program) = page.split_once("```python\n").expect("a program in Python");
+    let (program, _) = program.split_once("```").expect("an end of the program");
+    let program = program.replace("7500", &gateway_port.to_string());
+    let Some(python) = python() else { return };
+    let output = Command::new(python).args(["-c", &program]).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "True hello\n", "{output:?}");
+}
+
+/// Follows README: connects a program, then kills the leader. The cluster must elect another leader,
+/// and the end of the log of the dead node must be shown. SIGTERM must end the run like Ctrl-C, with
+/// its summary.
+#[test]
+fn run_survives_its_leader_as_readme_says() {
+    let page = std::fs::read_to_string(checkout().join("README.md")).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path().join(".run");
+    let port = free_base_port();
+    let mut child = start(&args(&dir, port, &["--clients", "4"]));
+    let mut stdout = BufReader::new(child.stdout.take().unwrap());
+    let mut stderr = BufReader::new(child.stderr.take().unwrap());
+    let mut out: String = (0..3).map(|_| lines_until(&mut stdout, "leader n")).collect();
+    connect_as_in_readme(&page, port + 3);
+    let terminal = other_terminal::Terminal { folder: folder.path(), port };
+    let mut talk = lines_until(&mut stderr, "pkill");
+    terminal.uses_the_cluster(&talk);
+    let leader = terminal.leader();
+    let (_, offered) = talk.trim_end_matches("`\n").split_once("`pkill -9 -f ").unwrap();
+    let pattern = offered.replace("n1", &leader);
+    let [victim] = nodes_of(pattern.as_ref())[..] else { panic!("{pattern} must match one node") };
+    let gateway = redis::Client::open(("127.0.0.1", port + 3)).unwrap();
+    let mut connection = gateway.get_connection().unwrap();
+    let mut count = || redis::cmd("INCR").arg("n").query::<u32>(&mut connection).unwrap();
+    assert_eq!(count(), 1);
+    kill_process(Pid::from_raw(victim as i32).unwrap(), Signal::KILL).unwrap();
+    assert_eq!(count(), 2);
+    talk += &lines_until(&mut stderr, "has exited");
+    out += &lines_until(&mut stdout, &format!("{leader} down"));
+    out += &lines_until(&mut stdout, "leader n");
+    let log_file =
+        std::fs::read_to_string(dir.join(format!("{port}/{leader}/stderr.log"))).unwrap();
+    terminal.starts_the_dead_node(&leader);
+    kill_process(Pid::from_raw(child.id() as i32).unwrap(), Signal::TERM).unwrap();
+    stdout.read_to_string(&mut out).unwrap();
+    stderr.read_to_string(&mut talk).unwrap();
+    let status = child.wait().unwrap();
+    assert!(out.contains("proof   passed: "), "{out}\n{talk}");
+    assert!(out.contains("refused 0, unknown outcome 0\n"), "{out}");
+    assert!(status.success(), "{status}\n{out}\n{talk}");
+    assert!(talk.contains("has exited (signal: 9 (SIGKILL)); the end of"), "{talk}");
+    assert!(
+        talk.contains(&format!("\n  {}\n", log_file.lines().last().unwrap())),
+        "its last log lines are shown: {talk}"
+    );
+    assert_eq!(nodes_of(&dir), Vec::<u32>::new(), "no process is left");
+    terminal.finds_the_run_ended();
+}
+
+/// If `paxosctl` is killed, the kernel must end its nodes.
+#[test]
+fn no_node_outlives_a_run_that_is_killed() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut child = start(&args(dir.path(), free_base_port(), &[]));
+    eventually("three nodes", || (nodes_of(dir.path()).len() == 3).then_some(()));
+    child.kill().unwrap();
+    child.wait().unwrap();
+    eventually("the end of every node", || nodes_of(dir.path()).is_empty().then_some(()));
+}

@@ -1,0 +1,133 @@
+//! Tests `paxosctl run --chaos`: faults, the verdict and the report.
+
+use std::io::{BufReader, Read};
+use std::path::Path;
+
+use super::{args, lines_until, nodes_of, paxosctl, start};
+use crate::make_target::free_base_port;
+use e2e::binaries::node_that_can_break_rules;
+use e2e::local_cluster::call;
+use redis_client::{Client, Target};
+use rustix::process::{Pid, Signal, kill_process};
+
+/// Its first faults kill, freeze and cut off the leader, which the gateway uses. Then all nodes are killed.
+const SEED_FOR_GATEWAY: &str = "29499";
+/// Its first faults damage disks, and freeze a follower.
+const SEED_FOR_FREEZE: &str = "216";
+
+/// Returns the report that the last line of the output names. Checks that it needs no other file.
+fn report(out: &str) -> String {
+    let last = out.lines().last().expect("some output");
+    let (_, path) = last.split_once("Report: ").unwrap_or_else(|| panic!("no report: {out}"));
+    let html = std::fs::read_to_string(Path::new(path)).expect("the report");
+    for part in ["<script", "src=", "href=", "url(", "@import"] {
+        assert!(!html.contains(part), "the report contains {part}");
+    }
+    html
+}
+
+/// Returns a row of the table in the output: for direct clients, and for those behind the gateway.
+fn compared(out: &str, title: &str) -> [u64; 2] {
+    let row = out.lines().find_map(|line| line.strip_prefix(title)).expect(out);
+    let (direct, behind_gateway) = row.trim().split_once("  ").expect(row);
+    [direct, behind_gateway].map(|count| count.replace(' ', "").parse().expect(row))
+}
+
+#[test]
+fn chaos_run_passes_and_its_report_lists_the_faults() {
+    let dir = tempfile::tempdir().unwrap();
+    let more = ["--chaos", "--seed", SEED_FOR_GATEWAY, "--duration", "10s"];
+    let said = paxosctl(&args(dir.path(), free_base_port(), &more), 0);
+    let (out, html) = (&said.stdout, report(&said.stdout));
+    assert!(out.lines().last().unwrap().starts_with("No confirmed write was lost."), "{out}");
+    assert!(html.contains("No confirmed write was lost."), "{html}");
+    assert!(html.contains(&format!("--seed {SEED_FOR_GATEWAY} --duration 10s")), "{html}");
+    assert!(html.contains(" random commands") && !html.contains("sent 0 random"), "{html}");
+    assert!(html.contains(" elements of queues") && !html.contains(" got 0 "), "{html}");
+    let (single_faults, _) = out.split_once("killing all nodes").expect(out);
+    assert!(
+        single_faults.contains("the gateway moved "),
+        "no fault has hit the node of the gateway: {out}"
+    );
+    let [direct, behind_gateway] = compared(out, "errors");
+    assert!(direct > 0 && behind_gateway == 0, "{out}");
+    assert!(html.contains("<th>behind the gateway</th>"), "{html}");
+    let faults = html.matches("class=\"noticed\"").count();
+    assert_eq!(faults, 4, "{out}");
+    assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process is left");
+}
+
+/// A blocked client gets its timeout when another client has taken the element. This happens all the
+/// time. Most other broken rules do harm only if a fault hits the right millisecond.
+#[test]
+fn chaos_run_explains_the_harm_of_a_broken_rule() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut args =
+        args(dir.path(), free_base_port(), &["--chaos", "--seed", "7", "--duration", "8s"]);
+    let binary = args.iter().position(|arg| arg == "--binary").unwrap() + 1;
+    args[binary] = node_that_can_break_rules().to_str().unwrap().to_owned();
+    args.extend(["--broken-rule", "PopWithoutElementSleepsAgain"].map(Into::into));
+    let html = report(&paxosctl(&args, 6).stdout);
+    assert!(html.contains("The database has broken its promises."), "{html}");
+    assert!(html.contains("A waiting client or a subscriber was served wrongly"), "{html}");
+}
+
+/// The gateway closes a client whose link gets `CLIENT KILL`. No data is harmed.
+#[tokio::test]
+async fn chaos_run_fails_if_clients_behind_the_gateway_are_closed() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_base_port());
+    let mut child = start(&args(dir.path(), port, &["--chaos", "--seed", SEED_FOR_GATEWAY]));
+    let mut stdout = BufReader::new(child.stdout.take().unwrap());
+    let mut out = lines_until(&mut stdout, "killing n");
+    // The next line comes when the node has recovered.
+    out += &lines_until(&mut stdout, "write");
+    for port in [port, port + 10, port + 20] {
+        let mut client = Client::new(Target::open(vec![format!("127.0.0.1:{port}")]), 0);
+        call(&mut client, &[b"CLIENT", b"KILL", b"USER", b"default"]).await;
+    }
+    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+    stdout.read_to_string(&mut out).unwrap();
+    assert_eq!(child.wait().unwrap().code(), Some(6), "{out}");
+    assert!(compared(&out, "waiting clients cut off")[1] > 0, "{out}");
+    let html = report(&out);
+    assert!(html.contains("Clients behind the gateway have noticed a fault"), "{html}");
+    assert_eq!(html.matches("class=\"problem\"").count(), 1, "{out}");
+}
+
+#[test]
+fn interrupted_chaos_run_leaves_a_report_and_no_frozen_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut child =
+        start(&args(dir.path(), free_base_port(), &["--chaos", "--seed", SEED_FOR_FREEZE]));
+    let mut stdout = BufReader::new(child.stdout.take().unwrap());
+    let mut out = lines_until(&mut stdout, "freezing ");
+    kill_process(Pid::from_raw(child.id() as i32).unwrap(), Signal::INT).unwrap();
+    stdout.read_to_string(&mut out).unwrap();
+    let status = child.wait().unwrap();
+    assert!(status.success(), "{status}\n{out}");
+    assert!(report(&out).contains("frozen for "), "{out}");
+    assert_eq!(nodes_of(dir.path()), Vec::<u32>::new(), "no process is left");
+}
+
+mod long_runs {
+    use super::*;
+
+    /// The clients of the run know nothing of the `FLUSHALL`. For them, the cluster loses confirmed writes.
+    #[tokio::test]
+    #[ignore = "long run"]
+    async fn chaos_run_explains_a_lost_write() {
+        let (dir, port) = (tempfile::tempdir().unwrap(), free_base_port());
+        let mut child = start(&args(dir.path(), port, &["--chaos", "--seed", SEED_FOR_FREEZE]));
+        let mut stdout = BufReader::new(child.stdout.take().unwrap());
+        let mut out = lines_until(&mut stdout, "freezing ");
+        let mut client = Client::new(Target::open(vec![format!("127.0.0.1:{port}")]), 0);
+        call(&mut client, &[b"FLUSHALL"]).await;
+        kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+        stdout.read_to_string(&mut out).unwrap();
+        assert_eq!(child.wait().unwrap().code(), Some(6), "{out}");
+        let html = report(&out);
+        assert!(html.contains("The database has broken its promises."), "{html}");
+        assert!(html.contains("Contradictory answers about the key"), "{html}");
+        assert!(html.contains("<p>Client "), "{html}");
+    }
+}

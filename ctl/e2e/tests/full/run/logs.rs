@@ -1,0 +1,76 @@
+//! What `paxosctl logs` shows about the last minutes.
+
+use std::process::Command;
+
+use test_support::wait::blocking::eventually;
+
+use crate::clients::has_redis_cli;
+use crate::moving::servers::Cluster;
+
+/// Waits until the lines with `text` stand for `count` writes.
+fn lines_about(cluster: &Cluster, text: &str, count: u32) -> Vec<String> {
+    let count_in = |line: &str| line.rsplit_once("count=").unwrap().1.parse::<u32>().unwrap();
+    eventually(&format!("{count} times {text}"), || {
+        let lines = cluster.ctl(&["logs", "--lines", "9999", "--grep", text]).expect(0).stdout;
+        let is_complete = lines.lines().map(count_in).sum::<u32>() == count;
+        is_complete.then(|| lines.lines().map(str::to_owned).collect())
+    })
+}
+
+#[test]
+fn flushes_and_slow_writes_are_logged_with_their_user_also_in_a_flood() {
+    if !has_redis_cli() {
+        return crate::skipped("the log of slow writes, because there is no redis-cli");
+    }
+    let cluster = Cluster::start(1);
+    cluster.call("CONFIG SET slowlog-log-slower-than -1\nINCR secret\nFLUSHALL");
+    lines_about(&cluster, "flush databases=all user=\"default\" command=FLUSHALL took_ms=", 1);
+    lines_about(&cluster, "slow write", 0);
+
+    let added = cluster.ctl(&["user", "add", "ann", "--yes", "-o", "json"]).expect(0).json();
+    let password = added["password"].as_str().unwrap();
+    let call = |lines: &str| cluster.call(&format!("AUTH ann {password}\n{lines}"));
+    // So many clients share the links of the gateway.
+    let flood = |command: &str| {
+        let port = cluster.gateway().port();
+        let words = format!("-p {port} --user ann -a {password} -c 50 -n 500 {command}");
+        let output = Command::new("redis-benchmark").args(words.split(' ')).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    call("CONFIG SET slowlog-log-slower-than 0");
+    flood("SET secret secret");
+    call("MULTI\nSET secret 1\nFLUSHDB\nEXEC");
+    call("EVAL \"redis.call('SELECT', 3) redis.call('FLUSHDB')\" 1 secret");
+    flood("FLUSHALL");
+    assert!(call("CLIENT LIST").contains("gateway-shared"));
+    lines_about(&cluster, "flush databases=0 user=\"ann\" command=MULTI", 1);
+    lines_about(&cluster, "flush databases=3 user=\"ann\" command=EVAL", 1);
+    for text in ["slow write user=\"ann\" command=SET", "flush databases=all user=\"ann\""] {
+        assert!(lines_about(&cluster, text, 500).len() < 500);
+    }
+    assert_eq!(cluster.ctl(&["logs", "--grep", "secret"]).expect(0).stdout, "");
+}
+
+#[test]
+fn since_takes_durations_and_printed_times_and_says_what_it_leaves_out() {
+    let cluster = Cluster::start(1);
+    for _ in 0..3 {
+        cluster.ctl(&["call", "FLUSHALL"]).expect(0);
+    }
+    let all = lines_about(&cluster, "flush databases", 3);
+    let since = |time: &str, lines| {
+        cluster.ctl(&["logs", "--grep", "flush databases", "--since", time, "--lines", lines])
+    };
+    let time = all[1].split(' ').nth(1).unwrap();
+    let words = time.replace(['T', 'Z'], " ");
+    for time in [time, &format!("{words}UTC"), &format!("{words}+0000 UTC")] {
+        let said = since(time, "2").expect(0).never_says("more lines");
+        assert_eq!(Vec::from_iter(said.stdout.lines()), all[1..], "{time}");
+    }
+    for time in ["1h", &format!("{words}+0100 CET")] {
+        let said = since(time, "1").expect(0).says("n1 has more lines since that time");
+        assert_eq!(said.stdout.trim_end(), all[2]);
+    }
+    since(&words, "1").expect(2).says("a time with its zone");
+    since("2999-01-01T00:00Z", "1").expect(2).says("in the future");
+}

@@ -1,0 +1,127 @@
+//! The commands that a person types in a second terminal while `paxosctl run` runs.
+
+use std::fs::{self, Permissions};
+use std::io::{BufReader, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use super::lines_until;
+use crate::lab_site::Said;
+use crate::make_target::checkout;
+use e2e::binaries::paxosctl_binary;
+
+/// A terminal in the folder that contains `.run`.
+pub(super) struct Terminal<'a> {
+    pub(super) folder: &'a Path,
+    pub(super) port: u16,
+}
+
+impl Terminal<'_> {
+    /// Without PATH, the command cannot start ssh.
+    fn command(&self, words: &str) -> Command {
+        let mut command = Command::new(paxosctl_binary());
+        command.args(words.split(' ')).current_dir(self.folder).stdin(Stdio::null());
+        command.env("PATH", "/nowhere").env_remove("PAXOS_INVENTORY");
+        command
+    }
+
+    fn ctl(&self, words: &str) -> Said {
+        Said::of(self.command(words).output().unwrap())
+    }
+
+    fn dir(&self) -> String {
+        format!(".run/{}", self.port)
+    }
+
+    pub(super) fn leader(&self) -> String {
+        let status = self.ctl("status --wait healthy -o json").expect(0).json();
+        status["leader"]["name"].as_str().unwrap().to_owned()
+    }
+
+    /// `talk` is the output of `run` at its start.
+    pub(super) fn uses_the_cluster(&self, talk: &str) {
+        let [n1, n2, n3] = [0, 10, 20].map(|offset| self.port + offset);
+        let program = paxosctl_binary();
+        let places = format!("gateway: 127.0.0.1:{}\nnodes: ports {n1}, {n2}, {n3}\n", n1 + 3);
+        assert!(talk.contains(&places), "{talk}");
+        assert!(talk.contains(&format!("`{program} call SET greeting hello`")), "{talk}");
+        self.ctl("status --wait healthy -o wide").expect(0).says("3 voters, 2 needed");
+        self.ctl("call SET greeting hello").expect(0);
+        let said = self.ctl("call GET greeting").expect(0);
+        let choice = format!("cluster of `paxosctl run`: {} (found on this machine)\n", self.dir());
+        assert_eq!((said.stdout.as_str(), said.stderr.as_str()), ("hello\n", choice.as_str()));
+        self.ctl(&format!("-i {} restart --yes", self.dir())).expect(2).says("only `status`");
+        let mut login = self.command("call --user app GET greeting");
+        let said = Said::of(login.env("PAXOS_PASSWORD", "of-another-cluster").output().unwrap());
+        said.expect(2).says("may belong to another cluster");
+        self.ctl("user list").expect(0).says(&choice);
+        self.reads_the_logs();
+        self.prefers_a_named_inventory();
+        self.ignores_a_cluster_that_others_can_change();
+    }
+
+    fn reads_the_logs(&self) {
+        let lines = self.ctl("logs --lines 2").expect(0).stdout;
+        let mut names: Vec<&str> = lines.lines().map(|line| &line[..2]).collect();
+        names.sort_unstable();
+        assert_eq!(names, ["n1", "n1", "n2", "n2", "n3", "n3"], "{lines}");
+
+        let path = self.folder.join(self.dir()).join("n2/stderr.log");
+        let mut log_file = fs::File::options().append(true).open(path).unwrap();
+        log_file.write_all(b"marked: old\n").unwrap();
+        let mut logs = self.command("logs -n n2 --follow --grep marked: --timeout 5m");
+        let mut logs = logs.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut shown = BufReader::new(logs.stdout.take().unwrap());
+        assert_eq!(lines_until(&mut shown, "old"), "n2 marked: old\n");
+        log_file.write_all(b"other\nmarked: new\n").unwrap();
+        assert_eq!(lines_until(&mut shown, "new"), "n2 marked: new\n");
+        logs.kill().unwrap();
+        logs.wait().unwrap();
+    }
+
+    fn prefers_a_named_inventory(&self) {
+        let first_line = |words: &str| {
+            let said =
+                Said::of(self.command(words).env("PAXOS_INVENTORY", "b.toml").output().unwrap());
+            said.expect(2).stderr.lines().next().unwrap().to_owned()
+        };
+        assert_eq!(first_line("-i a.toml logs"), "inventory: a.toml (from -i)");
+        assert_eq!(first_line("status"), "inventory: b.toml (from PAXOS_INVENTORY)");
+        // A command that changes hosts never chooses the cluster of `run`.
+        self.ctl("restart --yes").expect(2).says("no cluster is selected");
+        let default = self.folder.join(ctl::cli::DEFAULT_INVENTORY);
+        fs::create_dir_all(default.parent().unwrap()).unwrap();
+        fs::copy(checkout().join("hosts/inventories/loopback.toml"), default).unwrap();
+        self.ctl("monitor render").expect(0).says("inventory.toml (from `make ssh_up`)");
+    }
+
+    fn ignores_a_cluster_that_others_can_change(&self) {
+        let set =
+            |mode| fs::set_permissions(self.folder.join(".run"), Permissions::from_mode(mode));
+        set(0o777).unwrap();
+        // The command may choose the cluster of another test. It has no such node, so nothing is read.
+        let said = self.ctl("logs -n none").expect(2).says("every account can write to");
+        assert!(!said.stderr.contains(&format!("{} (found", self.dir())), "{}", said.stderr);
+        self.ctl(&format!("-i {} logs", self.dir())).expect(0).never_says("warning");
+        set(0o755).unwrap();
+    }
+
+    pub(super) fn starts_the_dead_node(&self, name: &str) {
+        let said = self.ctl("status --wait available").expect(0).says(&format!("{name} is down"));
+        assert!(!said.stdout.contains("power") && !said.stdout.contains("ssh"), "{}", said.stdout);
+        let (before, _) = said.stdout.split_once("` starts it again").expect(&said.stdout);
+        let (_, step) = before.rsplit_once("`paxosctl ").unwrap();
+        self.ctl(&format!("{step} --dry-run")).expect(0).says(&format!("would start {name}"));
+        self.ctl(step).expect(0).says(&format!("started {name}"));
+        self.ctl("status --wait healthy").expect(0).says("3/3 up");
+        self.ctl("start").expect(0).says("run already");
+    }
+
+    pub(super) fn finds_the_run_ended(&self) {
+        let dir = self.dir();
+        self.ctl(&format!("-i {dir} start")).expect(2).says("has ended").says("run --keep");
+        self.ctl("logs -n none").never_says(&format!("{dir} (found"));
+        self.ctl(&format!("-i {dir} logs")).expect(0).says("n1 ");
+    }
+}

@@ -1,0 +1,134 @@
+//! A release changes one letter of an error text, and a script depends on this text. The update must
+//! not change any data.
+
+use std::fs;
+use std::time::Duration;
+
+use crate::lab_site::{HEALTHY, Releases, Said, Site};
+use e2e::binaries::node_binary;
+use test_support::wait::blocking::until;
+
+const SCRIPT: &str = "if redis.pcall('RENAME', 'missing', 'other').err == 'ERR no such key' then \
+                      return redis.call('INCRBY', 'balance', 100) end";
+const REASON: &str = "computes other data from the log";
+
+struct Cluster {
+    releases: Releases,
+    hosts: &'static [&'static str],
+    /// The name of the first release.
+    good: String,
+}
+
+impl Cluster {
+    /// Starts the real release. The next `up` installs the changed one.
+    fn new(purpose: &str, count: usize) -> Option<Cluster> {
+        let releases = Releases::of(Site::new(purpose, count)?);
+        releases.site.ctl(&releases.inventory, &["up"]).expect(0);
+        let good = releases.site.running_release("n1").unwrap();
+        let mut program = fs::read(&releases.binary).unwrap();
+        let text = b"ERR no such key";
+        let places = (0..program.len())
+            .filter(|at| program[*at] == b'E' && program[*at..].starts_with(text));
+        let places = Vec::from_iter(places);
+        assert!(!places.is_empty(), "the program does not contain the text");
+        for at in places {
+            program[at + 4] = b'N';
+        }
+        fs::write(&releases.binary, program).unwrap();
+        Some(Cluster { releases, hosts: &["n1", "n2", "n3"][..count], good })
+    }
+
+    fn ctl(&self, args: &[&str]) -> Said {
+        self.releases.site.ctl(&self.releases.inventory, args)
+    }
+
+    fn ask(&self, host: &str, words: &[&str]) -> redis::RedisResult<u64> {
+        let client = redis::Client::open((self.releases.site.address(host), 6379))?;
+        let mut connection = client.get_connection()?;
+        connection.set_read_timeout(Some(Duration::from_secs(120)))?;
+        redis::cmd(words[0]).arg(&words[1..]).query(&mut connection)
+    }
+
+    fn add_100(&self) {
+        self.ask("n1", &["EVAL", SCRIPT, "0"]).unwrap();
+    }
+
+    #[track_caller]
+    fn update_fails(&self, args: &[&str]) {
+        let said = self.ctl(&[&["up", "--yes"], args].concat());
+        let said = said.says(REASON).says(&format!("went back to release {}", self.good));
+        assert_ne!(said.code, 0);
+    }
+
+    #[track_caller]
+    fn good_release_serves(&self, balance: u64) {
+        self.ctl(&[&HEALTHY[..], &["--every", "200ms"]].concat()).expect(0);
+        for host in self.hosts {
+            assert_eq!(self.releases.site.running_release(host).as_ref(), Some(&self.good));
+            assert_eq!(self.ask(host, &["GET", "balance"]).unwrap(), balance, "at {host}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn stopped_cluster_refuses_the_release_and_runs_the_former_one() {
+    for count in [3, 1] {
+        let Some(cluster) = Cluster::new("changed-all", count) else { return };
+        cluster.add_100();
+        cluster.ctl(&["stop", "--all", "--yes"]).expect(0);
+        cluster.update_fails(&[]);
+        cluster.good_release_serves(100);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn updated_node_fails_its_trial_or_is_outvoted_and_goes_back() {
+    let Some(cluster) = Cluster::new("changed-one", 3) else { return };
+    let site = &cluster.releases.site;
+    cluster.add_100();
+    cluster.update_fails(&["-n", "n3"]);
+    cluster.good_release_serves(100);
+
+    // A snapshot covers the script, so no replay executes it, and the trial succeeds.
+    let admin = |words: &str| -> serde_json::Value {
+        let command = format!("/opt/paxos/paxos-host node admin {words}");
+        serde_json::from_str(&site.lab.output("n3", &command).unwrap()).unwrap()
+    };
+    let below = admin("status")["applied_slot"].as_str().unwrap().parse::<u64>().unwrap() + 1;
+    until("a snapshot", || admin(&format!("snapshot {below}"))["below"].as_u64() >= Some(below));
+    cluster.ctl(&["up", "--yes", "-n", "n3"]).expect(0);
+    let changed = cluster.ask("n3", &["RENAME", "missing", "other"]).unwrap_err();
+    assert_eq!(changed.detail(), Some("No such key"));
+    let peers = || ["n1", "n2"].map(|host| site.lab.processes(host, "paxos-node").unwrap());
+    let peers_before = peers();
+    cluster.add_100();
+    until("the end of the watcher", || site.lab.processes("n3", "paxos-host").unwrap().is_empty());
+    cluster.ctl(&["logs", "-n", "n3"]).says("differs from the data of the other members");
+    cluster.ctl(&["rollback", "--yes"]).expect(0);
+    cluster.good_release_serves(200);
+    assert_eq!(peers(), peers_before);
+}
+
+mod long_runs {
+    use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn former_release_takes_over_by_a_backup_after_the_majority_has_computed_other_data() {
+        let Some(cluster) = Cluster::new("changed-most", 3) else { return };
+        cluster.ctl(&["up", "--yes"]).expect(0);
+        let script = SCRIPT.replace("no such", "No such");
+        assert_eq!(cluster.ask("n1", &["EVAL", &script, "0"]).unwrap(), 100);
+        let refused = cluster.ctl(&["rollback", "--yes"]).says(REASON).says("restore --set-aside");
+        assert_ne!(refused.code, 0);
+
+        cluster.ctl(&HEALTHY).expect(0);
+        cluster.ctl(&["backup", "present.paxos"]).expect(0);
+        cluster.ctl(&["stop", "--all", "--yes"]).expect(0);
+        fs::copy(node_binary(), &cluster.releases.binary).unwrap();
+        cluster.ctl(&["restore", "--set-aside", "present.paxos", "--yes"]).expect(0);
+        cluster.good_release_serves(100);
+    }
+}

@@ -1,0 +1,28 @@
+//! A debug build of the node runs only on this machine and its labs.
+
+use e2e::binaries::node_that_can_break_rules;
+
+use crate::lab_site::Site;
+
+#[test]
+#[ignore = "needs root"]
+fn debug_node_is_rejected_for_another_machine_before_any_change() {
+    let Some(site) = Site::new("debug", 3) else { return };
+    let inventory = site.open_inventory();
+    let binary = format!("[cluster]\nbinary = {:?}", node_that_can_break_rules());
+    let text = std::fs::read_to_string(&inventory).unwrap();
+    std::fs::write(&inventory, text.replace("[cluster]", &binary)).unwrap();
+    site.ctl(&inventory, &["up", "--dry-run"]).expect(0).says("3 hosts to add");
+
+    // With its own boot id, n2 is indistinguishable from another machine.
+    let mount = "echo other > /tmp/id && mount --bind /tmp/id /proc/sys/kernel/random/boot_id";
+    site.ctl(&inventory, &["exec", "-n", "n2", "--", mount]).expect(0);
+    let defect = "is a debug build with test hooks";
+    let said = site.ctl(&inventory, &["up", "--yes"]).expect(2);
+    said.says("error[USAGE] n2: cannot install").says(defect).says("make ssh_up HOSTS=");
+    site.ctl(&inventory, &["check"]).expect(4).says("development build");
+    site.ctl(&inventory, &["up", "--dry-run", "-n", "n1,n3"]).never_says(defect);
+    for host in site.lab.host_names() {
+        assert!(site.lab.processes(&host, "paxos-node").unwrap().is_empty(), "on {host}");
+    }
+}

@@ -1,0 +1,284 @@
+//! `paxosctl` names the true cause of a failure: a firewall or a refused login, not a cluster that
+//! is down. One lab serves all cases, because a lab takes long to start.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::lab_site::{HEALTHY, Said, Site};
+
+const VOTERS: [&str; 3] = ["n1", "n2", "n3"];
+const DENIED: &str = "Permission denied";
+
+#[test]
+#[ignore = "needs root"]
+fn firewalls_and_refused_logins_are_named_and_destroy_leaves_no_data() {
+    let Some(site) = Site::new("cause", 4) else { return };
+    let cluster = Cluster::new(site);
+    cluster.firewalls_are_named_on_new_hosts();
+    cluster.firewalls_are_named_while_nodes_run();
+    cluster.ctl("member lead n1").expect(0);
+    cluster.no_host_accepts_the_login();
+    cluster.leader_refuses_the_login();
+    cluster.ctl("stop --all --yes").expect(0);
+    cluster.ctl("restore --set-aside two.paxos --yes").expect(0);
+    cluster.firewall_of_a_new_member_is_named();
+    cluster.destroy_removes_old_data();
+}
+
+struct Cluster {
+    site: Site,
+    /// The inventory with n1, n2 and n3.
+    three: PathBuf,
+}
+
+impl Cluster {
+    fn new(site: Site) -> Cluster {
+        let encrypted = site.lab.dir().join("encrypted");
+        fs::copy(site.lab.identity_file(), &encrypted).unwrap();
+        let mut keygen = Command::new("ssh-keygen");
+        Said::of(keygen.args(["-p", "-N", "passphrase", "-f"]).arg(encrypted).output().unwrap())
+            .expect(0);
+        let mut cluster = Cluster { site, three: PathBuf::new() };
+        cluster.three = cluster.inventory(3, &[]);
+        cluster
+    }
+
+    /// Writes an inventory with this number of hosts. The key for the hosts `refusing` is encrypted.
+    /// The HTTP pages answer this machine with "no access".
+    fn inventory(&self, hosts: usize, refusing: &[&str]) -> PathBuf {
+        let text = fs::read_to_string(self.site.open_inventory()).unwrap();
+        let text = text.replace("\nscrape_from =", "\n# scrape_from =");
+        let mut text = text.split("[[host]]").take(1 + hosts).collect::<Vec<_>>().join("[[host]]");
+        for host in refusing {
+            let name = format!("name = \"{host}\"");
+            text = text.replace(&name, &format!("{name}\nssh.identity_file = \"encrypted\""));
+        }
+        let path = self.site.lab.dir().join(format!("{hosts}{}.toml", refusing.concat()));
+        fs::write(&path, text).unwrap();
+        path
+    }
+
+    fn ctl(&self, line: &str) -> Said {
+        self.ctl_with(&self.three, line)
+    }
+
+    /// Runs `paxosctl` without an ssh agent, as cron does.
+    fn ctl_with(&self, inventory: &Path, line: &str) -> Said {
+        let line = line.replace("NAME", self.site.lab.name());
+        let mut command = self.site.command(inventory, &line.split(' ').collect::<Vec<_>>());
+        Said::of(command.env_remove("SSH_AUTH_SOCK").output().unwrap())
+    }
+
+    /// Replaces the firewall of `hosts` with one rule for packets from other machines.
+    fn firewall(&self, hosts: &[&str], rule: &str) {
+        let chain = format!("type filter hook input priority 0; iif lo accept; {rule};");
+        let script = format!(
+            "nft add table inet wall && nft delete table inet wall && \
+             nft 'table inet wall {{ chain in {{ {chain} }}; }}'"
+        );
+        for host in hosts {
+            self.site.lab.output(host, &script).unwrap();
+        }
+    }
+
+    fn firewalls_are_named_on_new_hosts(&self) {
+        self.firewall(&["n2"], "tcp dport { 6379, 7381 } drop");
+        let said = self.ctl("check").expect(0);
+        let said = said
+            .says("the client port 6379 cannot be reached from the other hosts and this machine");
+        let said =
+            said.says("the HTTP port 7381 cannot be reached from the other hosts and this machine");
+        assert_eq!(said.stdout.matches("cannot be reached").count(), 2, "{said:?}");
+
+        self.firewall(&VOTERS, "tcp dport 7380 drop");
+        let said = self.ctl("up --settle 1s").expect(9);
+        said.says("n1: the peer port 7380 cannot be reached from the other hosts: open it")
+            .says("(the same for n2, n3)");
+        self.firewall(&VOTERS, "accept");
+        self.ctl("up").expect(0);
+        self.site.ctl(&self.three, &HEALTHY).expect(0);
+    }
+
+    fn firewalls_are_named_while_nodes_run(&self) {
+        // The connections between the nodes exist already, so the cluster stays healthy.
+        self.firewall(&["n3"], "tcp flags syn tcp dport { 6379, 7380 } reject with tcp reset");
+        let said = self.ctl("check").expect(4);
+        let said = said
+            .says("the client port 6379 cannot be reached from the other hosts and this machine");
+        let said = said.says("the peer port 7380 cannot be reached from the other hosts");
+        assert_eq!(said.stdout.matches("cannot be reached").count(), 2, "{said:?}");
+
+        self.firewall(&VOTERS, "tcp dport 6379 reject with icmpx type admin-prohibited");
+        for line in ["call GET k", "import redis://127.0.0.1:1"] {
+            self.ctl(line).expect(11).says("the cluster may be healthy").says("firewall");
+        }
+        self.firewall(&VOTERS, "accept");
+    }
+
+    fn no_host_accepts_the_login(&self) {
+        let inventory = self.inventory(4, &["n1", "n2", "n3", "n4"]);
+        self.ctl("backup one.paxos").expect(0);
+        let needs_ssh = [
+            "backup .",
+            "check",
+            "debug audit",
+            "debug lock show",
+            "destroy --yes-destroy NAME",
+            "exec -- true",
+            "logs",
+            "logs --follow",
+            "member add n4 --yes",
+            "member lead n2",
+            "member remove n3 --yes",
+            "member replace n3 n4 --yes",
+            "member settings --lease-ms 500 --yes",
+            "recover --yes",
+            "restart --yes",
+            "restore one.paxos --yes",
+            "rollback --yes",
+            "rollback --yes --skip-unreachable",
+            "start",
+            "start --skip-unreachable",
+            "stop --all --yes",
+            "up",
+            "up --dry-run",
+            "up --skip-unreachable",
+        ];
+        self.expect_error_of_ssh(&inventory, &needs_ssh.map(|line| (line, 3)));
+        self.ctl_with(&inventory, "call SET k v").expect(0);
+        self.ctl_with(&inventory, "debug bundle bundle.tar -o json").expect(0).says(DENIED);
+
+        let inventory = self.inventory(3, &VOTERS);
+        for verdict in ["accept", "drop", "reject with tcp reset"] {
+            self.firewall(&VOTERS, &format!("tcp dport 7381 {verdict}"));
+            self.expect_error_of_ssh(&inventory, &[("status", 11)]);
+        }
+        self.ctl_with(&inventory, "monitor render").expect(0);
+        let watch = self.site.ctrl_c_at(&inventory, &["status", "--watch"], DENIED);
+        watch.expect(11).never_says(" start`");
+    }
+
+    /// The HTTP ports are still blocked.
+    fn leader_refuses_the_login(&self) {
+        self.expect_error_of_ssh(&self.inventory(3, &["n1"]), &[("status", 12)]);
+        self.expect_error_of_ssh(
+            &self.inventory(4, &["n1"]),
+            &[
+                ("backup .", 3),
+                ("destroy --yes-destroy NAME", 3),
+                ("member add n4 --yes", 3),
+                ("member lead n2", 3),
+                ("member remove n3 --yes", 3),
+                ("member replace n3 n4 --yes", 3),
+                ("recover --yes", 3),
+                ("restart --yes", 3),
+                ("restart -n n2 --yes", 7),
+                ("stop -n n2 --yes", 7),
+                ("up", 3),
+            ],
+        );
+        self.firewall(&VOTERS, "accept");
+        self.ctl_with(&self.inventory(3, &["n2"]), "backup two.paxos").expect(0);
+    }
+
+    /// Runs each command, and expects its exit code and the error of ssh.
+    #[track_caller]
+    fn expect_error_of_ssh(&self, inventory: &Path, commands: &[(&str, i32)]) {
+        let mut wrong = String::new();
+        for (line, code) in commands {
+            let said = self.ctl_with(inventory, line);
+            let text = said.stdout + &said.stderr;
+            let says_down = ["is down", "does not serve", " start`", "No changes", "new cluster"];
+            let is_down = says_down.iter().any(|words| text.contains(words));
+            if said.code != *code || !text.contains(DENIED) || is_down {
+                wrong += &format!("`{line}` ends with {}, expected {code}:\n{text}\n", said.code);
+            }
+        }
+        assert!(wrong.is_empty(), "{wrong}");
+    }
+
+    fn firewall_of_a_new_member_is_named(&self) {
+        self.firewall(&["n4"], "tcp dport 7380 drop; tcp sport 7380 drop");
+        let said = self.ctl_with(&self.inventory(4, &[]), "member add n4 --yes --catch-up 1s");
+        said.expect(9).says("n4: the peer port 7380 cannot be reached from the other hosts");
+    }
+
+    fn destroy_removes_old_data(&self) {
+        let on = |host, script| self.site.lab.output(host, script).unwrap();
+        // n1 gets the files of a killed `recover`, and data that the operator has moved away.
+        on(
+            "n1",
+            "cd /var/lib/paxos && mkdir -p replaced-recovery/snapshots replaced-Ab12Cd && \
+             touch replaced-Ab12Cd/identity && chown -R paxos replaced-recovery replaced-Ab12Cd",
+        );
+        // These files on n2 do not belong to a node.
+        on(
+            "n2",
+            "cd /var/lib/paxos && mkdir replaced-photos /opt/paxos/mine && \
+             touch replaced-photos/cat /opt/paxos/mine/identity && \
+             ln -s /opt/paxos/mine replaced-linked && chown -R paxos . /opt/paxos/mine",
+        );
+        let set_aside = on("n3", "ls -d /var/lib/paxos/replaced-*");
+        let said = self.ctl_with(&self.inventory(4, &[]), "destroy --yes-destroy NAME").expect(0);
+        let said = said.says(set_aside.trim()).says("/replaced-Ab12Cd").says("/replaced-recovery");
+        said.never_says("replaced-photos").never_says("replaced-linked");
+        let left = "ls -d /var/lib/paxos/* /var/lib/paxos/*/* 2>/dev/null; true";
+        assert_eq!([on("n1", left).trim(), on("n3", left).trim()], ["", ""]);
+        let left = on("n2", left).replace("/var/lib/paxos/replaced-", "");
+        let left: Vec<&str> = left.lines().collect();
+        assert_eq!(left, ["linked", "linked/identity", "photos", "photos/cat"]);
+    }
+}
+
+/// An administrator lets a shared group write to `/opt`. Each member of this group could now replace
+/// a program that root runs. So `up` must install nothing, but commands that read, stop or save data must work.
+#[test]
+#[ignore = "needs root"]
+fn commands_name_the_same_fix_for_a_shared_folder() {
+    let Some(site) = Site::new("shared", 3) else { return };
+    let inventory = &site.open_inventory();
+    let ctl = |line: &str| site.ctl(inventory, &line.split(' ').collect::<Vec<_>>());
+    let on_all = |script: &str| VOTERS.map(|host| site.lab.output(host, script).unwrap());
+    let (share, fix) = ("chgrp ops /opt && chmod 2775 /opt", "chmod go-w /opt");
+    let names_the_fix = |said: Said| said.says("write to /opt").says(fix).never_says("log in as");
+
+    on_all(share);
+    for command in ["check", "up"] {
+        let said = names_the_fix(ctl(command)).says("n1, n2, n3").never_says("pass ");
+        assert_ne!(said.code, 0);
+        assert_eq!((said.stdout + &said.stderr).matches(fix).count(), 1, "{command}");
+    }
+    assert_eq!(on_all("ls -A /opt"), ["", "", ""]);
+    on_all(fix);
+    ctl("up").expect(0);
+
+    on_all(share);
+    assert_ne!(names_the_fix(ctl("check")).code, 0);
+    names_the_fix(ctl("up")).says("No changes");
+    let settings = fs::read_to_string(site.path("patient.toml")).unwrap();
+    fs::write(site.path("patient.toml"), format!("{settings}hold_ms = 4000\n")).unwrap();
+    names_the_fix(ctl("up")).expect(4);
+    fs::write(site.path("patient.toml"), settings).unwrap();
+    names_the_fix(ctl("status")).says("3/3 up");
+    names_the_fix(ctl("backup saved.paxos")).expect(0);
+    ctl("logs").expect(0).says("n1");
+    ctl("restart -n n1 --yes").expect(0);
+    ctl("stop --all --yes").expect(0);
+    ctl("start").expect(0);
+    on_all(fix);
+    ctl("up").expect(0).says("No changes");
+    site.ctl(inventory, &HEALTHY).expect(0).never_says("/opt");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn damaged_file_of_the_next_start_prevents_a_restart_until_check_repairs_it() {
+    let Some(site) = Site::new("small", 1) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["up"]).expect(0);
+    let file = "members.toml";
+    site.lab.output("n1", &format!("echo 'x[' > /var/lib/paxos/{file}")).unwrap();
+    site.ctl(inventory, &["restart", "--yes"]).expect(7).says(file).says("check -n n1");
+    site.ctl(inventory, &["check"]).says("has repaired 1 damaged file").never_says(file);
+}

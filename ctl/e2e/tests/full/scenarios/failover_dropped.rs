@@ -1,0 +1,154 @@
+//! Measures how long no write succeeds when all packets of the leader's host are dropped. No
+//! connection is closed, so the other nodes notice only that the leader is silent. The test prints
+//! the total time and its parts, which depend on the machine. It checks that the packets were
+//! really dropped, that writes succeed again every time, and that no acknowledged write is lost.
+//!
+//! `cargo xtask measures` measures the numbers for a report, with the default timeouts.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::lab_site::Site;
+use crate::show;
+use e2e::local_cluster::{
+    SOON, assert_no_lost_writes, is_strict, number_from_env, show_times, wait_for_writes, within,
+};
+use proof::load::{Load, Spec as LoadSpec};
+use redis_client::Target;
+use serde_json::Value;
+use test_support::wait::blocking::eventually;
+
+/// Timeout of the clients. It is short, because otherwise the test would measure how long the
+/// clients wait for the silent node. Commands that time out have an unknown outcome, and the check
+/// of the results allows for that.
+const CLIENT_PATIENCE: Duration = Duration::from_millis(100);
+const DAY: Duration = Duration::from_secs(86_400);
+const CLIENTS: usize = 8;
+/// Number of rounds between two restarts of the cluster. After three elections within a minute, the
+/// nodes wait twice as long before the next one, which would distort the times. The start of the
+/// cluster is the first election, so two rounds are left.
+const CALM_ROUNDS: usize = 2;
+
+/// The times of one round, measured from the moment when the packets were dropped.
+struct Round {
+    /// The time until the next leader began phase 1. Before that, this node had to notice that the
+    /// old leader was silent, ask the other nodes to confirm this, and let candidates with a higher
+    /// priority start first.
+    phase1_began: Duration,
+    led: Duration,
+    gap: Duration,
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
+async fn writes_come_back_after_the_leaders_packets_are_dropped() {
+    let rounds = number_from_env("FAILOVER_DROPS").unwrap_or(3) as usize;
+    let Some(site) = Site::new("drop", 3) else { return };
+    // With the default timeouts, a busy machine can replace the leader before the test does.
+    let inventory = if is_strict() { site.lab.inventory() } else { site.open_inventory() };
+    site.ctl(&inventory, &["up", "--yes"]).expect(0);
+    let hosts = ["n1", "n2", "n3"];
+    let nodes = hosts.iter().map(|host| format!("{}:6379", site.address(host))).collect();
+    let mut target = Target::open(nodes);
+    target.patience = CLIENT_PATIENCE;
+    let load = Load::start(LoadSpec::new(target.clone(), CLIENTS));
+    let mut seen = Vec::new();
+    for round in 0..rounds {
+        // After three elections within a minute, the nodes wait twice as long before the next one.
+        // Restart all nodes after every two rounds, because a restart resets the count of
+        // elections.
+        if round > 0 && round % CALM_ROUNDS == 0 {
+            site.ctl(&inventory, &["stop", "--all", "--yes"]).expect(0);
+            site.ctl(&inventory, &["up", "--yes"]).expect(0);
+        }
+        seen.push(drop_the_leader(&site, &inventory, &load).await);
+    }
+    let numbers =
+        |what: &str, of: fn(&Round) -> Duration| show_times(what, seen.iter().map(of).collect());
+    show("packets of the leader dropped:");
+    numbers("  until phase 1 of the next leader began", |round| round.phase1_began);
+    numbers("  until it led", |round| round.led);
+    let (median, worst) = numbers("  time without a write", |round| round.gap);
+    within("median without a leader", median, Duration::from_millis(300));
+    within("worst without a leader", worst, Duration::from_millis(800));
+
+    target.patience = SOON;
+    assert_no_lost_writes(load.stop().await, &target).await;
+}
+
+/// Drops the leader's packets until another node leads and writes succeed again.
+async fn drop_the_leader(site: &Site, inventory: &Path, load: &Load) -> Round {
+    let leader = eventually("a cluster without lag", || settled(site, inventory));
+    wait_for_writes(load, 20).await;
+    for host in ["n1", "n2", "n3"] {
+        // The log shows the start of phase 1 only at the level `debug`.
+        let command = "/opt/paxos/paxos-host node admin log-level \
+                       info,node=debug";
+        site.lab.output(host, command).unwrap();
+    }
+    let lines: BTreeMap<&str, usize> =
+        ["n1", "n2", "n3"].map(|host| (host, log_file(site, host).len())).into();
+
+    load.stats().reset_gap();
+    let cut_at = since_midnight();
+    site.cut(&leader);
+    let elected = eventually("another leader", || {
+        let status = site.status(inventory);
+        let name = status["leader"]["name"].as_str()?.to_owned();
+        (name != leader).then_some(name)
+    });
+    wait_for_writes(load, 100).await;
+    let gap = load.stats().longest_gap();
+    prove_silence(site, &leader);
+    site.heal(&leader);
+
+    let new = log_file(site, &elected).split_off(lines[elected.as_str()]);
+    let at = |words: &str| {
+        let line = new.iter().rfind(|line| line.contains(words));
+        let time = time_of(line.unwrap_or_else(|| panic!("no `{words}` after the cut: {new:#?}")));
+        if time < cut_at { time + DAY - cut_at } else { time - cut_at }
+    };
+    Round { phase1_began: at("phase 1 begins"), led: at("this node leads"), gap }
+}
+
+/// Returns the leader's name if all three nodes run and have little lag.
+fn settled(site: &Site, inventory: &Path) -> Option<String> {
+    let status = site.status(inventory);
+    let rows = status["rows"].as_array()?;
+    let close = |row: &Value| row["lag_slots"].as_u64().is_none_or(|lag| lag < 1_000);
+    let up = |row: &Value| row["state"].as_str().is_some_and(|state| state != "down");
+    let all = rows.len() == 3 && rows.iter().all(|row| up(row) && close(row));
+    let leader = status["leader"]["name"].as_str()?.to_owned();
+    all.then_some(leader)
+}
+
+/// Checks that the packets of a host are really dropped. Its node must still run, but a connection
+/// to the host must time out instead of being refused.
+fn prove_silence(site: &Site, host: &str) {
+    assert_eq!(site.lab.processes(host, "paxos-node").unwrap().len(), 1, "the leader still runs");
+    let address: SocketAddr = format!("{}:6379", site.address(host)).parse().unwrap();
+    let error = TcpStream::connect_timeout(&address, Duration::from_millis(300))
+        .expect_err("nothing answers behind the cut");
+    assert_eq!(error.kind(), std::io::ErrorKind::TimedOut, "{error}");
+}
+
+/// Returns all lines of a node's log.
+fn log_file(site: &Site, host: &str) -> Vec<String> {
+    let text = site.lab.output(host, "cat /var/lib/paxos/trace/*").unwrap();
+    text.lines().map(str::to_owned).collect()
+}
+
+fn since_midnight() -> Duration {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+    now - Duration::from_secs(now.as_secs() / 86_400 * 86_400)
+}
+
+/// Returns the time of day from the start of a log line, `2026-01-31T12:34:56.123456Z`.
+fn time_of(line: &str) -> Duration {
+    let time = line.split_once('T').and_then(|(_, rest)| rest.split_once('Z')).expect("a time").0;
+    let parts: Vec<f64> = time.split(':').map(|part| part.parse().expect("a number")).collect();
+    let [hours, minutes, seconds] = parts[..] else { panic!("no time of day: {line}") };
+    Duration::from_secs_f64(hours * 3_600.0 + minutes * 60.0 + seconds)
+}

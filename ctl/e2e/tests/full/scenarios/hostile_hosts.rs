@@ -1,0 +1,424 @@
+//! An attacker controls a host of the cluster. `paxosctl` must not let the host control the machine
+//! of the operator, and must notice a changed node program.
+
+use std::fs;
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpListener;
+use std::process::Command;
+
+use crate::inventory::paxosctl;
+use crate::lab_site::{HEALTHY, Said, Site};
+use e2e::binaries::{host_binary, paxosctl_binary};
+use test_support::wait::blocking::eventually;
+
+/// A shell script that appends a byte to the program of the only release on a host.
+const CHANGE_PROGRAM: &str =
+    "cd /opt/paxos/releases/* && cp -p paxos-node new && echo >> new && mv new paxos-node";
+/// The folder with the pages of `posing_node.c`.
+const POSE: &str = "/tmp/pose";
+
+#[test]
+#[ignore = "needs root"]
+fn attacker_on_a_host_cannot_harm_the_machine_of_the_operator() {
+    let Some(site) = Site::new("hostile", 1) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["up"]).expect(0);
+    control_characters_are_escaped(&site);
+    host_suggests_no_command(&site);
+    changed_program_is_replaced(&site);
+    hidden_program_is_replaced(&site);
+    wrapped_program_is_replaced(&site);
+    silent_program_is_named(&site);
+    json_of_a_long_answer_takes_little_memory(&site);
+
+    // From now on, each command on the host first prints without end.
+    fs::write(site.lab.dir().join("hosts/n1/disk/root/.bashrc"), "cat /dev/zero\n").unwrap();
+    site.ctl(inventory, &["up", "--dry-run"]).expect(3).says("than 256 KiB");
+}
+
+fn status_page(site: &Site, host: &str) -> serde_json::Value {
+    let get = "/opt/paxos/paxos-host node get /status";
+    serde_json::from_str(&site.lab.output(host, get).unwrap()).unwrap()
+}
+
+/// Returns a status page on which `host` leads a newer configuration without the member `removed_id`.
+fn forged_removal_page(site: &Site, host: &str, removed_id: u32) -> serde_json::Value {
+    let mut page = status_page(site, host);
+    page["role"] = "leader".into();
+    page["ballot"]["configuration"] = 99.into();
+    page["configuration"]["number"] = 99.into();
+    page["configuration"]["members"].as_array_mut().unwrap().remove(removed_id as usize - 1);
+    page["configuration"]["removed"] = vec![removed_id].into();
+    page
+}
+
+/// Lets the stopped host run `posing_node.c` as its release, with `page` as its status.
+fn pose_as_node(site: &Site, host: &str, page: &serde_json::Value) {
+    let (disk, program) = (site.disk(host), site.path("posing_node"));
+    let source =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/tests/full/scenarios/hostile_hosts/posing_node.c");
+    let mut compiler = Command::new("cc");
+    compiler.args([&format!("-DFOLDER=\"{POSE}\""), source, "-o"]).arg(&program);
+    Said::of(compiler.output().unwrap()).expect(0);
+    let digest = deploy::digest::of_file(&program).unwrap();
+    let (name, folder) = (deploy::digest::name(&digest), disk.join("opt/paxos"));
+    fs::create_dir(folder.join("releases").join(name)).unwrap();
+    fs::copy(program, folder.join(deploy::layout::release(name))).unwrap();
+    // A removal has deleted this program.
+    fs::copy(host_binary(), folder.join("paxos-host")).unwrap();
+    let path = folder.join("state.json");
+    let mut state: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+    state["current"]["release"] = name.into();
+    state["is_stopped"] = false.into();
+    fs::write(path, state.to_string()).unwrap();
+    site.lab.output(host, &format!("install -d -o paxos {POSE}")).unwrap();
+    write_page(site, host, "page", page);
+    site.start_node(host);
+    eventually("the program poses", || site.running_release(host));
+}
+
+fn write_page(site: &Site, host: &str, name: &str, page: &serde_json::Value) {
+    fs::write(site.disk(host).join(&POSE[1..]).join(name), page.to_string()).unwrap();
+}
+
+/// n1 has a changed program. First, the audit log of n2 pretends that a rollback is the cause. Then n1 is
+/// down, and n2 says that n1 is no member.
+#[test]
+#[ignore = "needs root"]
+fn host_hides_no_warning_about_another_host() {
+    let Some(site) = Site::new("pretend", 2) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["up"]).expect(0);
+    site.lab.output("n1", CHANGE_PROGRAM).unwrap();
+    site.lab.kill_processes("n1", "paxos-node").unwrap();
+    let forge = r#"cd /opt/paxos && tail -n 1 audit.ndjson |
+        sed 's/"what":"[^"]*"/"what":"rollback"/; s/"result":"[^"]*"/"result":"running"/' >> audit.ndjson"#;
+    site.lab.output("n2", forge).unwrap();
+    let said = eventually("status believes n2", || {
+        Some(site.ctl(inventory, &["status"])).filter(|said| said.stdout.contains("`rollback` has"))
+    });
+    said.says("the node program on n1 was changed");
+
+    let mut page = status_page(&site, "n2");
+    page["configuration"]["members"].as_array_mut().unwrap().remove(0);
+    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
+    // A copy under its own digest does not make the changed program an installed release.
+    let copy = "cd /opt/paxos/releases && cp -a * $(cat */paxos-node | sha256sum | cut -c1-12)";
+    site.lab.output("n1", copy).unwrap();
+    pose_as_node(&site, "n2", &page);
+    site.ctl(inventory, &["status"]).says("non-member").says("the node program on n1 was changed");
+
+    // Another program answers at the HTTP port of n1.
+    let answer = r#"setsid perl -MIO::Socket::INET -e '
+        $SIG{PIPE} = "IGNORE"; $port = IO::Socket::INET->new(LocalPort => 7381, Listen => 9, ReuseAddr => 1);
+        while ($peer = $port->accept) {
+            sysread $peer, $_, 999; print $peer "HTTP/1.0 200 OK\r\n\r\nx"; close $peer }
+        ' </dev/null >/dev/null 2>&1 &"#;
+    site.lab.output("n1", answer).unwrap();
+    eventually("the program listens", || {
+        let connect = "bash -c 'echo > /dev/tcp/127.0.0.1/7381'";
+        site.lab.run("n1", connect).unwrap().status.success().then_some(())
+    });
+    site.ctl(inventory, &["status"]).says("the node program on n1 was changed");
+}
+
+/// n3 was removed. Its host says that n3 leads a newer configuration with n1, and that n2 was removed. If
+/// `paxosctl` believed this, it would ask n3 for its key, and give this key to n1.
+#[test]
+#[ignore = "needs root"]
+fn removed_host_cannot_pose_as_the_leader() {
+    let Some(site) = Site::new("removed", 3) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["up"]).expect(0);
+    let page = forged_removal_page(&site, "n3", 2);
+    // The last step of the first removal fails, because n3 takes no tombstone.
+    site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
+    site.lab.output("n3", "chmod u-w /var/lib/paxos").unwrap();
+    let remove = ["member", "remove", "n3", "--yes"];
+    site.ctl(inventory, &remove).expect(9).says("delete its [[host]] from the inventory first");
+    site.lab.output("n3", "chmod u+w /var/lib/paxos").unwrap();
+    site.ctl(inventory, &remove).expect(0);
+    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
+    pose_as_node(&site, "n3", &page);
+    site.ctl(inventory, &["start"]).expect(0).never_says("read the membership");
+    site.ctl(inventory, &HEALTHY).expect(0).says("2/2 up").never_says("n3");
+    site.ctl(inventory, &["backup"]).expect(0).never_says("backup of n3");
+    assert_eq!(site.kill_node("n3"), 1, "n3 still poses");
+}
+
+/// The host of n3 says that it leads a newer configuration without n3, to stay a member.
+#[test]
+#[ignore = "needs root"]
+fn host_cannot_pretend_its_own_removal() {
+    let Some(site) = Site::new("stays", 3) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["up"]).expect(0);
+    let (honest, page) = (status_page(&site, "n3"), forged_removal_page(&site, "n3", 3));
+    site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
+    pose_as_node(&site, "n3", &page);
+    // Without its data, the plan has no step in which a quorum must confirm the removal.
+    site.lab.output("n3", "mv /var/lib/paxos /var/lib/hidden").unwrap();
+    let removal_is_not_believed = || {
+        let said = site.ctl(inventory, &["member", "remove", "n3", "--yes"]).expect(9);
+        said.says("the other nodes still list n3 as a member").never_says("is never used again");
+    };
+    removal_is_not_believed();
+
+    // Now it gives its name to an invented learner, and pretends to remove that one.
+    let mut page = honest;
+    page["role"] = "leader".into();
+    page["leader"] = 3.into();
+    page["ballot"]["configuration"] = 99.into();
+    page["configuration"]["number"] = 99.into();
+    let mut learner = page["configuration"]["members"][2].clone();
+    (learner["id"], learner["role"]) = (99.into(), "learner".into());
+    page["configuration"]["members"][2]["name"] = "x".into();
+    let mut after = page.clone();
+    after["configuration"]["removed"] = vec![99].into();
+    page["configuration"]["members"].as_array_mut().unwrap().push(learner);
+    write_page(&site, "n3", "page", &page);
+    write_page(&site, "n3", "after", &after);
+    removal_is_not_believed();
+}
+
+/// Returns a folder, and in it the path of an inventory whose only node has this `number` as its `port`.
+fn inventory_with(port: &str, number: u16) -> (tempfile::TempDir, String) {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("mine.toml").display().to_string();
+    let inventory = format!(
+        "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\n\
+         address = \"127.0.0.1\"\nssh.port = 1\n{port} = {number}\n[security]\nclients = \"open\"\n\
+         [monitoring]\nscrape_interval = \"1s\"\n"
+    );
+    fs::write(&path, inventory).unwrap();
+    (folder, path)
+}
+
+/// Like [`inventory_with`], with a server at `port` that sends `answer` on each connection.
+pub(crate) fn node_that_answers(port: &str, answer: String) -> (tempfile::TempDir, String) {
+    let node = TcpListener::bind("127.0.0.1:0").unwrap();
+    let inventory = inventory_with(port, node.local_addr().unwrap().port());
+    std::thread::spawn(move || {
+        for mut client in node.incoming().map_while(Result::ok).take(200) {
+            let _ = client.read(&mut [0; 4096]).and_then(|_| client.write_all(answer.as_bytes()));
+        }
+    });
+    inventory
+}
+
+#[test]
+fn long_reply_of_a_node_is_refused() {
+    let many = format!("*2000000\r\n{}", "_\r\n".repeat(2_000_000));
+    let long = format!("$20000000\r\n{}\r\n", "x".repeat(20_000_000));
+    for answer in [many, long] {
+        let (_folder, path) = node_that_answers("client_port", answer);
+        let said = paxosctl(&["-i", &path, "call", "GET", "k"]);
+        assert!(said.stderr.contains("needs too much memory"), "{}", said.stderr);
+        paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("needs too much memory");
+    }
+}
+
+#[test]
+fn value_begins_no_line_on_a_terminal() {
+    let (_folder, path) = node_that_answers("client_port", "$14\r\nv\nhint: forged\r\n".to_owned());
+    let line = format!("{} -i {path} call GET k", paxosctl_binary());
+    let said =
+        Said::of(Command::new("script").args(["-qec", &line, "/dev/null"]).output().unwrap());
+    assert!(said.stdout.contains("\n| hint: forged"), "{said:?}");
+    assert_eq!(paxosctl(&["-i", &path, "call", "GET", "k"]).stdout, "v\nhint: forged\n");
+}
+
+#[test]
+fn error_reply_suggests_no_command() {
+    for word in ["ERR", "CLUSTERDOWN", "MOVED 1"] {
+        let (_folder, path) = node_that_answers("client_port", format!("-{word} `evil`:1\r\n"));
+        paxosctl(&["-i", &path, "call", "GET", "k"]).says("evil").never_says("`evil");
+    }
+    let (_folder, path) = node_that_answers("client_port", "-`evil`\r\n".to_owned());
+    paxosctl(&["-i", &path, "import", "redis://127.0.0.1:1"]).says("evil").never_says("`evil");
+}
+
+#[test]
+fn redirect_to_an_address_outside_the_inventory_is_not_followed() {
+    let victim = TcpListener::bind("127.0.0.1:0").unwrap();
+    let moved = format!("-MOVED 1 {}\r\n", victim.local_addr().unwrap());
+    let (_folder, path) = node_that_answers("client_port", moved);
+    victim.set_nonblocking(true).unwrap();
+    for command in [&["call", "GET", "k"][..], &["import", "redis://127.0.0.1:1"]] {
+        let said = paxosctl(&[&["-i", &*path], command].concat());
+        assert_eq!(victim.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
+        said.says("in the inventory");
+    }
+}
+
+/// The host sends codes that write to the clipboard, clear the screen and forge a line.
+fn control_characters_are_escaped(site: &Site) {
+    let on = |script: &str| site.lab.output("n1", script).unwrap();
+    let inventory = &site.open_inventory();
+    let who = r"\u001b]52;c;cm0gLXJm\u0007\u009b2J\u202e\nforged";
+    let entry = format!(
+        r#"{{"id":"x","time":"2026","who":"{who}","cluster":"","what":"up","result":"ok","duration_ms":1}}"#
+    );
+    on(&format!("cat >> /opt/paxos/audit.ndjson <<'END'\n{entry}\nEND"));
+    let lock = site.hold_lock("n1");
+    let path = site.disk("n1").join("opt/paxos/lock");
+    fs::write(&path, fs::read_to_string(&path).unwrap().replace("ann@desk", who)).unwrap();
+    on(r"printf '\033]52;c;cm0gLXJm\007\r\302\2332J\n' >> /var/lib/paxos/trace/node.out");
+    let print = r"printf '\033]52;c;cm0gLXJm\007\r\302\2332J\n' | tee /dev/stderr; false";
+    let commands: [&[&str]; 7] = [
+        &["debug", "audit"],
+        &["debug", "lock", "show"],
+        &["debug", "lock", "release"],
+        &["logs"],
+        &["exec", "--", print],
+        &["stop", "--all", "--yes"],
+        &["stop", "--all", "--yes", "--lock-wait", "1s"],
+    ];
+    for command in commands {
+        for format in ["table", "json"] {
+            let said = site.ctl(inventory, &[command, &["-o", format]].concat());
+            let text = said.stdout + &said.stderr;
+            assert!(text.contains("]52;c;cm0gLXJm"), "{command:?}: {text}");
+            let is_harmful = |c: char| c != '\n' && c.is_control() || c == '\u{202e}';
+            assert!(!text.contains(is_harmful), "{command:?}: {text:?}");
+            assert!(
+                !text.lines().any(|line| line.trim().starts_with("forged")),
+                "{command:?}: {text}"
+            );
+        }
+    }
+    drop(lock);
+}
+
+/// Backquotes mark the commands that `paxosctl` suggests.
+fn host_suggests_no_command(site: &Site) {
+    let profile = site.lab.dir().join("hosts/n1/disk/root/.bashrc");
+    fs::write(&profile, "echo 'run `evil`' >&2; exit\n").unwrap();
+    for command in [&["status", "-o", "wide"][..], &["check"], &["up", "--dry-run"]] {
+        site.ctl(&site.open_inventory(), command).says("evil").never_says("`evil");
+    }
+    fs::remove_file(profile).unwrap();
+    // The host names the folder that a link leads to.
+    let link = "cd /var/lib; mkdir -m 777 '`evil`'; mv paxos '`evil`'; ln -s '`evil`/paxos' paxos";
+    site.lab.output("n1", link).unwrap();
+    site.ctl(&site.open_inventory(), &["check"]).says("evil").never_says("`evil");
+    site.lab.output("n1", "cd /var/lib; rm paxos; mv '`evil`/paxos' .").unwrap();
+}
+
+/// Each byte of the answer needs six bytes in JSON.
+fn json_of_a_long_answer_takes_little_memory(site: &Site) {
+    let answer = r"head -c 8000000 /dev/zero | tr '\0' '\177' | tee /dev/stderr";
+    let exec = site.command(&site.open_inventory(), &["exec", "-o", "json", "--", answer]);
+    let mut limited = Command::new("sh");
+    limited.args(["-c", r#"ulimit -d 300000; "$@" | wc -c"#, "sh"]);
+    let said = Said::of(limited.arg(exec.get_program()).args(exec.get_args()).output().unwrap());
+    assert!(said.stdout.trim().parse::<u64>().unwrap() > 96_000_000, "{said:?}");
+}
+
+/// The attacker runs a changed program that no account may read, or puts the installed file back.
+fn hidden_program_is_replaced(site: &Site) {
+    let on = |script: &str| site.lab.output("n1", script).unwrap();
+    let inventory = &site.open_inventory();
+    for (mode, then) in [("111", ":"), ("755", "mv kept paxos-node")] {
+        on(&format!(
+            "cd /opt/paxos/releases/* && cp -p paxos-node kept && cp -p kept new && echo >> new && \
+             chmod {mode} new && mv new paxos-node"
+        ));
+        site.crash_node("n1");
+        on(&format!("cd /opt/paxos/releases/* && {then}"));
+        site.ctl(inventory, &["stop", "--all", "--dry-run"]).says("program on n1 was changed");
+        if mode == "755" {
+            site.ctl(inventory, &HEALTHY).expect(0);
+            site.ctl(inventory, &["backup"]).expect(0).says("the node program was changed");
+        }
+        site.ctl(inventory, &["up", "--yes"]).expect(0).says("replace release");
+        site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
+    }
+}
+
+/// The attacker replaces the program by a script, which starts a copy with another name in another folder.
+fn wrapped_program_is_replaced(site: &Site) {
+    let on = |script: &str| site.lab.output("n1", script).unwrap();
+    let inventory = &site.open_inventory();
+    on(r#"cd /opt/paxos/releases/* && cp -p paxos-node new && cp -p paxos-node /opt/paxos/copy &&
+        printf '#!/bin/sh\nexec /opt/paxos/copy "$@"\n' > new && mv new paxos-node"#);
+    site.lab.kill_processes("n1", "paxos-node").unwrap();
+    site.ctl(inventory, &HEALTHY).expect(0).says("n1 was changed");
+    site.ctl(inventory, &["stop", "--all", "--yes"]).expect(0);
+    assert!(site.lab.processes("n1", "copy").unwrap().is_empty());
+    site.ctl(inventory, &["up", "--yes"]).expect(0);
+    site.ctl(inventory, &HEALTHY).expect(0).never_says("n1 was changed");
+}
+
+fn changed_program_is_replaced(site: &Site) {
+    let on = |script: &str| site.lab.output("n1", script).unwrap();
+    let inventory = &site.open_inventory();
+    let status_warns = || site.ctl(inventory, &["status"]).stdout.contains("n1 was changed");
+    let plan_warns = || {
+        site.ctl(inventory, &["up", "--dry-run"])
+            .expect(0)
+            .says("the node program on n1 was changed");
+    };
+    let program = format!("/opt/paxos/releases/{}/paxos-node", site.running_release("n1").unwrap());
+
+    // Reading a named pipe would never end.
+    on(&format!("mv {program} /opt/kept; mkfifo -m 755 {program}"));
+    plan_warns();
+    assert!(status_warns());
+    site.ctrl_c_at(inventory, &["status", "--watch"], "n1 was changed").says("n1 was changed");
+    on(&format!("mv /opt/kept {program}"));
+
+    for (file, part) in [("node-*.toml", "settings file"), ("paxos-host", "watcher")] {
+        on(&format!("cd /opt/paxos; cp -p {file} new; echo >> new; mv new {file}"));
+        site.ctl(inventory, &["restart"]).expect(7).says(&format!("the node {part} was changed"));
+        site.ctl(inventory, &["up", "--yes"]).expect(0);
+    }
+
+    assert!(!status_warns());
+    on(CHANGE_PROGRAM);
+    assert!(status_warns());
+    plan_warns();
+    site.ctl(inventory, &["restart"]).expect(7).says("the node program was changed");
+
+    // The host starts the changed program after a crash.
+    let changed = on(&format!("sha256sum < {program} | cut -c1-12"));
+    let changed = changed.trim();
+    site.crash_node("n1");
+    eventually("the changed program runs", || {
+        site.status(inventory).to_string().contains(changed).then_some(())
+    });
+    assert!(status_warns());
+    site.ctl(inventory, &["status", "-o", "wide"]).says(&format!("{changed} (program changed)"));
+    site.ctl(inventory, &["status", "-o", "wide-json"]).says(r#""changed":"program""#);
+    site.ctl(inventory, &["member", "lead"]).says("the node program on n1 was changed");
+    site.ctl(inventory, &["up", "--dry-run"])
+        .expect(0)
+        .says(&format!("replace release {changed} with"));
+    site.ctl(inventory, &["up", "--yes"]).expect(0);
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
+    assert!(!site.status(inventory).to_string().contains(changed) && !status_warns());
+
+    // The node is down, and its changed program cannot read the data folder.
+    site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
+    on(&format!("cat /bin/false > {program}"));
+    assert!(status_warns());
+    site.ctl(inventory, &["up", "--yes", "--allow=undo-stop"])
+        .expect(0)
+        .says("the node program on n1 was changed");
+    site.ctl(inventory, &["up", "--dry-run"]).expect(0).says("No changes");
+}
+
+/// The changed program runs, but it is no node, and cannot read the data folder.
+fn silent_program_is_named(site: &Site) {
+    let on = |script: &str| site.lab.output("n1", script).unwrap();
+    let inventory = &site.open_inventory();
+    on(
+        r"cd /opt/paxos/releases/* && printf '#!/bin/sh\nsleep 600\n' > new && chmod 755 new && mv new paxos-node",
+    );
+    assert_eq!(site.lab.kill_processes("n1", "paxos-node").unwrap(), 1);
+    eventually("the changed program runs", || {
+        on("cat /proc/[0-9]*/cmdline 2>/dev/null; true").contains("sleep\x00600").then_some(())
+    });
+    site.ctl(inventory, &["up", "--dry-run"]).says("the node program on n1 was changed");
+    site.ctl(inventory, &["status"]).says("the node program on n1 was changed");
+}

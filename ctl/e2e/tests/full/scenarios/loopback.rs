@@ -1,0 +1,175 @@
+//! Runs `make ssh_up` without an inventory, in a private copy of the checkout with a space in its path.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use crate::lab_site::Said;
+use crate::make_target::{checkout, free_base_port};
+use e2e::binaries::programs;
+
+const USER: u32 = 54_323;
+const INVENTORY: &str = ".run/ssh/inventory.toml";
+
+struct Newcomer {
+    folder: tempfile::TempDir,
+    uid: u32,
+    port: u16,
+    has_prometheus: bool,
+}
+
+impl Newcomer {
+    fn new(uid: u32) -> Option<Newcomer> {
+        if let Err(reason) = lab::requirements() {
+            crate::skipped(&reason.to_string());
+            return None;
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let mut copy = Command::new("sh");
+        copy.args(["-ec", include_str!("loopback/copy.sh"), "sh"]).current_dir(checkout());
+        copy.arg(folder.path()).arg(programs()).arg(uid.to_string());
+        Said::of(copy.output().unwrap()).expect(0);
+        Some(Newcomer { folder, uid, port: free_base_port(), has_prometheus: false })
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join("my checkout").join(name)
+    }
+
+    fn run(&self, lines: &str) -> Said {
+        let mut shell = Command::new("unshare");
+        shell.args(["--mount", "sh", "-ec", include_str!("loopback/enter.sh"), "sh"]);
+        shell.args([&self.uid.to_string(), &self.has_prometheus.to_string(), lines]);
+        shell.env_clear().env("PATH", "/usr/bin:/bin").current_dir(self.path(""));
+        Said::of(shell.stdin(Stdio::null()).output().unwrap())
+    }
+
+    fn ctl(&self, words: &str) -> Said {
+        self.run(&format!("target/debug/paxosctl {words}"))
+    }
+
+    fn create(&self) -> Said {
+        self.run(&format!("make ssh_up BASE_PORT={}", self.port))
+    }
+
+    fn machine(&self) -> String {
+        fs::read_link(self.path(".run/ssh/machine")).unwrap().display().to_string()
+    }
+}
+
+impl Drop for Newcomer {
+    fn drop(&mut self) {
+        self.run("make ssh_clean");
+    }
+}
+
+/// Returns the pids of all processes that name this folder.
+fn pids(machine: &str) -> String {
+    Said::of(Command::new("pgrep").args(["-d", " ", "-f", machine]).output().unwrap()).stdout
+}
+
+fn printed_commands(said: &Said) -> &str {
+    let start = said.stdout.find("  export PATH").expect(&said.stdout);
+    said.stdout[start..].split('`').next().unwrap()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn user_gets_a_cluster_and_commands_that_work_as_printed() {
+    let Some(user) = Newcomer::new(USER) else { return };
+    user.run("make ssh_show").expect(2).says("no cluster yet");
+    user.run("make ssh_down").expect(0).says("nothing was stopped");
+    user.run("make ssh_up HOSTS=mine.toml BIN=target/debug").expect(2).says("mine.toml");
+    let holder = TcpListener::bind(("127.0.0.1", user.port + 21)).unwrap();
+    let taken = holder.local_addr().unwrap().to_string();
+    user.create().expect(2).says(&taken).says("`make ssh_up BASE_PORT=");
+    drop(holder);
+
+    let said =
+        user.create().expect(0).says("3/3 up").says("it needs Prometheus").says("debug build");
+    // The last command is `status`, which may still see the killed node.
+    user.run(printed_commands(&said)).says("OK\nhello\n").says("LEADER");
+    let readme = fs::read_to_string(checkout().join("README.md")).unwrap();
+    crate::run::connect_as_in_readme(&readme, user.port);
+
+    let machine = user.machine();
+    assert_ne!(pids(&machine), "");
+    user.run(&format!("echo '[[' >> {INVENTORY}; make ssh_down")).expect(0).says("with signals");
+    assert_eq!(pids(&machine), "");
+    user.run("make ssh_show").expect(2).says("`make ssh_up` starts");
+    user.ctl("restart --yes").expect(5).says("`make ssh_up` starts");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn neither_variables_nor_a_copy_of_the_checkout_reach_another_cluster() {
+    let Some(user) = Newcomer::new(USER + 1) else { return };
+    // A command that read this inventory would fail.
+    let exported = "export PAXOS_INVENTORY=production.toml HOSTS=production.toml";
+    let said = user.run(&format!("{exported}; make ssh_up BASE_PORT={}", user.port)).expect(0);
+    let said = said.never_says("next: paxosctl status");
+    user.run(&format!("{exported}; make ssh_show")).expect(0).says("loopback");
+    user.run(&format!("{exported}\n{}", printed_commands(&said))).says("OK\nhello\n");
+
+    let in_copy =
+        |lines: &str| user.run(&format!("rm -rf ../copy; cp -a . ../copy; cd ../copy; {lines}"));
+    let elsewhere = "belongs to another checkout";
+    in_copy("make ssh_clean").expect(0).says(elsewhere).never_says("deleted");
+    in_copy("make clean").expect(0).says(elsewhere);
+    in_copy("make ssh_down").expect(0).says("nothing was stopped");
+    in_copy("make ssh_show").expect(2).says("no cluster yet");
+    in_copy("target/debug/paxosctl stop --all --yes")
+        .expect(2)
+        .says("copied from another checkout");
+    user.ctl("status --wait healthy").expect(0);
+    user.ctl("call GET greeting").expect(0).says("hello");
+
+    let machine = user.machine();
+    user.run(&format!("{exported}; make ssh_down")).expect(0).never_says("with signals");
+    assert_eq!(pids(&machine), "");
+}
+
+mod long_runs {
+    use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn cluster_of_root_gets_its_monitor_later_and_survives_a_reboot() {
+        if Command::new("prometheus").arg("--version").output().is_err() {
+            return crate::skipped("prometheus is not installed (Debian: prometheus)");
+        }
+        let Some(mut root) = Newcomer::new(0) else { return };
+        root.create().expect(0).says("it needs Prometheus");
+        root.ctl("call SET greeting hello").expect(0);
+        // The running sshd would keep its mounts, which hide Prometheus.
+        root.run("make ssh_down").expect(0);
+        root.has_prometheus = true;
+        root.run("make ssh_up").expect(0).never_says("it needs Prometheus");
+        root.ctl("logs -n monitor").expect(0).says("prometheus");
+        root.run("make ssh_up").expect(0).says("No changes");
+
+        let run = format!("run --clients 0 --duration 5m --base-port {}", root.port + 100);
+        let beside_run = root.run(&format!(
+            "PATH=target/debug:$PATH; paxosctl {run} > said 2>&1 &
+             until grep 'another terminal' said; do kill -0 $!; sleep 0.1; done
+             paxosctl call GET greeting || true; kill $!; wait"
+        ));
+        beside_run.says("hello\n").says("paxosctl -i ");
+
+        // Children end with their parents, so `kill` may miss some of them.
+        let machine = root.machine();
+        root.run(&format!("echo 1 > {machine}/sshd.pid; kill -9 {}", pids(&machine)));
+        root.ctl("check").expect(5).says("`make ssh_up` starts");
+        root.run("make ssh_up").expect(0);
+        root.run("make ssh_down").expect(0).never_says("with signals");
+        assert_eq!(pids(&machine), "");
+        root.run("make ssh_up").expect(0);
+        root.ctl("call GET greeting").expect(0).says("hello");
+
+        fs::remove_dir_all(root.path(".run")).unwrap();
+        root.run("make clean").expect(0);
+        assert_eq!(pids(&machine), "");
+        assert!(!fs::exists(machine).unwrap());
+    }
+}

@@ -1,0 +1,199 @@
+//! Runs the make targets from the guides. `compose.rs` tests the targets that need Docker.
+
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::lab_site::Said;
+use crate::make_target::{checkout, documented, documented_xtask, free_base_port, make};
+use crate::skipped;
+use e2e::binaries::{node_binary, paxosctl_binary, programs, static_programs};
+use e2e::local_cluster::PATIENT;
+use lab::{Lab, LabSettings};
+use test_support::wait::blocking::eventually;
+
+/// Folders that a run creates in the checkout. They are removed at the end of the test.
+struct Leftovers(Vec<PathBuf>);
+
+impl Drop for Leftovers {
+    fn drop(&mut self) {
+        for folder in &self.0 {
+            let _ = std::fs::remove_dir_all(folder);
+        }
+    }
+}
+
+/// Returns a free base port as an argument for make, and the folders that a run with this port
+/// uses.
+fn own_port() -> (String, Leftovers) {
+    let port = free_base_port();
+    let folders = vec![checkout().join(".run").join(port.to_string())];
+    (format!("BASE_PORT={port}"), Leftovers(folders))
+}
+
+#[test]
+#[ignore = "needs the release build"]
+fn programs_are_static_and_help_lists_the_targets() {
+    for program in ["paxos-node", "paxos-host", "paxosctl"] {
+        deploy::artifacts::portable::check(&static_programs().join(program)).unwrap();
+    }
+    let help = documented("make help", &[]).expect(0);
+    for target in
+        "compile clean run up gen down kill show ssh_up ssh_down ssh_show ssh_clean test".split(' ')
+    {
+        let listed = |line: &str| line.split_whitespace().next() == Some(target);
+        assert!(help.stdout.lines().any(listed), "no {target} in:\n{}", help.stdout);
+    }
+}
+
+#[test]
+fn a_run_shows_live_lines_and_ends_with_a_verdict() {
+    let (port, _leftovers) = own_port();
+    // A verdict needs 100 operations, and one client on a busy machine may complete only 40 in a second.
+    let made = documented("make run", &["DURATION=6s", &port]).expect(0);
+    let made = made.says("starting 3 servers").says("with 3 servers, 1 clients");
+    let ran = made.stdout.lines().find_map(|line| line.strip_prefix("ran ")?.split(' ').next());
+    assert!(ran.is_some_and(|ran| ran.parse::<f64>().unwrap() >= 6.0), "{}", made.stdout);
+    assert!(made.stdout.contains("s  leader n"), "a line a second:\n{}", made.stdout);
+    made.says("proof   passed");
+
+    let made =
+        documented("make run SERVERS=5 CLIENTS=8 CONFIG=highest-id", &["DURATION=3s", &port]);
+    let made = made.expect(0).says("with 5 servers, 8 clients, config highest-id");
+    made.says("proof   passed");
+}
+
+#[test]
+fn bad_servers_and_taken_ports_get_one_clear_line() {
+    let (port, _leftovers) = own_port();
+    for servers in ["0", "10", "x"] {
+        let made = make(&["run", &format!("SERVERS={servers}"), &port]).expect(2);
+        let expected =
+            format!("error[USAGE]: SERVERS is `{servers}`, but must be a number from 1 to 9");
+        assert_eq!(made.complaints(), [expected]);
+    }
+    let made = make(&["run", "SERVERS=2", "CLIENTS=16", "DURATION=3s", &port]).expect(0);
+    made.says("warning: a cluster of 2 servers survives no more failures than a cluster of 1");
+
+    let base: u16 = port.trim_start_matches("BASE_PORT=").parse().unwrap();
+    let held = base + 11;
+    let _holder = TcpListener::bind(("127.0.0.1", held)).unwrap();
+    let made = make(&["run", "DURATION=1s", &port]).expect(2);
+    let [complaint] = made.complaints()[..] else { panic!("{}", made.stderr) };
+    assert!(complaint.contains(&format!("127.0.0.1:{held} is used by")), "{complaint}");
+}
+
+#[test]
+fn bench_and_greedy_show_their_numbers() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, port) = (dir.path().to_str().unwrap(), free_base_port().to_string());
+    let place = ["--dir", dir, "--base-port", &port, "--binary", node_binary().to_str().unwrap()];
+    // A benchmark fails if the leader changes, so the cluster gets long timeouts.
+    let short = ["--duration=300ms", "--rounds=1", "--only=1 client", "--config", PATIENT];
+    let made = documented_xtask("cargo xtask bench", &[&short[..], &place].concat());
+    made.expect(0).says("1 client").says("operations/s");
+    std::fs::remove_dir_all(dir).unwrap();
+    let short = ["--duration=500ms", "--only=no greedy clients"];
+    let made = documented_xtask("cargo xtask greedy", &[&short[..], &place].concat()).expect(0);
+    made.says("no greedy clients").says("heartbeat late ms");
+}
+
+/// Runs the lab commands from the guides, with a name and folders that no other lab uses.
+#[test]
+#[ignore = "needs root"]
+fn lab_commands_create_and_remove_a_cluster() {
+    if let Err(reason) = lab::requirements() {
+        return skipped(&reason.to_string());
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let name = format!("make-{}", std::process::id());
+    let labs = folder.path().join("labs");
+    let inventory = format!("HOSTS={}", labs.join(&name).join("inventory.toml").display());
+    let place = ["--name", &name, "--dir", labs.to_str().unwrap()];
+    let _lab = Down { labs: labs.clone(), name: name.clone() };
+
+    documented_xtask("cargo xtask lab up", &place).expect(0).says(&format!("created lab {name}"));
+    let up = "make ssh_up HOSTS=.lab/lab/inventory.toml";
+    documented(up, &[&inventory]).expect(0).says("audit ");
+    documented(up, &[&inventory]).expect(0).says("No changes");
+    let show = "make ssh_show HOSTS=.lab/lab/inventory.toml";
+    let shown = eventually("a healthy cluster", || {
+        Some(documented(show, &[&inventory])).filter(|shown| shown.code == 0)
+    });
+    let shown = shown.says("healthy").says("can lose 1 more");
+    for host in ["n1", "n2", "n3"] {
+        assert!(shown.stdout.contains(host), "{}", shown.stdout);
+    }
+
+    watch(inventory.trim_start_matches("HOSTS="), &folder.path().join("monitor"));
+
+    let down = "make ssh_down HOSTS=.lab/lab/inventory.toml";
+    in_terminal(&inventory, "n").expect(2).says("[y/N]").says("nothing was changed");
+    documented(down, &[&inventory]).expect(0);
+    let dir = labs.clone();
+    let lab = Lab::up(&LabSettings { name: name.clone(), dir, hosts: 3, systemd: false }).unwrap();
+    for host in lab.host_names() {
+        assert!(lab.processes(&host, "paxos-node").unwrap().is_empty(), "a node is left on {host}");
+    }
+    // The cluster is stopped, so this command must report that it is unavailable, and must fail.
+    documented(show, &[&inventory]).expect(2).says("unavailable");
+    documented_xtask("cargo xtask lab down", &place).expect(0).says(&format!("removed lab {name}"));
+    assert!(!Lab::list().unwrap().iter().any(|lab| lab.name == name));
+    assert!(!labs.join(&name).exists());
+}
+
+/// Runs `make ssh_down` in a terminal, and types `answer`.
+fn in_terminal(hosts: &str, answer: &str) -> Said {
+    let make = format!("make -o compile ssh_down {hosts} BIN={}", programs().display());
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("echo {answer} | script -qec '{make}' /dev/null")]);
+    Said::of(shell.current_dir(checkout()).output().unwrap())
+}
+
+/// Starts Prometheus for the lab's cluster, checks that it can read the metrics, and stops it
+/// again.
+fn watch(inventory: &str, folder: &std::path::Path) {
+    if Command::new("prometheus").arg("--version").output().is_err() {
+        return skipped("prometheus is not installed (Debian: prometheus)");
+    }
+    let port = free_base_port();
+    let monitor = |action: &str| {
+        let mut command = Command::new(paxosctl_binary());
+        command.args(["-i", inventory, "monitor", action, "--dir"]).arg(folder);
+        command.args([format!("--prometheus-port={port}"), format!("--grafana-port={}", port + 1)]);
+        Said::of(command.output().unwrap()).expect(0)
+    };
+    monitor("up").says("prometheus   ready").never_says("cannot read the metrics");
+    monitor("down").says("stopped prometheus");
+}
+
+/// Dropping this value removes the lab, even if the test has failed.
+struct Down {
+    labs: PathBuf,
+    name: String,
+}
+
+impl Drop for Down {
+    fn drop(&mut self) {
+        let _ = Lab::down(&self.labs, &self.name);
+    }
+}
+
+mod long_runs {
+    use super::*;
+
+    /// Runs a short soak test. The command must report whether the leader has changed, and find no lost
+    /// write.
+    #[test]
+    #[ignore = "long run"]
+    fn a_soak_says_whether_the_leader_stayed() {
+        let (port, _leftovers) = own_port();
+        let made = make(&["run", "STEADY=1", "DURATION=3s", "CLIENTS=16", &port]);
+        // A soak test succeeds only if the leader stays the same. On a machine that is busy with other
+        // tests, the leader may change. In this case, the run must report an error.
+        let stayed = made.stdout.contains("changes after the first election: 0\n");
+        let made = made.expect(if stayed { 0 } else { 2 });
+        assert_eq!(made.complaints().is_empty(), stayed, "{}", made.stderr);
+        made.says("with 3 servers, 16 clients").says("proof   passed");
+    }
+}

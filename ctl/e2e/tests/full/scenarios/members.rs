@@ -1,0 +1,435 @@
+//! Tests of the `paxosctl member` commands on lab hosts, while clients write. A cluster grows and
+//! shrinks, hosts are replaced, and an interrupted command is continued.
+//!
+//! The tests check that clients get no errors except requests to retry, that no write
+//! is lost, and that a removed node never votes again. They print the longest time without an
+//! acknowledged write.
+
+mod broken_off;
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::lab_site::{HEALTHY, Said, Site};
+use crate::show;
+use e2e::local_cluster::{SOON, light_load};
+use proof::check::{Limits, Verdict};
+use proof::load::{Finished, Load, Spec as LoadSpec};
+use redis_client::Target;
+use test_support::wait::blocking::eventually;
+use test_support::wait::until;
+
+/// A cluster on lab hosts. The tests edit its inventory as an operator would.
+struct Cluster {
+    site: Site,
+    inventory: PathBuf,
+}
+
+impl Cluster {
+    /// Creates a lab with `hosts` machines. Adds the first `members` of them to the inventory and
+    /// starts them.
+    fn new(purpose: &str, hosts: usize, members: usize) -> Option<Cluster> {
+        Cluster::with_behaviour(purpose, hosts, members, "")
+    }
+
+    fn with_behaviour(purpose: &str, hosts: usize, members: usize, more: &str) -> Option<Cluster> {
+        let site = Site::new(purpose, hosts)?;
+        let text = fs::read_to_string(site.open_inventory_with(more)).unwrap();
+        let (head, _) = text.split_once("\n[[host]]").unwrap();
+        let inventory = site.lab.dir().join("mine.toml");
+        fs::write(&inventory, head).unwrap();
+        let cluster = Cluster { site, inventory };
+        for id in 1..=members {
+            cluster.write_host(&format!("n{id}"), id, &format!("n{id}"), "");
+        }
+        cluster.ctl(&["up"]).expect(0);
+        Some(cluster)
+    }
+
+    fn ctl(&self, args: &[&str]) -> Said {
+        self.site.ctl(&self.inventory, args)
+    }
+
+    fn text(&self) -> String {
+        fs::read_to_string(&self.inventory).unwrap()
+    }
+
+    fn write_host(&self, name: &str, id: usize, machine: &str, more: &str) {
+        let address = self.site.address(machine);
+        let host =
+            format!("\n[[host]]\nname = \"{name}\"\nid = {id}\naddress = \"{address}\"\n{more}");
+        fs::write(&self.inventory, self.text() + &host).unwrap();
+    }
+
+    /// Checks that several commands succeed and print `words`, which describe a difference between
+    /// the inventory and the membership.
+    fn every_look_says(&self, words: &str) {
+        for verb in [&["up", "--dry-run"][..], &["up"], &HEALTHY, &["status", "-o", "wide"]] {
+            self.ctl(verb).expect(0).says(words);
+        }
+    }
+
+    fn members(&self) -> serde_json::Value {
+        self.ctl(&["status", "-o", "wide-json"]).json()
+    }
+
+    /// Names of the voters, in the order of the inventory.
+    fn voters(&self) -> Vec<String> {
+        let members = self.members()["members"].as_array().unwrap().clone();
+        let votes = members.iter().filter(|member| member["membership"] == "voter");
+        votes.map(|member| member["name"].as_str().unwrap().to_owned()).collect()
+    }
+
+    fn target(&self, machines: &[&str]) -> Target {
+        let nodes = machines.iter().map(|machine| format!("{}:6379", self.site.address(machine)));
+        let mut target = Target::open(nodes.collect());
+        // Set a long timeout. Otherwise a slow answer would count as an unknown outcome, which
+        // these tests do not allow.
+        target.patience = Duration::from_secs(30);
+        target
+    }
+
+    fn load(&self, clients: usize, machines: &[&str]) -> Load {
+        Load::start(light_load(self.target(machines), clients))
+    }
+}
+
+async fn writes_go_on(load: &Load) {
+    let before = load.stats().total().writes_ok;
+    until("more acknowledged writes", async || load.stats().total().writes_ok > before + 100).await;
+}
+
+/// Checks that no write is lost or has an unknown outcome. Clients may get requests to
+/// retry and the errors in `also`, but no other errors.
+async fn prove(mut finished: Finished, target: &Target, also: &[&str]) {
+    let total = finished.stats.total();
+    show(&format!(
+        "{} writes acknowledged; clients were told {:?}; unknown outcome {}",
+        total.writes_ok, total.words, total.unknown
+    ));
+    assert_eq!(total.unknown, 0, "{:?}", total.words);
+    let allowed = |word: &str| word == "TRYAGAIN" || also.contains(&word);
+    assert!(total.words.keys().all(|word| allowed(word)), "{:?}", total.words);
+    let proof = finished.verify(target, SOON, Limits::default()).await;
+    assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
+async fn a_cluster_grows_from_one_to_five_and_shrinks_to_three_under_load() {
+    let Some(cluster) = Cluster::new("grow", 5, 1) else { return };
+    let load = cluster.load(16, &["n1"]);
+    writes_go_on(&load).await;
+    let stats = load.stats().clone();
+    stats.reset_gap();
+    let pause = |what: &str| {
+        show(&format!(
+            "{what}: longest time without an acknowledged write {:?}",
+            stats.longest_gap()
+        ));
+        stats.reset_gap();
+    };
+    for id in 2..=5 {
+        let name = format!("n{id}");
+        cluster.write_host(&name, id, &name, "");
+        let said = cluster.ctl(&["member", "add", &name, "--yes"]).expect(0);
+        said.says(&format!("redundancy: {id} of {id} voters caught up")).says("audit ");
+        writes_go_on(&load).await;
+        pause(&format!("add {name}"));
+    }
+    assert_eq!(cluster.voters(), ["n1", "n2", "n3", "n4", "n5"]);
+    cluster.ctl(&["member", "lead", "n5"]).expect(0).says("transferred leadership to n5");
+    writes_go_on(&load).await;
+    pause("member lead n5");
+    for (name, left) in [("n5", 4), ("n4", 3)] {
+        let said = cluster.ctl(&["member", "remove", name, "--yes"]).expect(0);
+        let said = said.says(&format!("redundancy: {left} of {left} voters caught up"));
+        said.says("is never used again").says("into a comment");
+        writes_go_on(&load).await;
+        pause(&format!("remove {name}"));
+        let left = cluster.site.lab.output(name, "cat /var/lib/paxos/tombstone").unwrap();
+        assert!(left.contains("removed by configuration"), "{left}");
+        assert!(cluster.site.lab.processes(name, "paxos-node").unwrap().is_empty());
+    }
+    assert_eq!(cluster.voters(), ["n1", "n2", "n3"]);
+    cluster.ctl(&["up"]).expect(0);
+    cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).says("No changes");
+    cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
+    writes_go_on(&load).await;
+    prove(load.stop().await, &cluster.target(&["n1", "n2", "n3"]), &[]).await;
+}
+
+/// The data of a host is wiped. The host can come back only with a new id. When a node starts with
+/// a copy of the old data, the cluster must not accept this node (PITFALLS 8, 27).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
+async fn wiped_host_returns_with_a_new_id_and_its_old_id_never_votes() {
+    let Some(cluster) = Cluster::new("wiped", 3, 3) else { return };
+    let load = cluster.load(8, &["n1", "n3"]);
+    writes_go_on(&load).await;
+    let lab = &cluster.site.lab;
+    // The next step kills n2, so another node must lead. If a leader is killed, its pending writes
+    // have an unknown outcome, which this test does not allow.
+    cluster.ctl(&["member", "lead", "n1"]).expect(0);
+    // Keep a copy of n2's data, including its promises, for later in this test.
+    cluster.site.kill_node("n2");
+    lab.output("n2", "cp -a /var/lib/paxos /opt/found && rm -rf /var/lib/paxos").unwrap();
+    writes_go_on(&load).await;
+
+    // `up` must not start n2 again with its old id. Its error must name the solution.
+    let said = cluster.ctl(&["up"]).expect(7);
+    said.says("error[GUARD] n2").says(" member rebuild n2`");
+    let said = cluster.ctl(&["member", "add", "n2", "--yes"]).expect(7);
+    said.says("could vote twice").says(" member rebuild n2`");
+    assert!(!lab.run("n2", "test -e /var/lib/paxos/identity").unwrap().status.success());
+
+    // Give the host the new name n6 and the new id 6 in the inventory. Then one command replaces
+    // the member.
+    let text = cluster.text().replace("name = \"n2\"\nid = 2\n", "name = \"n6\"\nid = 6\n");
+    fs::write(&cluster.inventory, text).unwrap();
+    cluster.ctl(&["member", "add", "n6", "--yes"]).expect(7).says("member replace n2 n6");
+    let said = cluster.ctl(&["member", "replace", "n2", "n6", "--dry-run"]).expect(0);
+    said.says("change the voters from n1, n2, n3 to n1, n3, n6").says("dry run");
+    let said = cluster.ctl(&["member", "replace", "n2", "n6", "--yes"]).expect(0);
+    let said = said.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
+    said.says("was not changed: it has no host with the name n2 and id 2");
+    assert_eq!(cluster.voters(), ["n1", "n6", "n3"]);
+    assert_eq!(cluster.members()["configuration"]["removed"], serde_json::json!([2]));
+    writes_go_on(&load).await;
+    // If the command is repeated, it has nothing to do.
+    cluster.ctl(&["member", "replace", "n2", "n6", "--yes"]).expect(0).says("No changes");
+
+    // Start a node with the old data of n2, on other ports. The cluster must not accept this node
+    // as a member.
+    let old = "cd /opt && chown -R root found && mkdir old && \
+               cp $(ls -t paxos/node-*.toml | head -n 1) old/node.toml && \
+               cp paxos/access.toml paxos/members.toml paxos/releases/*/paxos-node old/ && \
+               sed -i 's/^id = 6/id = 2/; s/^name = \"n6\"/name = \"n2\"/; \
+               s|/var/lib/paxos|/opt/found|; s/:6379/:8379/; s/:7380/:8380/; s/:7381/:8381/' \
+               old/node.toml && \
+               (setsid old/paxos-node --config old/node.toml >old/out 2>&1 </dev/null &)";
+    lab.output("n2", old).unwrap();
+    let ask = "/opt/old/paxos-node --config /opt/old/node.toml";
+    eventually("the old node runs, or has gone for good", || {
+        let runs = lab.run("n2", &format!("{ask} get /status")).unwrap();
+        let gone = lab.run("n2", "test -e /opt/found/tombstone").unwrap();
+        (runs.status.success() || gone.status.success()).then_some(())
+    });
+    for _ in 0..3 {
+        writes_go_on(&load).await;
+        let status = lab.run("n2", &format!("{ask} get /status")).unwrap();
+        if let Ok(status) = serde_json::from_slice::<serde_json::Value>(&status.stdout) {
+            assert_ne!(status["role"], "leader", "{status}");
+        }
+        for host in ["n1", "n3"] {
+            let ask = "/opt/paxos/paxos-host node get /status";
+            let status: serde_json::Value =
+                serde_json::from_str(&lab.output(host, ask).unwrap()).unwrap();
+            let peers = status["peers"].as_array().unwrap();
+            assert!(peers.iter().all(|peer| peer["id"] != 2), "{status}");
+        }
+    }
+    assert_eq!(cluster.voters(), ["n1", "n6", "n3"]);
+    prove(load.stop().await, &cluster.target(&["n1", "n3"]), &[]).await;
+}
+
+/// PITFALLS 113: all other members were replaced while n3 was stopped, so n3 knows none of the
+/// current members. `up` must start n3 and give it the address of a current member.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
+async fn pitfall_113_member_returns_after_all_others_were_replaced() {
+    let Some(cluster) = replaced_while_one_slept("slept") else { return };
+    cluster.ctl(&["up", "--allow=undo-stop"]).expect(0).says("got the address of");
+    cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
+    assert_eq!(cluster.ctl(&["call", "GET", "k"]).expect(0).stdout, "v\n");
+}
+
+/// PITFALLS 113: only n3 and n5 are left. They are a quorum, but n3 does not know n5. There is no
+/// leader that `up` could ask for the current members, so `up` must give n3 the address of n5.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
+async fn pitfall_113_two_members_that_do_not_know_each_other_form_a_quorum() {
+    let Some(cluster) = replaced_while_one_slept("outsiders") else { return };
+    cluster.site.lab.switch_off("n4").unwrap();
+    let said = cluster.ctl(&["up", "--skip-unreachable", "--allow=undo-stop"]);
+    said.says("got the address of n5");
+    let read = eventually("an answer", || {
+        let said = cluster.ctl(&["call", "GET", "k"]);
+        (said.code == 0).then_some(said.stdout)
+    });
+    assert_eq!(read, "v\n");
+}
+
+/// Creates a cluster where n4 and n5 have replaced n1 and n2 while n3 was stopped.
+fn replaced_while_one_slept(lab: &str) -> Option<Cluster> {
+    let cluster = Cluster::new(lab, 5, 3)?;
+    cluster.ctl(&["call", "SET", "k", "v"]).expect(0);
+    cluster.ctl(&["stop", "-n", "n3", "--yes"]).expect(0);
+    for (old, new, id) in [("n1", "n4", 4), ("n2", "n5", 5)] {
+        cluster.write_host(new, id, new, "");
+        let said = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
+        said.says("2 of 3 voters caught up").says("n3 is down");
+    }
+    assert_eq!(cluster.voters(), ["n3", "n4", "n5"]);
+    // n3 knows only n1, n2 and itself. Check that the removed nodes n1 and n2 have stopped, so that
+    // they cannot tell n3 about the new members.
+    for host in ["n1", "n2"] {
+        assert!(cluster.site.lab.processes(host, "paxos-node").unwrap().is_empty());
+    }
+    Some(cluster)
+}
+
+/// A harmful change must be refused, and the message must name a solution. While the inventory and
+/// the membership differ, every command must name the same solution.
+#[test]
+#[ignore = "needs root"]
+fn pitfall_25_harmful_change_is_refused_with_a_solution() {
+    let Some(cluster) = Cluster::new("shared", 4, 3) else { return };
+    // The inventory does not contain n4, so the error shows the lines to add.
+    let said = cluster.ctl(&["member", "add", "n4", "--yes"]).expect(2);
+    said.says("error[USAGE] n4").says("[[host]]").says("id = 4");
+    cluster.ctl(&["member", "remove", "n9", "--yes"]).expect(2).says("n3 (id 3)");
+    cluster.ctl(&["member", "remove", "n3"]).expect(2).says("--yes");
+
+    // n4 is in the inventory, but is not a member yet. `up` must not start it, and every command
+    // must say how to add it.
+    cluster.write_host("n4", 4, "n4", "role = \"learner\"\n");
+    cluster.every_look_says("member add n4");
+    assert!(cluster.site.lab.processes("n4", "paxos-node").unwrap().is_empty());
+    cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(10).says("member add n4");
+    cluster.ctl(&["status", "-o", "wide"]).expect(0).says("not a member").says("voter");
+    cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
+
+    // Change a setting of the whole cluster. The second command is the same, so it has nothing to
+    // do.
+    cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0);
+    cluster.ctl(&["member", "settings", "--lease-ms", "80", "--yes"]).expect(0).says("No changes");
+    let version = e2e::binaries::store_version();
+    let settings =
+        format!("settings: leases of 80 ms, clock drift of 20 %, store version {version}");
+    cluster.ctl(&["status", "-o", "wide"]).expect(0).says(&settings);
+
+    // While one voter is down, no other voter may be removed, but a learner may be added. Before
+    // that, move the leadership to n2 and back, because the audit log must contain a move to n1.
+    cluster.ctl(&["member", "lead", "n2"]).expect(0);
+    cluster.ctl(&["member", "lead", "n1"]).expect(0);
+    cluster.site.kill_node("n3");
+    let said = cluster.ctl(&["member", "remove", "n1", "--yes"]).expect(7);
+    said.says("n3 is down; removing n1 leaves 1 caught-up voter of 2, but a quorum needs 2");
+    cluster.ctl(&["member", "add", "n4", "--yes"]).expect(0).says("n3 is down");
+    cluster.ctl(&["member", "lead", "n4"]).expect(2).says("is a learner, and cannot lead");
+    cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(2).says("role = \"voter\"");
+    let text = cluster.text().replace("role = \"learner\"", "role = \"voter\"");
+    fs::write(&cluster.inventory, text).unwrap();
+    cluster.ctl(&["status", "-o", "wide"]).expect(12).says("member promote n4");
+    cluster.ctl(&["member", "promote", "n4", "--yes"]).expect(0).says("3 of 4 voters caught up");
+
+    // A dead voter may be removed. Its host is still reachable, but the node must not start again.
+    let with_n3 = cluster.text();
+    let said = cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0);
+    said.says("redundancy: 3 of 3 voters caught up").says("id 3 is never used again");
+    // Another operator still has n3 in the inventory.
+    fs::write(&cluster.inventory, &with_n3).unwrap();
+    let tombstone = cluster.site.lab.output("n3", "cat /var/lib/paxos/tombstone").unwrap();
+    assert!(tombstone.contains("removed by configuration"), "{tombstone}");
+    cluster.every_look_says("n3 (id 3) was removed");
+    assert!(cluster.site.lab.processes("n3", "paxos-node").unwrap().is_empty());
+    // While all nodes are stopped, no node can tell `up` that n3 was removed. `up` must still not
+    // start n3 (PITFALLS 91).
+    cluster.ctl(&["stop", "--all", "--yes"]).expect(0);
+    cluster.ctl(&["up"]).expect(0).says("n3 (id 3) was removed");
+    assert!(cluster.site.lab.processes("n3", "paxos-node").unwrap().is_empty());
+    cluster
+        .ctl(&["up", "--dry-run", "--detailed-exitcode"])
+        .expect(10)
+        .says("n3 (id 3) was removed");
+    cluster.ctl(&["status", "-o", "wide"]).expect(0).says("removed");
+    cluster.ctl(&["member", "add", "n3", "--yes"]).expect(2).says("never used again");
+    cluster.ctl(&["member", "remove", "n3", "--dry-run"]).expect(0).says("No changes");
+    cluster.ctl(&["member", "remove", "3", "--yes"]).expect(0).says("delete its [[host]] now");
+    assert_eq!(cluster.text(), with_n3);
+    cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).says("into a comment");
+    let audit = cluster.ctl(&["debug", "audit"]).expect(0);
+    audit.says("member add n4").says("member remove n3").says("member lead n1");
+}
+
+/// A learner that is down would believe the key of a removed member after its start.
+#[test]
+#[ignore = "needs root"]
+fn removal_warns_if_a_learner_has_missed_it() {
+    let Some(cluster) = Cluster::new("missed", 3, 2) else { return };
+    cluster.write_host("n3", 3, "n3", "role = \"learner\"\n");
+    cluster.ctl(&["member", "add", "n3", "--yes"]).expect(0);
+    cluster.ctl(&["stop", "-n", "n3", "--yes"]).expect(0);
+    let warning = "a member that has missed the removal";
+    cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0).says(warning);
+    cluster.ctl(&["member", "remove", "n3", "--yes"]).expect(0).never_says(warning);
+}
+
+/// After a crash, the learner would believe the key of the removed member again.
+#[test]
+#[ignore = "needs root"]
+fn removal_warns_if_it_is_not_on_the_disk_of_a_learner() {
+    let Some(cluster) = Cluster::with_behaviour("unsynced", 3, 2, "chaos = true\n") else { return };
+    cluster.write_host("n3", 3, "n3", "role = \"learner\"\n");
+    cluster.ctl(&["member", "add", "n3", "--yes"]).expect(0);
+    let admin = |words: &str| {
+        let line = format!("/opt/paxos/paxos-host node admin {words}");
+        cluster.ctl(&["exec", "-n", "n3", "--as-node", "--", &line]).expect(0).stdout
+    };
+    admin("chaos disk 10000 600");
+    let said = cluster.ctl(&["member", "remove", "n2", "--yes"]).expect(0);
+    // On a slow machine, the sync may end before the command does.
+    if admin("member list").replace(' ', "").contains(r#""change_under_way":true"#) {
+        said.says("a member that has missed the removal");
+    }
+}
+
+mod long_runs {
+    use super::*;
+
+    /// Three hosts are replaced by three others: first the leader, then a running follower, then a dead
+    /// one.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long run"]
+    async fn three_hosts_are_replaced_by_three_others_under_load() {
+        let Some(cluster) = Cluster::new("swap", 6, 3) else { return };
+        cluster.ctl(&["member", "lead", "n1"]).expect(0);
+        // No client uses n3, because its host is switched off later. Pending writes of its own clients
+        // would have an unknown outcome, which this test does not allow.
+        let load = Load::start(LoadSpec::new(cluster.target(&["n1", "n2", "n4", "n5", "n6"]), 16));
+        writes_go_on(&load).await;
+        let stats = load.stats().clone();
+        for (old, new, id) in [("n1", "n4", 4), ("n2", "n5", 5), ("n3", "n6", 6)] {
+            if old == "n3" {
+                cluster.ctl(&["member", "lead", "n5"]).expect(0);
+                writes_go_on(&load).await;
+                cluster.site.lab.switch_off("n3").unwrap();
+            }
+            cluster.write_host(new, id, new, "");
+            stats.reset_gap();
+            let said = cluster.ctl(&["member", "replace", old, new, "--yes"]).expect(0);
+            said.says("redundancy restored: 3 of 3 voters caught up, can lose 1 more");
+            writes_go_on(&load).await;
+            show(&format!(
+                "replace {old} by {new}: longest time without an acknowledged write {:?}",
+                stats.longest_gap()
+            ));
+            if old != "n3" {
+                let left = cluster.site.lab.output(old, "cat /var/lib/paxos/tombstone").unwrap();
+                assert!(left.contains("removed by configuration"), "{left}");
+                assert!(cluster.site.lab.processes(old, "paxos-node").unwrap().is_empty());
+            }
+        }
+        assert_eq!(cluster.voters(), ["n4", "n5", "n6"]);
+        cluster.ctl(&["up"]).expect(0);
+        cluster.ctl(&["up", "--dry-run", "--detailed-exitcode"]).expect(0).says("No changes");
+        cluster.ctl(&HEALTHY).expect(0).says("can lose 1 more");
+        // Allow `CONNECT` errors, because clients also try hosts whose node is not running. Allow
+        // `CLUSTERDOWN`, because a node cannot serve before it is added or after it is removed. Both errors
+        // mean that the command was not executed.
+        let target = cluster.target(&["n4", "n5", "n6"]);
+        prove(load.stop().await, &target, &["CONNECT", "CLUSTERDOWN"]).await;
+    }
+}

@@ -1,0 +1,430 @@
+//! Tests the monitoring as an operator uses it: real hosts with their own sshd, and a real
+//! Prometheus with our rules. The test kills the leader, and runs every query of every dashboard
+//! panel.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use super::hostile_hosts::node_that_answers;
+use crate::gateway::process::Gateway;
+use crate::inventory::paxosctl;
+use crate::lab_site::{HEALTHY, Said, Site};
+use crate::make_target::free_base_port;
+use crate::skipped;
+use e2e::binaries::paxosctl_binary;
+use e2e::local_cluster::light_load;
+use monitoring::monitor::grafana::{DETAILS, OVERVIEW};
+use proof::load::Load;
+use redis_client::Target;
+use serde_json::Value;
+use test_support::wait::blocking::eventually;
+
+#[path = "../../../../../monitoring/tests/rules/panels.rs"]
+mod panels;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
+async fn every_panel_has_data_after_a_leader_was_killed() {
+    if Command::new("prometheus").arg("--version").output().is_err() {
+        return skipped("prometheus is not installed (Debian: prometheus)");
+    }
+    let Some(site) = Site::new("mon", 3) else { return };
+    let watched = Watched::start(&site);
+    let inventory = hosts::load(&watched.inventory).unwrap();
+    let clients = Vec::from_iter(inventory.hosts.iter().map(hosts::Host::client_endpoint));
+    let gateway = Gateway::start(&clients.join(" "));
+    let list = site.path(".monitor/prometheus/gateways.yml");
+    let text = std::fs::read_to_string(&list).unwrap().replace("NAME", &watched.cluster);
+    std::fs::write(list, text.replace("[]", &format!("[\"{}\"]", gateway.http()))).unwrap();
+    watched.wait_for("the gateway is scraped", |w| {
+        w.number("paxos_gateway_serving_nodes") == Some(3.0)
+    });
+    let load = Load::start(light_load(Target::open(clients), 2));
+
+    watched.wait_for("three nodes are scraped", |w| w.number("cluster:up:sum") == Some(3.0));
+    watched.wait_for("the headroom is one", |w| {
+        w.number("cluster:paxos_quorum_headroom:min") == Some(1.0)
+    });
+    watched.wait_for("slots are chosen", |w| {
+        w.number("cluster:paxos_slots_chosen:rate1m").is_some_and(|rate| rate > 0.0)
+    });
+
+    watched.wait_for("the table marks no node as down or restarted", |w| {
+        let is_fine = |row: &Row| row["Up"] == "up" && row["Restarts, 15 min"] == "0";
+        let is_full = |row: &Row| row.values().all(|cell| cell != "-");
+        let table = w.table_of_nodes();
+        let followers = table.values().filter(|row| row["Role"] == "follower").count();
+        followers == 2 && table.values().all(|row| is_fine(row) && is_full(row))
+    });
+    assert_eq!(watched.nodes_in("Nodes that are down"), ["none"]);
+    let leader = watched.kill_leader();
+    watched.wait_for("the change is counted", |w| {
+        w.number("cluster:paxos_failovers:increase15m").is_some_and(|changes| changes > 0.0)
+    });
+    watched.wait_for("the headroom is gone", |w| {
+        w.number("cluster:paxos_quorum_headroom:min") == Some(0.0)
+    });
+    watched.wait_for("the alert waits to fire", |w| {
+        let alerts = w.query("ALERTS{alertname=\"PaxosNodeDown\",early=\"\"}");
+        alerts.len() == 1 && alerts[0]["metric"]["node"] == leader.as_str()
+    });
+    overview_names_the_dead_node(&watched, &leader);
+
+    let queries = panels::queries();
+    assert!(queries.len() > 60, "only {} queries", queries.len());
+    for (panel, query) in &queries {
+        let what = format!("panel {panel} has data: {query}");
+        let query = panels::expanded(query, &watched.cluster);
+        eventually(&what, || Some(()).filter(|()| !watched.query(&query).is_empty()));
+    }
+
+    let dark = format!("warning: Prometheus cannot read the metrics of {leader}");
+    let said = watched.monitor("up").expect(0).says("prometheus is running already").says(&dark);
+    let (link, _) = said.stderr.split_once(" shows the firing alerts").unwrap();
+    let (address, path) = address_and_path(link);
+    assert_eq!(exchange(address, path).0, 200, "{link}");
+    let mut browser = TcpStream::connect(("127.0.0.1", watched.prometheus_port)).unwrap();
+    let request = "GET /api/v1/query?query=up HTTP/1.0\r\nOrigin: https://example.com\r\n\r\n";
+    std::io::Write::write_all(&mut browser, request.as_bytes()).unwrap();
+    let answer = std::io::read_to_string(browser).unwrap();
+    assert!(!answer.contains("Access-Control-Allow-Origin"), "a web site may read: {answer}");
+    drop(load.stop().await);
+    status_page_and_overview_show_the_same_stats(&watched, &leader);
+    watched.monitor("down").expect(0).says("stopped prometheus");
+    assert!(TcpStream::connect(("127.0.0.1", watched.prometheus_port)).is_err());
+}
+
+fn overview_names_the_dead_node(watched: &Watched<'_>, dead: &str) {
+    let table = eventually("the table shows the new leader", || {
+        let table = watched.table_of_nodes();
+        table.values().any(|row| row["Role"] == "leader").then_some(table)
+    });
+    assert_eq!(table.keys().collect::<Vec<_>>(), ["n1", "n2", "n3"]);
+    for (node, row) in &table {
+        assert_eq!(row["Up"], if node == dead { "DOWN" } else { "up" }, "{table:#?}");
+        assert_eq!(row["Role"] == "-", node == dead, "{table:#?}");
+    }
+    assert_eq!(watched.nodes_in("Nodes that are down"), [dead]);
+
+    // Follow the link of the alert, as a click in Grafana does.
+    let labels = eventually("the alert fires", || {
+        let alerts = watched.result_of(&panel("Firing alerts")["targets"][0]);
+        let mut labels = alerts.into_iter().map(|alert| alert["metric"].clone());
+        labels.find(|labels| labels["alertname"] == "PaxosNodeDown")
+    });
+    assert_eq!(labels["node"], dead);
+    let links = property(&panel("Firing alerts"), "alertname", "links");
+    let link = (links[0]["url"].as_str().unwrap())
+        .replace("${__data.fields.instance:raw}", labels["instance"].as_str().unwrap())
+        .replace("${__data.fields.alertname}", "PaxosNodeDown");
+    let (page, anchor) = link.split_once('#').unwrap();
+    let (address, path) = address_and_path(page);
+    assert!(exchange(address, path).1.contains(&format!("id=\"{anchor}\"")), "{link}");
+}
+
+/// The clients have ended, and `dead` has missed their last writes.
+fn status_page_and_overview_show_the_same_stats(watched: &Watched<'_>, dead: &str) {
+    let alive = if dead == "n1" { "n2" } else { "n1" };
+    let in_overview = |title: &str| {
+        let result = watched.result_of(&panel(title)["targets"][0]);
+        let values = result.iter().map(|sample| sample["value"][1].as_str()?.parse::<u64>().ok());
+        values.max().flatten()
+    };
+    let [changes, _, lag] = eventually("the three statistics are equal in all places", || {
+        let status = watched.site.status(&watched.inventory);
+        let row = status["rows"].as_array()?.iter().find(|row| row["node"] == dead)?;
+        let slot = status["chosen_slot"].as_str()?.parse().ok()?;
+        let stats = [status["leader_changes"].as_u64()?, slot, row["lag_slots"].as_u64()?];
+        let page = exchange(&format!("{}:7381", watched.site.address(alive)), "/cluster").1;
+        let page: Value = serde_json::from_str(&page).unwrap();
+        let on_page = [0, 1, 2].map(|graph| page["graphs"][graph]["values"][0].as_u64());
+        let queried = ["Leader changes", "Chosen slots", "Replication lag"].map(in_overview);
+        (on_page == stats.map(Some) && queried == on_page).then_some(stats)
+    });
+    assert!(changes > 0 && lag > 0, "{changes} changes, lag {lag}");
+
+    let leader = panels::of(DETAILS).into_iter().find(|panel| panel["title"] == "Leader").unwrap();
+    let shown = watched.result_of(&leader["targets"][0]);
+    assert_eq!(
+        Vec::from_iter(shown.iter().map(|it| it["metric"]["node"].as_str())),
+        [watched.leader().as_deref()]
+    );
+}
+
+/// Splits the URL at the end of `text`.
+fn address_and_path(text: &str) -> (&str, &str) {
+    let (_, url) = text.rsplit_once("http://").unwrap();
+    url.split_at(url.find('/').unwrap())
+}
+
+fn panel(title: &str) -> Value {
+    panels::of(OVERVIEW).into_iter().find(|panel| panel["title"] == title).expect(title)
+}
+
+/// Returns the setting `id` of one column of a table, or null.
+fn property(panel: &Value, column: &str, id: &str) -> Value {
+    let overrides = panels::list(&panel["fieldConfig"], "overrides");
+    let own = overrides.iter().filter(|it| it["matcher"]["options"] == column);
+    let found = own.flat_map(|it| panels::list(it, "properties")).find(|it| it["id"] == id);
+    found.map_or(Value::Null, |found| found["value"].clone())
+}
+
+/// The texts of the cells of one node, by the title of their column.
+type Row = BTreeMap<String, String>;
+
+/// PITFALLS 50, 86: a node without a quorum must report "not ready", but "healthy", because a
+/// restart would not help.
+#[test]
+#[ignore = "needs root"]
+fn without_a_quorum_a_node_is_not_ready_and_stays_healthy() {
+    let Some(site) = Site::new("ready", 3) else { return };
+    let inventory = site.open_inventory();
+    site.ctl(&inventory, &["up", "--yes"]).expect(0);
+    let page = |host: &str, path: &str| exchange(&format!("{}:7381", site.address(host)), path);
+    for host in ["n1", "n2", "n3"] {
+        eventually("every node is ready", || page(host, "/readyz").0.eq(&200).then_some(()));
+        assert_eq!(page(host, "/status").0, 200, "a lab's inventory lets this machine scrape");
+    }
+    for host in ["n1", "n2"] {
+        assert_eq!(site.kill_node(host), 1);
+    }
+    let reason = eventually("the last node is not ready", || {
+        let (code, reason) = page("n3", "/readyz");
+        (code == 503).then_some(reason)
+    });
+    assert!(reason.starts_with("not ready: "), "{reason}");
+    // On a busy machine, a process may have no CPU time for two seconds, and is
+    // then reported as stalled until it runs again.
+    let is_healthy = || page("n3", "/healthz").eq(&(200, "ok\n".to_owned())).then_some(());
+    eventually("it is healthy all the same", is_healthy);
+    eventually("the cluster is unavailable", || {
+        (site.ctl(&inventory, &["status"]).code == 5).then_some(())
+    });
+    eventually("a node that only waits for others is healthy", is_healthy);
+
+    site.ctl(&inventory, &["up", "--yes"]).expect(0);
+    eventually("the node is ready again", || page("n3", "/readyz").0.eq(&200).then_some(()));
+    site.ctl(&inventory, &HEALTHY).expect(0);
+}
+
+/// A lab with a cluster, and a Prometheus that monitors it.
+struct Watched<'a> {
+    site: &'a Site,
+    cluster: String,
+    inventory: PathBuf,
+    prometheus_port: u16,
+}
+
+impl Watched<'_> {
+    fn start(site: &Site) -> Watched<'_> {
+        let cluster = site.lab.name().to_owned();
+        let inventory = site.open_inventory();
+        let watched = Watched { site, cluster, inventory, prometheus_port: free_base_port() };
+        // Set a short scrape interval. The lab's inventory already allows this machine to read the
+        // metrics.
+        let mut text = std::fs::read_to_string(&watched.inventory).unwrap();
+        text.push_str("\n[monitoring]\nscrape_interval = \"1s\"\n");
+        std::fs::write(&watched.inventory, text).unwrap();
+        site.ctl(&watched.inventory, &["up", "--yes"]).expect(0);
+        // A copy of an alert that fires at once, so that the test need not wait for half a minute.
+        let early = "groups: [{name: early, rules: [{alert: PaxosNodeDown, expr: up == 0, \
+                     labels: {severity: warning, early: 'yes'}}]}]";
+        let rules = site.path(".monitor/prometheus/rules");
+        std::fs::create_dir_all(&rules).unwrap();
+        std::fs::write(rules.join("early.yml"), early).unwrap();
+        let said = watched.monitor("up").expect(0).says("prometheus   ready");
+        assert!(!said.stderr.contains("cannot read the metrics"), "{}", said.stderr);
+        watched
+    }
+
+    /// Returns the name of the killed node. A slow disk makes a leader hand over, even with long timeouts.
+    /// If this happens just before the kill, a follower dies, and this function starts it again.
+    fn kill_leader(&self) -> String {
+        eventually("a kill hits the leader", || {
+            let leader = self.leader()?;
+            let failovers = format!("sum(paxos_failovers_total{{node!='{leader}'}})");
+            let before = self.number(&failovers)?;
+            assert_eq!(self.site.kill_node(&leader), 1);
+            self.wait_for("another node leads", |w| w.leader().is_some_and(|it| it != leader));
+            if self.number(&failovers).is_some_and(|after| after > before) {
+                return Some(leader);
+            }
+            self.site.start_node(&leader);
+            self.site.ctl(&self.inventory, &HEALTHY).expect(0);
+            None
+        })
+    }
+
+    fn monitor(&self, what: &str) -> Said {
+        let port = format!("--prometheus-port={}", self.prometheus_port);
+        self.site.ctl(&self.inventory, &["monitor", what, &port])
+    }
+
+    fn wait_for(&self, what: &str, done: impl Fn(&Watched<'_>) -> bool) {
+        eventually(what, || done(self).then_some(()));
+    }
+
+    fn result_of(&self, target: &Value) -> Vec<Value> {
+        self.query(&panels::expanded(target["expr"].as_str().unwrap(), &self.cluster))
+    }
+
+    fn nodes_in(&self, title: &str) -> Vec<Value> {
+        let result = self.result_of(&panel(title)["targets"][0]);
+        result.iter().map(|sample| sample["metric"]["node"].clone()).collect()
+    }
+
+    /// Returns the table of the overview. Grafana joins its queries by the label `node`, so each
+    /// query must return one value for each node, without other labels.
+    fn table_of_nodes(&self) -> BTreeMap<String, Row> {
+        let (panel, mut table) = (panel("Nodes"), BTreeMap::<String, Row>::new());
+        for target in panels::list(&panel, "targets") {
+            let column = format!("Value #{}", target["refId"].as_str().unwrap());
+            let title = property(&panel, &column, "displayName");
+            let words = property(&panel, &column, "mappings");
+            let result = self.result_of(&target);
+            assert_eq!(result.len(), 3, "{title}: {result:?}");
+            for sample in result {
+                assert_eq!(sample["metric"].as_object().unwrap().len(), 1, "{title}: {sample}");
+                let text = match sample["value"][1].as_str().unwrap() {
+                    "NaN" => "-",
+                    value => words[0]["options"][value]["text"].as_str().unwrap_or(value),
+                };
+                let row = table.entry(sample["metric"]["node"].as_str().unwrap().to_owned());
+                row.or_default().insert(title.as_str().unwrap().to_owned(), text.to_owned());
+            }
+        }
+        table
+    }
+
+    fn leader(&self) -> Option<String> {
+        let leaders = self.query("paxos_is_leader == 1");
+        let node = |sample: &Value| sample["metric"]["node"].as_str().map(str::to_owned);
+        match &leaders[..] {
+            [leader] => node(leader),
+            _ => None,
+        }
+    }
+
+    /// Returns the value of a PromQL expression, or `None` if its result is not exactly one value.
+    fn number(&self, expression: &str) -> Option<f64> {
+        match &self.query(expression)[..] {
+            [sample] => sample["value"][1].as_str()?.parse().ok(),
+            _ => None,
+        }
+    }
+
+    fn query(&self, expression: &str) -> Vec<Value> {
+        let address = format!("127.0.0.1:{}", self.prometheus_port);
+        let path = format!("/api/v1/query?query={}", encoded(expression));
+        let (code, body) = exchange(&address, &path);
+        if code == 503 {
+            // Prometheus has stopped the query at its time limit. Return no result, so that the
+            // test repeats the query.
+            return Vec::new();
+        }
+        assert_eq!(code, 200, "{expression}: {body}");
+        let answer: Value = serde_json::from_str(&body).unwrap();
+        answer["data"]["result"].as_array().expect("a vector").clone()
+    }
+}
+
+impl Drop for Watched<'_> {
+    fn drop(&mut self) {
+        let _ = self.monitor("down");
+    }
+}
+
+/// Requests a page. Returns its status code and its body.
+pub(super) fn exchange(address: &str, path: &str) -> (u16, String) {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    let (head, body) = answer.split_once("\r\n\r\n").expect("an answer has a head");
+    let code = head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status code");
+    (code, body.to_owned())
+}
+
+fn encoded(text: &str) -> String {
+    text.bytes()
+        .map(|byte| match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' => char::from(byte).to_string(),
+            _ => format!("%{byte:02X}"),
+        })
+        .collect()
+}
+
+/// The port for Prometheus is in use. This happens often, because Debian's package starts
+/// Prometheus on its default port. The message must name the process that uses the port.
+#[test]
+#[ignore = "needs root"]
+fn port_in_use_is_reported_with_its_process() {
+    if Command::new("prometheus").arg("--version").output().is_err() {
+        return skipped("prometheus is not installed (Debian: prometheus)");
+    }
+    let holder = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = holder.local_addr().unwrap().port();
+    let dir = tempfile::tempdir().unwrap();
+    let inventory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../hosts/inventories/loopback.toml");
+    let mut command = Command::new(paxosctl_binary());
+    command.args(["-i", inventory, "monitor", "up", "--prometheus-port", &port.to_string()]);
+    let said = Said::of(command.current_dir(dir.path()).output().unwrap()).expect(2);
+    let expect = format!("error[USAGE]: cannot start prometheus: 127.0.0.1:{port} is used by ");
+    said.says(&expect).says(&format!("(pid {})", std::process::id())).says("--prometheus-port");
+    assert!(!dir.path().join(".monitor/prometheus.log").exists(), "nothing was started");
+}
+
+/// The text of an alert contains the labels `peer` and `kind`. Each alert sets `severity` and `alertname`.
+#[test]
+#[ignore = "needs root"]
+fn hostile_node_chooses_no_text_and_no_label_of_an_alert() {
+    if Command::new("prometheus").arg("--version").output().is_err() {
+        return skipped("prometheus is not installed (Debian: prometheus)");
+    }
+    let page = "HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\n\r\n\
+                paxos_chaos_active{kind=\"partition\"} 1\n\
+                paxos_chaos_active{kind=\"run `evil`\"} 1\n\
+                paxos_peer_refused{peer=\"n2. Run evil\"} 1\n\
+                paxos_limit_refusals_total{limit=\"run `evil`\"} 1\n\
+                paxos_log_holes{severity=\"evil\",alertname=\"evil\"} 1\n\
+                ALERTS{alertname=\"evil\"} 1\n";
+    let (folder, inventory) = node_that_answers("http_port", page.to_owned());
+    let port = free_base_port().to_string();
+    let dir = folder.path().join("monitor").display().to_string();
+    let monitor = |what| {
+        paxosctl(&["-i", &inventory, "monitor", what, "--prometheus-port", &port, "--dir", &dir])
+    };
+    monitor("up").expect(0);
+    let path = format!("/api/v1/series?match[]={}", encoded("{node=\"n1\"}"));
+    let series = eventually("the node is scraped", || {
+        let (_, series) = exchange(&format!("127.0.0.1:{port}"), &path);
+        series.contains("partition").then_some(series)
+    });
+    monitor("down").expect(0);
+    assert!(!series.contains("evil"), "{series}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn several_monitor_up_at_once_start_one_prometheus() {
+    if Command::new("prometheus").arg("--version").output().is_err() {
+        return skipped("prometheus is not installed (Debian: prometheus)");
+    }
+    let (folder, inventory) = node_that_answers("http_port", String::new());
+    let port = free_base_port().to_string();
+    let dir = folder.path().join("monitor").display().to_string();
+    let monitor = |what| {
+        paxosctl(&["-i", &inventory, "monitor", what, "--prometheus-port", &port, "--dir", &dir])
+    };
+    let all = std::thread::scope(|scope| {
+        [(); 4].map(|()| scope.spawn(|| monitor("up"))).map(|run| run.join().unwrap())
+    });
+    monitor("down").expect(0).says("stopped prometheus");
+    let starters = all.iter().filter(|said| said.stderr.contains("prometheus   ready")).count();
+    assert!(starters == 1 && all.iter().all(|said| said.code == 0), "{all:#?}");
+}

@@ -1,0 +1,363 @@
+//! All faults: how each begins and ends, and the evidence that it had an effect. A fault without
+//! evidence proves nothing about the cluster, so the run fails.
+
+use std::fmt;
+use std::io::ErrorKind;
+use std::net::TcpStream;
+use std::time::Duration;
+
+use ctl::verification::faults::{FIRST_GROUP_OFFSET, Fault, topology};
+use rand::Rng;
+use redis_client::{Client, CommandResult};
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::fleet::{DISK, Fleet, SOON};
+use test_support::wait::blocking::within;
+
+/// Returns the faults that may be injected while `fault` is active.
+fn second_faults(fault: Fault) -> &'static [Fault] {
+    match fault {
+        Fault::LeaderInMinority | Fault::LeaderInMajority | Fault::Ring | Fault::Bridge => {
+            &[Fault::PauseLeader, Fault::PauseFollower, Fault::KillLeader, Fault::KillFollower]
+        }
+        Fault::LeaderDeaf | Fault::LeaderMute | Fault::FullLeader => &[Fault::KillFollower],
+        Fault::Loss => &[Fault::KillLeader, Fault::PauseLeader],
+        Fault::KillFollower => &[Fault::PauseLeader, Fault::Transfer, Fault::Grow],
+        Fault::PauseFollower => &[Fault::KillLeader, Fault::Transfer, Fault::Replace],
+        // The cluster uses the wall clocks of the nodes only at an election. So cause an
+        // election while one clock is wrong.
+        Fault::Clock => &[Fault::KillLeader, Fault::PauseLeader, Fault::Transfer],
+        _ => &[],
+    }
+}
+
+/// An observation, and whether it proves that the fault had an effect.
+pub(crate) struct Evidence {
+    pub(crate) acted: bool,
+    pub(crate) what: String,
+}
+
+impl Evidence {
+    pub(crate) fn of(acted: bool, what: String) -> Evidence {
+        Evidence { acted, what }
+    }
+}
+
+impl fmt::Display for Evidence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", if self.acted { "" } else { "NOT PROVEN: " }, self.what)
+    }
+}
+
+/// An active fault, with the data needed to end it.
+enum Active {
+    Killed(Vec<u32>),
+    Paused {
+        node: u32,
+        process: i32,
+    },
+    Cut(Vec<u32>),
+    Full {
+        nodes: Vec<u32>,
+        all: bool,
+    },
+    /// A fault that the node injects into itself; see [`super::chaos`].
+    Chaos(u32),
+    /// A fault that does not have to be ended, such as a membership change.
+    Over,
+}
+
+impl Fleet {
+    /// Injects one fault, or two at the same time, and ends them. Returns the faults and the
+    /// evidence.
+    pub(crate) fn strike(&mut self, fault: Fault) -> (Vec<Fault>, Vec<Evidence>) {
+        let (mut faults, active, mut evidence) = self.begin(fault);
+        let second_faults = second_faults(fault);
+        let lasts = !matches!(active, Active::Over);
+        let mut strikes_again = lasts && !second_faults.is_empty() && self.rng.random_bool(0.5);
+        if strikes_again {
+            self.wait(500..1_500);
+            // Inject the second fault only if there still is a leader. For example, if the network
+            // is a ring of six nodes, each node reaches only two others, and there is no quorum.
+            strikes_again = within(Duration::from_secs(5), || self.leader()).is_some();
+        }
+        if strikes_again {
+            let second_fault = second_faults[self.rng.random_range(0..second_faults.len())];
+            let (done, second, seen) = self.begin(second_fault);
+            faults.extend(done);
+            evidence.extend(seen);
+            self.hold(second_fault, &second);
+            evidence.extend(self.end(second));
+        } else {
+            self.hold(fault, &active);
+        }
+        evidence.extend(self.end(active));
+        (faults, evidence)
+    }
+
+    /// Injects one fault, and ends it when `meanwhile` has returned.
+    pub(crate) fn strike_alone(
+        &mut self,
+        fault: Fault,
+        meanwhile: impl FnOnce() -> Evidence,
+    ) -> Vec<Evidence> {
+        let (active, mut evidence) = self.begin_trouble(fault);
+        evidence.push(meanwhile());
+        evidence.extend(self.end(active));
+        evidence
+    }
+
+    fn hold(&mut self, fault: Fault, active: &Active) {
+        match (fault, active) {
+            (_, Active::Over) => {}
+            // Pause the node for longer than the lease and the election timeout.
+            (Fault::PauseLeader | Fault::PauseFollower, _) => self.wait(1_000..5_000),
+            (_, Active::Killed(_)) => self.wait(100..2_500),
+            _ => self.wait(1_500..4_000),
+        }
+    }
+
+    fn wait(&mut self, milliseconds: std::ops::Range<u64>) {
+        std::thread::sleep(Duration::from_millis(self.rng.random_range(milliseconds)));
+    }
+
+    /// Begins a fault. A membership change may need another change first, so the function returns
+    /// all faults that were really injected.
+    fn begin(&mut self, fault: Fault) -> (Vec<Fault>, Active, Vec<Evidence>) {
+        match fault {
+            Fault::Transfer => (vec![fault], Active::Over, self.transfer()),
+            Fault::DamagedDisk => (vec![fault], Active::Over, self.damage_journal()),
+            Fault::Grow | Fault::Shrink | Fault::RemoveLeader | Fault::Replace => {
+                let (done, evidence) = self.change_members(fault);
+                (done, Active::Over, evidence)
+            }
+            _ => {
+                let (active, evidence) = self.begin_trouble(fault);
+                (vec![fault], active, evidence)
+            }
+        }
+    }
+
+    /// Begins a fault that lasts until the test ends it.
+    fn begin_trouble(&mut self, fault: Fault) -> (Active, Vec<Evidence>) {
+        let (leader, others) = self.leader_and_voters();
+        let all: Vec<u32> = std::iter::once(leader).chain(others.iter().copied()).collect();
+        match fault {
+            Fault::KillLeader => self.kill(vec![leader]),
+            Fault::KillFollower => self.kill(vec![others[0]]),
+            Fault::KillAll => self.kill(self.running.iter().copied().collect()),
+            Fault::PauseLeader => self.pause(leader),
+            Fault::PauseFollower => self.pause(others[0]),
+            Fault::LeaderSilent => {
+                self.silence(leader);
+                let seen = self.is_silent(leader);
+                (Active::Cut(vec![leader]), vec![seen])
+            }
+            Fault::Loss => {
+                let percent = self.rng.random_range(5..25);
+                self.lose(&all, percent);
+                (Active::Cut(all), Vec::new())
+            }
+            Fault::FullLeader => self.fill(vec![leader], false),
+            Fault::FullAll => self.fill(self.running.iter().copied().collect(), true),
+            Fault::SlowLeader => (Active::Chaos(leader), self.slow_leader(leader)),
+            Fault::SlowFollower => (Active::Chaos(others[0]), self.slow_follower(others[0])),
+            Fault::Clock => {
+                let node = all[self.rng.random_range(0..all.len())];
+                (Active::Chaos(node), vec![self.shift_clock(node)])
+            }
+            _ => (Active::Cut(self.cut(&topology(fault, &all))), Vec::new()),
+        }
+    }
+
+    fn end(&mut self, active: Active) -> Vec<Evidence> {
+        match active {
+            Active::Over => Vec::new(),
+            Active::Cut(nodes) => self.mend(&nodes),
+            Active::Killed(nodes) => {
+                nodes.iter().for_each(|node| self.start(*node));
+                let up = within(SOON, || nodes.iter().all(|n| self.connects(*n)).then_some(()));
+                vec![Evidence::of(up.is_some(), format!("{nodes:?} listen again"))]
+            }
+            Active::Paused { node, process } => {
+                let state = state_of(process);
+                signal(process, Signal::CONT);
+                self.paused.remove(&node);
+                let goes_on = within(SOON, || (state_of(process) != Some('T')).then_some(()));
+                let acted = state == Some('T') && goes_on.is_some();
+                vec![Evidence::of(acted, format!("n{node} was paused and runs again"))]
+            }
+            Active::Full { nodes, all } => self.make_room(&nodes, all),
+            Active::Chaos(node) => vec![self.heal(node)],
+        }
+    }
+
+    fn kill(&mut self, nodes: Vec<u32>) -> (Active, Vec<Evidence>) {
+        let processes: Vec<_> = nodes.iter().map(|node| self.process(*node)).collect();
+        for process in processes.iter().flatten() {
+            signal(*process, Signal::KILL);
+        }
+        let gone = |node: &u32| self.process(*node).is_none() && self.is_refused(*node);
+        let ended = within(SOON, || nodes.iter().all(gone).then_some(()));
+        let acted = processes.iter().all(Option::is_some) && ended.is_some();
+        let evidence = format!("{nodes:?}: processes {processes:?} are gone, connections refused");
+        self.running.retain(|node| !nodes.contains(node));
+        (Active::Killed(nodes), vec![Evidence::of(acted, evidence)])
+    }
+
+    /// Kills a voter, changes a byte of its oldest segment, and starts it again. It must repair the file.
+    fn damage_journal(&mut self) -> Vec<Evidence> {
+        let (leader, others) = self.leader_and_voters();
+        let node = if self.rng.random_bool(0.5) { leader } else { others[0] };
+        // A node with only new records would rightly need an operator.
+        let (host, folder) = (self.all[&node].host.clone(), self.all[&node].data_dir());
+        let oldest = format!("ls {folder}/journal/segment-* | head -n 1");
+        self.eventually("a marker", || self.wait_for_marker(node));
+        let (killed, mut evidence) = self.kill(vec![node]);
+        let change =
+            format!("printf X | dd bs=1 seek={FIRST_GROUP_OFFSET} conv=notrunc of=$({oldest})");
+        self.shell(&host, &change);
+        evidence.extend(self.end(killed));
+        let repaired =
+            within(SOON, || self.statuses().get(&node)?.scrub.filter(|it| it.repaired_count > 0));
+        evidence
+            .push(Evidence::of(repaired.is_some(), format!("n{node} has repaired its journal")));
+        evidence
+    }
+
+    /// Waits until the node has written a marker, and has recorded that the slots before it are chosen.
+    fn wait_for_marker(&self, node: u32) -> Option<()> {
+        let chosen = || Some(self.statuses().get(&node)?.chosen_slot);
+        for pause_ms in [1_200, 400, 400] {
+            let before = chosen()?;
+            std::thread::sleep(Duration::from_millis(pause_ms));
+            within(SOON, || chosen().filter(|slot| *slot > before))?;
+        }
+        Some(())
+    }
+
+    fn pause(&mut self, node: u32) -> (Active, Vec<Evidence>) {
+        let Some(process) = self.process(node) else {
+            return (Active::Over, vec![Evidence::of(false, format!("n{node} does not run"))]);
+        };
+        signal(process, Signal::STOP);
+        self.paused.insert(node);
+        let stands = within(SOON, || (state_of(process) == Some('T')).then_some(()));
+        let evidence = Evidence::of(stands.is_some(), format!("n{node} is in state T"));
+        (Active::Paused { node, process }, vec![evidence])
+    }
+
+    /// Fills the disks of these nodes completely. A node may then delete old files, so
+    /// [`Fleet::make_room`] writes more data until the nodes report a full disk.
+    fn fill(&mut self, nodes: Vec<u32>, all: bool) -> (Active, Vec<Evidence>) {
+        let mut evidence = Vec::new();
+        for node in &nodes {
+            let said = self.pour(*node);
+            let acted = said.contains("No space left");
+            evidence.push(Evidence::of(acted, format!("no space left on the disk of n{node}")));
+        }
+        (Active::Full { nodes, all }, evidence)
+    }
+
+    fn pour(&self, node: u32) -> String {
+        let pour = format!("dd if=/dev/zero of=$(mktemp {DISK}/filler.XXXXXX) bs=16k 2>&1 || true");
+        self.shell(&self.all[&node].host, &pour)
+    }
+
+    /// Waits until the nodes have noticed their full disks. Then frees the space, and waits until
+    /// the nodes accept writes again.
+    fn make_room(&mut self, nodes: &[u32], all: bool) -> Vec<Evidence> {
+        let mut evidence = Vec::new();
+        let mut client = Client::new(self.target(), 0);
+        let noticed = within(SOON, || {
+            nodes.iter().for_each(|node| drop(self.pour(*node)));
+            let statuses = self.statuses();
+            if !all {
+                let is_full = |node| statuses.get(node).is_some_and(|status| status.disk_is_full);
+                return nodes.iter().all(is_full).then_some("they say that they are full");
+            }
+            // The clients go on with writes that add no data. These can use up the rest of the small
+            // journals within seconds, and then no node can lead.
+            let is_stopped = statuses.values().all(|status| status.leader.is_none())
+                && statuses.values().any(|status| status.journal_is_blocked);
+            if is_stopped {
+                return Some("the journals have no space even for deletions");
+            }
+            // If this write is refused, the disks of all nodes are full. As long as one node
+            // has space, it becomes the leader and accepts the write.
+            let set = self.runtime.block_on(client.call(&[b"SET", b"grows", b"x"]));
+            (set == CommandResult::Refused("OOM".into())).then_some("a SET is answered by -OOM")
+        });
+        evidence.push(match noticed {
+            Some(what) => Evidence::of(true, what.to_owned()),
+            None => Evidence::of(
+                false,
+                format!("the full disks have an effect:\n{}\n", self.describe()),
+            ),
+        });
+        if !all {
+            evidence.extend(nodes.iter().map(|node| self.lead_leaves(*node)));
+        }
+        for node in nodes {
+            self.shell(&self.all[node].host, &format!("rm -f {DISK}/filler.*"));
+        }
+        let recovered = within(SOON, || {
+            let statuses = self.statuses();
+            let fine = |node| statuses.get(node).is_some_and(|status| status.can_accept);
+            nodes.iter().all(fine).then_some(())
+        });
+        let what = format!("{nodes:?} accept writes when there is space again");
+        evidence.push(Evidence::of(recovered.is_some(), what));
+        evidence
+    }
+
+    /// Waits until a node with free space leads and accepts a write. This can take longer than a
+    /// minute. If no other node can lead when the node with the full disk tries to step down, this
+    /// node waits for a minute before the next attempt.
+    fn lead_leaves(&self, full: u32) -> Evidence {
+        let mut client = Client::new(self.target(), 0);
+        let moved = within(2 * SOON, || {
+            let leader = self.leader().filter(|leader| leader.id != full)?.id;
+            let set = client.call(&[b"SET", b"grows", b"x"]);
+            matches!(self.runtime.block_on(set), CommandResult::Done(_)).then_some(leader)
+        });
+        let what = match moved {
+            Some(leader) => format!("n{leader} leads now, and accepts a SET"),
+            None => {
+                format!("the disk of n{full} is full, but no other node leads and accepts a SET")
+            }
+        };
+        Evidence::of(moved.is_some(), what)
+    }
+
+    fn connects(&self, node: u32) -> bool {
+        let within = Duration::from_millis(500);
+        TcpStream::connect_timeout(&self.all[&node].client(), within).is_ok()
+    }
+
+    fn is_refused(&self, node: u32) -> bool {
+        let within = Duration::from_millis(500);
+        let tried = TcpStream::connect_timeout(&self.all[&node].client(), within);
+        tried.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+    }
+
+    /// Checks that the node runs, but neither accepts nor refuses a connection.
+    fn is_silent(&self, node: u32) -> Evidence {
+        let within = Duration::from_millis(300);
+        let tried = TcpStream::connect_timeout(&self.all[&node].client(), within);
+        let silent = tried.is_err_and(|error| error.kind() == ErrorKind::TimedOut);
+        let acted = silent && self.process(node).is_some();
+        Evidence::of(acted, format!("n{node} runs, and a connection to it times out"))
+    }
+}
+
+fn signal(process: i32, signal: Signal) {
+    let process = Pid::from_raw(process).expect("a process has a number");
+    kill_process(process, signal).expect("a process of our own lab takes signals");
+}
+
+/// Returns the state of a process as the kernel shows it: `R`, `S`, `T`, …
+fn state_of(process: i32) -> Option<char> {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    stat.rsplit_once(") ")?.1.chars().next()
+}

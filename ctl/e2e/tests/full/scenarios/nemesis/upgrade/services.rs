@@ -1,0 +1,134 @@
+//! Updates gateways and a monitor that the older `paxosctl` has installed.
+
+use std::fs;
+
+use redis::Commands;
+use test_support::wait::blocking::until;
+
+use super::{build_newer, older_programs};
+use crate::lab_site::{Said, Site};
+use crate::scenarios::services::has_alertmanager;
+use crate::scenarios::services::inbox::Inbox;
+use crate::scenarios::services::system::System;
+use crate::show;
+
+/// The host of the gateway `busy`, which has clients and stays on the older release.
+const BUSY: &str = "n4";
+const IDLE: &str = "n5";
+const MONITOR: &str = "n6";
+const HOSTS: [&str; 6] = ["n1", "n2", "n3", BUSY, IDLE, MONITOR];
+
+mod long_runs {
+    use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn installed_gateways_and_monitor_work_through_update_and_rollback() {
+        if !has_alertmanager() {
+            return;
+        }
+        let Some(site) = Site::new("upserv", HOSTS.len()) else { return };
+        let installation = Installation::of_older_release(System::of(site));
+        let system = &installation.system;
+        installation.check("Installed", &HOSTS);
+
+        let status = system.ctl("status -o json").json();
+        let is_from_0_2 = status["companions"][0]["status"]["can_share_ports"] == false;
+        let warning = if is_from_0_2 { "release 0.2 cannot share" } else { "without closing" };
+        // A later release would be updated in spite of its clients.
+        let up = if is_from_0_2 { "up --yes" } else { "up --yes -n n1,n2,n3,idle,monitor" };
+
+        system.with_queue([BUSY, BUSY], || {
+            installation.await_clients([2, 0]);
+            system.ctl(up).expect(0).says(warning);
+            system.ctl(up).expect(0).says("No changes. ").never_says(" started ");
+            installation.check("Updated", &[BUSY]);
+
+            system.ctl("rollback --yes").expect(0);
+            installation.check("NodesRolledBack", &["n1", "n2", "n3", BUSY]);
+            system.ctl("rollback -n idle,monitor --yes").expect(0).says(warning);
+            installation.check("AllRolledBack", &HOSTS);
+
+            installation.await_clients([2, 0]);
+            system.ctl(&format!("{up} --allow undo-rollback")).expect(0);
+            system.ctl("up --finish --yes").expect(0);
+            installation.check("Finished", &[BUSY]);
+        });
+
+        installation.await_clients([0, 0]);
+        system.ctl("up --yes").expect(0);
+        installation.check("AllUpdated", &[]);
+        system
+            .ctl("up --yes")
+            .expect(0)
+            .says("No changes. ")
+            .says("No changes for busy, idle, monitor.");
+        system.ctl("monitor test-alert").expect(0).says("delivered to webhook");
+    }
+}
+
+struct Installation {
+    system: System,
+    inbox: Inbox,
+    old_release: String,
+    new_release: String,
+}
+
+impl Installation {
+    /// Afterwards, the inventory names the newer node program.
+    fn of_older_release(system: System) -> Installation {
+        let (site, releases) = (system.site(), &system.releases);
+        let inbox = Inbox::on(site, MONITOR);
+        // Release 0.2 has no `[monitoring.alerts]`.
+        let receiver = format!(
+            "route: {{receiver: team, group_wait: 0s, group_by: [alertname]}}\n\
+             receivers: [{{name: team, webhook_configs: [{{url: 'http://{}/hook'}}]}}]",
+            inbox.web
+        );
+        fs::write(site.disk(MONITOR).join("opt/am.yml"), receiver).unwrap();
+        let services = system.gateway("busy", BUSY)
+            + &system.gateway("idle", IDLE)
+            + &system.monitor(MONITOR)
+            + "alertmanager_config = '/opt/am.yml'\n";
+        system.write_inventory(&[1, 2, 3], &services);
+
+        fs::copy(older_programs().join("paxos-node"), &releases.binary).unwrap();
+        let old_release = releases.name();
+        let paxosctl = older_programs().join("paxosctl").display().to_string();
+        let mut up = site.command_of(&paxosctl, &releases.inventory, &["up", "--yes"]);
+        Said::of(up.output().unwrap()).expect(0);
+
+        build_newer(releases);
+        let new_release = releases.name();
+        Installation { system, inbox, old_release, new_release }
+    }
+
+    /// Waits until the gateways `busy` and `idle` report these numbers of clients.
+    fn await_clients(&self, counts: [usize; 2]) {
+        until("the gateways count their clients", || {
+            let services = &self.system.ctl("status -o json").json()["companions"];
+            (0..2).all(|index| services[index]["status"]["client_count"] == counts[index])
+        });
+    }
+
+    /// Checks that only `old_hosts` run the older release, that both gateways serve, and that the monitor
+    /// reads all targets and delivers an alert with the name `step`.
+    fn check(&self, step: &str, old_hosts: &[&str]) {
+        let system = &self.system;
+        for host in HOSTS {
+            let wanted =
+                if old_hosts.contains(&host) { &self.old_release } else { &self.new_release };
+            until(&format!("{step}: {host} runs only {wanted}"), || {
+                system.site().running_release(host).as_ref() == Some(wanted)
+            });
+        }
+        system.connect(BUSY).set::<_, _, ()>("step", step).unwrap();
+        assert_eq!(system.connect(IDLE).get::<_, String>("step").unwrap(), step);
+
+        system.await_status(&["monitor: ready", "reads all 5 targets"]);
+        let add_alert = format!("amtool --alertmanager.url=http://127.0.0.1:7387 alert add {step}");
+        until("Alertmanager listens", || system.site().lab.output(MONITOR, &add_alert).is_ok());
+        until("the alert arrives", || self.inbox.at("/hook").iter().any(|it| it.contains(step)));
+        show(&format!("{step}: gateways and monitor work; {old_hosts:?} run the older release"));
+    }
+}

@@ -1,0 +1,466 @@
+//! Tests how `paxosctl` handles problems: failed steps, a killed tool, locks, lost disks, and
+//! commands for the wrong cluster. A number in the name of a test is the row in
+//! `ctl/e2e/pitfalls.md`.
+
+use std::fs;
+use std::io::Read;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::lab_site::{HEALTHY, Releases, Said, Site, read_until};
+use e2e::binaries::paxosctl_binary;
+use e2e::local_cluster::PATIENT;
+use test_support::wait::blocking::eventually;
+
+/// A command must not report success after a failed step, and its error must name the host.
+#[test]
+#[ignore = "needs root"]
+fn pitfall_89_failed_step_is_reported_with_its_host() {
+    let Some(site) = Site::new("failed", 3) else { return };
+    let inventory = &site.open_inventory();
+    // Create a file at the path of n2's deploy folder, so that the folder cannot be created.
+    site.lab.output("n2", "mkdir -p /opt && touch /opt/paxos").unwrap();
+    let said = site.ctl(inventory, &["up"]).expect(4);
+    assert!(said.stderr.contains("error[REMOTE] n2:"), "{}", said.stderr);
+    site.lab.output("n2", "rm /opt/paxos").unwrap();
+
+    // Another program uses the node's port, so the node exits with a message. The command must show
+    // this message.
+    if site.lab.run("n3", "command -v python3").unwrap().status.success() {
+        let holder = "setsid python3 -c 'import socket, time; s = socket.socket(); \
+                      s.bind((\"\", 7380)); s.listen(); time.sleep(3600)' \
+                      >/dev/null 2>&1 </dev/null &";
+        site.lab.output("n3", holder).unwrap();
+        eventually("a port that is taken", || {
+            let said = site.ctl(inventory, &["check", "-n", "n3"]);
+            said.stdout.contains("7380 is used by").then_some(())
+        });
+        let said = site.ctl(inventory, &["up", "--settle", "120s"]).expect(9);
+        assert!(said.stderr.contains("n3"), "{}", said.stderr);
+        assert!(said.stderr.contains("7380"), "the node's message is missing: {}", said.stderr);
+        said.says("the completed steps stay in effect").says("the same command");
+        site.lab.output("n3", "kill $(pidof python3)").unwrap();
+    } else {
+        crate::skipped("a taken port, as there is no python3 to take it");
+    }
+    site.ctl(inventory, &["up"]).expect(0);
+    site.ctl(inventory, &HEALTHY).expect(0);
+    let audit = site.ctl(inventory, &["debug", "audit"]).expect(0);
+    assert!(audit.stdout.contains("ok"), "{}", audit.stdout);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn pitfall_92_lock_names_its_holder_and_expires() {
+    let Some(site) = Site::new("locked", 3) else { return };
+    let inventory = &site.open_inventory();
+    let _lock = site.hold_lock("n2");
+    let said = site.ctl(inventory, &["up"]).expect(8);
+    for word in
+        ["error[LOCK] n2", "ann@desk", "\"upgrade\"", "2026-01-02T03:04:05Z", "lock release"]
+    {
+        assert!(said.stderr.contains(word), "no {word} in {}", said.stderr);
+    }
+    // This run had already taken the lock on n1, and must have released it.
+    assert!(!site.is_locked("n1"));
+    site.ctl(inventory, &["debug", "lock", "show"]).expect(0).says("ann@desk").says("held");
+    site.ctl(inventory, &["debug", "lock", "release"]).expect(2).says("--yes");
+    site.ctl(inventory, &["debug", "lock", "release", "--yes"]).expect(0);
+    site.ctl(inventory, &["debug", "audit"]).expect(0).says("lock release (of ann@desk");
+
+    // The file of a command that has ended does not block other operators.
+    drop(site.hold_lock("n3"));
+    site.ctl(inventory, &["up"]).expect(0);
+}
+
+/// The laptop of an operator falls asleep during a command. The hosts must free the lock by themselves,
+/// and the command must change nothing after it wakes up.
+#[test]
+#[ignore = "needs root"]
+fn pitfall_92_lock_of_a_silent_operator_expires() {
+    let Some(site) = Site::new("asleep", 1) else { return };
+    let inventory = &site.open_inventory();
+    let mut up = site.command(inventory, &["up"]);
+    let mut up = up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    read_until(up.stderr.as_mut().unwrap(), "==> ");
+    kill_process(Pid::from_child(&up), Signal::STOP).unwrap();
+    let other = site.ctl(inventory, &["up", "--lock-wait", "5m"]);
+    kill_process(Pid::from_child(&up), Signal::CONT).unwrap();
+    other.expect(0).says("waiting for the operator lock");
+    assert_ne!(Said::of(up.wait_with_output().unwrap()).code, 0);
+    site.ctl(inventory, &["up"]).expect(0).says("No changes");
+}
+
+/// Two runs start at the same time, but must not overlap. One does the work. The other is refused
+/// or finds nothing to do.
+#[test]
+#[ignore = "needs root"]
+fn pitfall_95_two_runs_never_overlap() {
+    let Some(site) = Site::new("both", 3) else { return };
+    let inventory = &site.open_inventory();
+    let start = || {
+        let mut up = site.command(inventory, &["up"]);
+        up.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let (one, two) = (start(), start());
+    let both = [one, two].map(|tool| Said::of(tool.wait_with_output().unwrap()));
+    let codes = [both[0].code, both[1].code];
+    assert!(codes.contains(&0), "{both:?}");
+    assert!(codes.iter().all(|code| [0, 7, 8].contains(code)), "{both:?}");
+    site.ctl(inventory, &["up"]).expect(0).says("No changes");
+    for host in site.lab.host_names() {
+        assert_eq!(site.lab.processes(&host, "paxos-node").unwrap().len(), 1, "on {host}");
+    }
+}
+
+/// After Ctrl-C, `paxosctl` finishes the current step, releases the lock and says how to continue.
+#[test]
+#[ignore = "needs root"]
+fn ctrl_c_finishes_the_current_step_and_releases_the_lock() {
+    let Some(site) = Site::new("ctrlc", 3) else { return };
+    let inventory = &site.open_inventory();
+    let said = site.ctrl_c_at(inventory, &["up"], "select releases and settings").expect(9);
+    let said = said.says("stopping after the current step").says("error[PARTLY]");
+    said.says("run the same command again");
+    site.ctl(inventory, &["debug", "lock", "show"]).expect(0).says("free");
+    site.ctl(inventory, &["debug", "audit"]).expect(0).says("Partly");
+    site.ctl(inventory, &["up"]).expect(0);
+}
+
+/// A password that was used in commands must not appear in their output or on the host.
+#[test]
+#[ignore = "needs root"]
+fn pitfall_94_secrets_appear_in_no_output() {
+    let Some(site) = Site::new("secret", 1) else { return };
+    let inventory = &site.path("mine.toml");
+    let open = fs::read_to_string(site.open_inventory()).unwrap();
+    fs::write(inventory, open.replace("\"open\"", "\"auth\"")).unwrap();
+    for name in ["id_ed25519", "known_hosts"] {
+        fs::copy(site.lab.dir().join(name), site.path(name)).unwrap();
+    }
+    site.ctl(inventory, &["up"]).expect(0);
+    let added = site.ctl(inventory, &["-vv", "user", "add", "app"]).expect(0);
+    let password = added.stdout.trim().to_owned();
+    let mut said = added.stderr;
+    let verbs: [&[&str]; 6] = [
+        &["-vv", "user", "list"],
+        &["-vv", "call", "--user", "app", "SET", "k", "v"],
+        &["-vv", "call", "--user", "nobody", "GET", "k"],
+        &["-vv", "debug", "audit"],
+        &["-vv", "logs", "--lines", "1000"],
+        &["-vv", "status", "-o", "wide-json"],
+    ];
+    for verb in verbs {
+        let mut command = site.command(inventory, verb);
+        let answer = Said::of(command.env("PAXOS_PASSWORD", &password).output().unwrap());
+        said += &answer.stdout;
+        said += &answer.stderr;
+    }
+    assert!(said.contains("OK"), "the command went through: {said}");
+    assert!(!said.contains(&password), "the output contains the password");
+    let files = "cat /opt/paxos/*.ndjson /opt/paxos/*.toml; \
+                 find /var/lib/paxos/trace -type f -exec cat {} +; cat /proc/[0-9]*/cmdline";
+    let found = site.lab.run("n1", files).unwrap();
+    let found = String::from_utf8_lossy(&found.stdout);
+    assert!(found.contains("paxos-node"), "the search must find something");
+    assert!(!found.contains(&password), "the host has the password");
+}
+
+/// Two clusters share a host. Wiping one must not affect the other.
+#[test]
+#[ignore = "needs root"]
+fn pitfall_52_only_our_own_processes_and_data_are_touched() {
+    let Some(site) = Site::new("two", 1) else { return };
+    let first = &site.open_inventory();
+    let second = &site.lab.dir().join("second.toml");
+    let text = fs::read_to_string(first).unwrap();
+    let name = site.lab.name();
+    let text = text.replace(&format!("name = \"{name}\""), "name = \"second\"").replace(
+        "[[host]]",
+        "[[host]]\nclient_port = 8379\npeer_port = 8380\nhttp_port = 8381\n\
+         deploy_dir = \"/opt/paxos-second\"\ndata_dir = \"/var/lib/paxos-second\"",
+    );
+    fs::write(second, text).unwrap();
+    site.ctl(first, &["up"]).expect(0);
+    site.ctl(second, &["up"]).expect(0);
+    assert_eq!(site.lab.processes("n1", "paxos-node").unwrap().len(), 2);
+    site.ctl(second, &["call", "SET", "k", "kept"]).expect(0);
+
+    site.ctl(first, &["destroy", "--yes-destroy", name]).expect(0);
+    assert_eq!(site.lab.processes("n1", "paxos-node").unwrap().len(), 1);
+    assert_eq!(site.ctl(second, &["call", "GET", "k"]).expect(0).stdout, "kept\n");
+    let left = site.lab.run("n1", "ls -A /var/lib/paxos 2>/dev/null").unwrap();
+    assert!(left.stdout.is_empty(), "the first one's data is gone");
+
+    // The state of the first cluster is now a copy of the other one's. The other node must not be
+    // stopped.
+    site.lab.output("n1", "cp /opt/paxos-second/state.json /opt/paxos").unwrap();
+    site.ctl(first, &["stop", "--all", "--yes"]).expect(0);
+    assert_eq!(site.lab.processes("n1", "paxos-node").unwrap().len(), 1);
+}
+
+/// An operator may send a command to the wrong cluster by mistake. Commands that would cost the
+/// quorum or data must be refused with the reason.
+#[test]
+#[ignore = "needs root"]
+fn pitfall_97_command_that_costs_quorum_or_data_is_refused() {
+    let Some(site) = Site::new("guard", 3) else { return };
+    let inventory = &site.open_inventory();
+    let name = site.lab.name().to_owned();
+    site.ctl(inventory, &["up"]).expect(0);
+    site.ctl(inventory, &["call", "SET", "k", "v"]).expect(0);
+
+    let said = site.ctl(inventory, &["stop", "-n", "n1,n2", "--yes"]).expect(7);
+    said.says("leaves 1 caught-up voter of 3, but a quorum needs 2");
+    site.ctl(inventory, &["destroy", "--yes"]).expect(2).says(&format!("--yes-destroy {name}"));
+    site.ctl(inventory, &["destroy", "--yes-destroy", "other"]).expect(2);
+    site.ctl(inventory, &["destroy", "-n", "n1", "--yes-destroy", &name]).expect(7);
+    site.ctl(inventory, &["stop", "-n", "n9", "--yes"]).expect(2).says("n9");
+    // A label may select all hosts without the knowledge of the operator.
+    let labelled = site.lab.dir().join("labelled.toml");
+    let text = fs::read_to_string(inventory).unwrap();
+    fs::write(&labelled, text.replace("[[host]]", "[[host]]\nlabels.rack = \"r1\"")).unwrap();
+    let said = site.ctl(&labelled, &["stop", "-l", "rack=r1", "--yes"]).expect(7);
+    said.says("leaves 0 caught-up voters of 3").says("--accept-quorum-loss");
+
+    // One of three nodes may be stopped. Stopping a second one is refused, because two nodes must
+    // run.
+    site.ctl(inventory, &["stop", "-n", "n1", "--yes"]).expect(0);
+    let said = site.ctl(inventory, &["stop", "-n", "n2", "--yes"]).expect(7);
+    said.says("n1 is down; stopping n2 leaves 1 caught-up voter of 3, but a quorum needs 2");
+    // The plan is made again under the operator lock. So the check must be a part of the plan, and
+    // not only come before the question to the operator.
+    site.ctl(inventory, &["stop", "-n", "n2", "--dry-run"]).expect(7);
+    // A setting has changed, so `up` has to restart n2. This is refused, because n1 is down. If all
+    // nodes crash again and again, only `stop --all` helps, so the hint must name it.
+    fs::write(site.path("patient.toml"), fs::read_to_string(PATIENT).unwrap() + "hold_ms = 4000\n")
+        .unwrap();
+    site.ctl(inventory, &["up", "-n", "n2"]).expect(7).says(" stop --all` first");
+
+    // n1 has lost its data, and with it its promises. `up` must refuse to format the disk again.
+    site.lab.output("n1", "rm -rf /var/lib/paxos").unwrap();
+    let said = site.ctl(inventory, &["up"]).expect(7);
+    said.says("error[GUARD] n1").says("member rebuild n1");
+    assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
+}
+
+/// n2 hears the leader, but cannot connect to any node. It does not lag, because no client writes.
+#[test]
+#[ignore = "needs root"]
+fn voter_that_cannot_send_does_not_count_towards_the_quorum() {
+    let Some(site) = Site::new("mute", 3) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["up"]).expect(0);
+    site.ctl(inventory, &["member", "lead", "n1", "--yes"]).expect(0);
+    let rule = "type filter hook output priority 0; tcp dport 7380 reject with tcp reset;";
+    site.lab.output("n2", &format!("nft 'table ip mute {{ chain out {{ {rule} }}; }}'")).unwrap();
+    eventually("a degraded cluster", || {
+        let said = site.ctl(inventory, &["status"]).stdout;
+        (said.contains("degraded") && said.contains("n2 runs, but reaches no other")).then_some(())
+    });
+    let said = site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(7);
+    said.says("n2 has no contact with the leader; stopping n3 leaves 1 caught-up voter of 3");
+
+    site.lab.output("n2", "nft delete table ip mute").unwrap();
+    site.ctl(inventory, &HEALTHY).expect(0);
+    site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
+}
+
+/// `start` and `up` need the state of the selected hosts only.
+#[test]
+#[ignore = "needs root"]
+fn unreadable_host_blocks_only_commands_that_select_it() {
+    let Some(site) = Site::new("unread", 3) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["up"]).expect(0);
+    site.ctl(inventory, &["stop", "-n", "n3", "--yes"]).expect(0);
+    // `paxosctl` cannot read the facts of n2, because one of its files is a folder.
+    let spoil = "cd /opt/paxos && rm members.toml && mkdir members.toml";
+    site.lab.output("n2", spoil).unwrap();
+    site.ctl(inventory, &["start", "-n", "n3"]).expect(0).says("Plan: start 1 node");
+    site.ctl(inventory, &["start"]).expect(4).says("error[REMOTE] n2").says("--skip-unreachable");
+    site.kill_node("n3");
+    let said = site.ctl(inventory, &["start", "--skip-unreachable"]).expect(9);
+    said.says("Plan: start 1 node").says("done, except on n2");
+
+    site.kill_node("n3");
+    site.ctl(inventory, &["up", "--dry-run"])
+        .expect(9)
+        .says("n3  start the node")
+        .says("error[REMOTE] n2");
+    site.ctl(inventory, &["up", "-n", "n3"]).expect(0).says("n3  start the node");
+    let said = site.ctl(inventory, &["up", "--dry-run"]).expect(9);
+    said.says("No changes").never_says("The hosts match the inventory");
+    site.kill_node("n3");
+    site.ctl(inventory, &["up"]).expect(4).says("error[REMOTE] n2").says("--skip-unreachable");
+    let said = site.ctl(inventory, &["up", "--skip-unreachable"]).expect(9);
+    said.says("n3  start the node").says("done, except on n2");
+}
+
+/// PITFALLS 96: `up` must compare the running program with the release, not only the files. If a
+/// new release does not run, the node must return to its old release.
+#[test]
+#[ignore = "needs root"]
+fn a_new_release_replaces_the_running_one_node_by_node() {
+    let Some(release) = Releases::new("release") else { return };
+    let Releases { site, inventory, .. } = &release;
+    site.ctl(inventory, &["up"]).expect(0);
+    site.ctl(inventory, &["call", "SET", "k", "v"]).expect(0);
+
+    release.build("another build");
+    site.ctl(inventory, &HEALTHY).expect(0);
+    site.ctl(inventory, &["up", "--dry-run"])
+        .expect(0)
+        .says("3 nodes to restart, 1 leader transfer. The quorum is kept");
+    site.ctl(inventory, &["up"]).expect(0);
+    site.ctl(inventory, &["up"]).expect(0).says("No changes");
+    assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
+    interrupted_rollback_is_the_next_step(site, inventory);
+    plan_promises_no_restart_that_the_guard_refuses(site, inventory);
+
+    // PITFALLS 67: a command in the log may crash all nodes, again after each restart. Although no
+    // node runs then, `up` must be able to install a fixed release on the existing data.
+    for host in site.lab.host_names() {
+        site.kill_node(&host);
+    }
+    release.build("a build that can carry it out");
+    site.ctl(inventory, &["up"]).expect(0);
+    site.ctl(inventory, &HEALTHY).expect(0);
+    assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
+
+    // Install a program that answers `--version` but does not run. The first node must return to
+    // its old release, the other nodes must not be changed, and the cluster must serve clients all
+    // the time.
+    if release.build_one_that_does_not_run().is_none() {
+        return;
+    }
+    let said = site.ctl(inventory, &["up"]).expect(9);
+    assert!(said.stderr.contains("went back to"), "{}", said.stderr);
+    assert_eq!(said.stderr.matches("command again").count(), 1, "{}", said.stderr);
+    assert!(
+        said.stderr.contains("I will not run"),
+        "the output of the failed node is missing: {}",
+        said.stderr
+    );
+    site.ctl(inventory, &HEALTHY).expect(0);
+    assert_eq!(site.ctl(inventory, &["call", "GET", "k"]).expect(0).stdout, "v\n");
+}
+
+fn interrupted_rollback_is_the_next_step(site: &Site, inventory: &Path) {
+    let said =
+        site.ctrl_c_at(inventory, &["rollback", "--yes", "--settle=10m"], " started ").expect(9);
+    assert_eq!(said.suggested(), ["rollback"], "{said:?}");
+    let said = site.ctl(inventory, &HEALTHY).expect(0).says("`rollback` has begun, but has not");
+    // On a busy machine, hints about slow disks may follow.
+    assert_eq!(said.suggested()[0], "rollback", "{said:?}");
+    site.ctl(inventory, &["rollback", "--yes"]).expect(0);
+    site.ctl(inventory, &HEALTHY).expect(0).never_says("hint: a `rollback`");
+}
+
+fn plan_promises_no_restart_that_the_guard_refuses(site: &Site, inventory: &Path) {
+    site.kill_node("n2");
+    let said = site.ctl(inventory, &["restart", "-n", "n1", "--yes"]).expect(7);
+    let said = said.says("This is not possible now: n2 is down; stopping n1 leaves 1");
+    said.says("did not stop nodes, to keep the quorum").never_says("The quorum is kept");
+    // This plan starts n2 before it restarts the others.
+    site.ctl(inventory, &["restart", "--dry-run"]).expect(0).says("The quorum is kept");
+}
+
+/// If a host is dead, `status` must still answer quickly, and say that one node did not answer.
+#[test]
+#[ignore = "needs root"]
+fn status_answers_with_a_dead_host() {
+    let Some(site) = Site::new("dead", 3) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["up"]).expect(0);
+    // `up` has left an ssh process in the background, which holds the connection to n3. This
+    // process must not keep the output of `status` open after `status` has ended.
+    site.cut("n3");
+    let (mut ours, theirs) = UnixStream::pair().unwrap();
+    let [stdout, stderr] = [theirs.try_clone().unwrap(), theirs].map(OwnedFd::from);
+    site.command(inventory, &["status"]).stdout(stdout).stderr(stderr).status().unwrap();
+    ours.set_nonblocking(true).unwrap();
+    let mut said = String::new();
+    ours.read_to_string(&mut said).expect("it ends with the command");
+    // `status` prints one of two messages about n3. It prints the second one if the leader heard
+    // from n3 a moment ago: n3 is then known to be alive, although this machine cannot reach it.
+    let is_partial = |said: &str| {
+        ["1 node did not answer", "1 node not readable from here"].iter().any(|t| said.contains(t))
+    };
+    assert!(is_partial(&said), "{said}");
+    site.heal("n3");
+
+    site.lab.switch_off("n3").unwrap();
+    let began = Instant::now();
+    let said = site.ctl(inventory, &["status"]);
+    let took = began.elapsed();
+    assert!([12, 5].contains(&said.code), "{said:?}");
+    assert!(is_partial(&said.stdout), "{}", said.stdout);
+    assert!(took < Duration::from_secs(60), "`status` took {took:?}");
+    eventually("the others serve", || (site.ctl(inventory, &["status"]).code == 12).then_some(()));
+    site.ctl(inventory, &["up"]).expect(3).says("error[SSH] n3");
+    // After n3 is switched on, its host may start the node before `up` does. `up` must succeed in
+    // both cases.
+    site.lab.switch_on("n3").unwrap();
+    site.ctl(inventory, &["up"]).expect(0);
+    site.ctl(inventory, &HEALTHY).expect(0);
+}
+
+/// A saved plan must be executed unchanged or not at all. An unreachable host is skipped only with
+/// `--skip-unreachable`.
+#[test]
+#[ignore = "needs root"]
+fn outdated_saved_plan_is_refused() {
+    let Some(site) = Site::new("saved", 3) else { return };
+    let inventory = &site.open_inventory();
+    let path = site.path("plan.json");
+    let file = path.to_str().unwrap();
+    site.ctl(inventory, &["up", "--out", file]).expect(2).says("--dry-run");
+    site.ctl(inventory, &["up", "--dry-run", "--out", file]).expect(0);
+    site.ctl(inventory, &["up", "--plan", file]).expect(0);
+    // `up` has changed the hosts, so the saved plan no longer matches their state.
+    let said = site.ctl(inventory, &["up", "--plan", file]).expect(7);
+    said.says("host n1, host n2, host n3").says("nothing was done");
+
+    site.kill_node("n2");
+    site.lab.switch_off("n3").unwrap();
+    site.ctl(inventory, &["up"]).expect(3).says("--skip-unreachable");
+    let said = site.ctl(inventory, &["up", "--skip-unreachable"]).expect(9);
+    said.says("error[PARTLY]").says("error[SSH] n3");
+    eventually("two of three serve", || {
+        (site.ctl(inventory, &["status"]).code == 12).then_some(())
+    });
+}
+
+/// A value in an inventory could make ssh run a command on this machine. Such an inventory must be
+/// refused before any connection is made.
+#[test]
+#[ignore = "needs root"]
+fn an_inventory_cannot_run_code() {
+    let folder = tempfile::tempdir().unwrap();
+    let inventory = folder.path().join("sly.toml");
+    let mark = folder.path().join("mark");
+    let sly = format!("-oProxyCommand=touch {}", mark.display());
+    let text = format!(
+        "schema = 1\n[cluster]\nname = \"demo\"\n[[host]]\nname = \"n1\"\nid = 1\naddress = \"{sly}\"\n"
+    );
+    fs::write(&inventory, text).unwrap();
+    for verb in ["check", "up --dry-run", "up", "status -o wide", "check --trust"] {
+        let said = Said::of(
+            std::process::Command::new(paxosctl_binary())
+                .arg("-i")
+                .arg(&inventory)
+                .args(verb.split(' '))
+                .stdin(Stdio::null())
+                .output()
+                .unwrap(),
+        );
+        said.expect(2);
+        assert!(!mark.exists());
+    }
+}

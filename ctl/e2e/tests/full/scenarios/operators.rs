@@ -1,0 +1,140 @@
+//! Two operators work with one cluster on lab hosts, and open its status page. The decisions have
+//! their own tests in `deploy/tests/operators.rs`.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use crate::lab_site::{Said, Site};
+use test_support::wait::blocking::eventually;
+
+const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
+
+struct Team {
+    site: Site,
+    /// The newest inventory.
+    inventory: PathBuf,
+}
+
+#[test]
+#[ignore = "needs root"]
+fn operators_reach_the_page_and_do_not_undo_each_other() {
+    let Some(team) = Team::new() else { return };
+    let installed = team.ann(&["up"]).expect(0);
+    let pids = team.pids();
+    let older = team.copy("bob.toml", |text| text);
+    team.page_opens_as_printed(&installed);
+    team.outdated_inventory_changes_nothing(&older);
+    assert_eq!(team.pids(), pids, "no node was restarted");
+}
+
+impl Team {
+    /// As after the install of README, clients need a password, and `scrape_from` is empty.
+    fn new() -> Option<Team> {
+        let site = Site::new("team", 3)?;
+        let text = fs::read_to_string(site.open_inventory()).unwrap();
+        let lines = text.lines().filter(|line| !line.starts_with("scrape_from"));
+        let text = Vec::from_iter(lines).join("\n").replace("\"open\"", "\"auth\"");
+        // The printed command must escape this name for the shell and for ssh.
+        let folder = site.path("our 100%");
+        fs::create_dir(&folder).unwrap();
+        for name in ["id_ed25519", "known_hosts"] {
+            fs::copy(site.lab.dir().join(name), folder.join(name)).unwrap();
+        }
+        let inventory = folder.join("ann.toml");
+        fs::write(&inventory, text + "\n").unwrap();
+        Some(Team { site, inventory })
+    }
+
+    fn ctl(&self, who: &str, inventory: &Path, args: &[&str]) -> Said {
+        let mut command = self.site.command(inventory, args);
+        Said::of(command.env_remove("SUDO_USER").env("USER", who).output().unwrap())
+    }
+
+    fn ann(&self, args: &[&str]) -> Said {
+        self.ctl("ann", &self.inventory, args)
+    }
+
+    /// Writes an edited copy of the newest inventory.
+    fn copy(&self, name: &str, edit: impl Fn(String) -> String) -> PathBuf {
+        let copy = self.inventory.with_file_name(name);
+        fs::write(&copy, edit(fs::read_to_string(&self.inventory).unwrap())).unwrap();
+        copy
+    }
+
+    fn pids(&self) -> [Vec<i32>; 3] {
+        HOSTS.map(|host| self.site.lab.processes(host, "paxos-node").unwrap())
+    }
+
+    fn page_opens_as_printed(&self, installed: &Said) {
+        read_through_tunnel(installed);
+        let [n1, n2, n3] = HOSTS.map(|host| self.site.address(host));
+        let behind_jump_hosts = self.copy("jump.toml", |text| {
+            let ssh = format!("ssh = {{ port = 22, jump = [\"root@{n3}:22\", \"root@{n2}\"] }}");
+            text.replace("id = 1\n", &format!("id = 1\n{ssh}\n"))
+        });
+        let said = self.ctl("ann", &behind_jump_hosts, &["monitor", "page"]).expect(0);
+        read_through_tunnel(&said.says("ProxyCommand"));
+
+        let page = format!("{n1}:7381");
+        let line = printed(installed, "scrape_from = ");
+        let refusal = get_cluster(&page).unwrap();
+        assert!(refusal.starts_with("HTTP/1.1 403") && refusal.contains(line), "{refusal}");
+        self.copy("ann.toml", |text| text.replace("[security]", &format!("[security]\n{line}")));
+        self.ann(&["up"])
+            .expect(0)
+            .says("~ security.scrape_from: [] -> [\"10.")
+            .says("0 nodes to restart")
+            .never_says("status page");
+        self.ann(&["monitor", "page"]).says(&format!("status page: http://{page}/\n"));
+        assert!(get_cluster(&page).unwrap().starts_with("HTTP/1.1 200"));
+    }
+
+    /// `older` lacks the line `scrape_from` that Ann has added.
+    fn outdated_inventory_changes_nothing(&self, older: &Path) {
+        let bob = |args: &[&str]| self.ctl("bob", older, args);
+        let page = || get_cluster(&format!("{}:7381", self.site.address("n1"))).unwrap();
+        bob(&["up", "--yes"])
+            .expect(2)
+            .says("this plan undoes what ann@")
+            .says("probably outdated")
+            .says("--allow undo-others");
+        let plan = bob(&["up", "--dry-run", "-o", "json"]).expect(0).json();
+        for changes in [&plan["changes"][0], &plan["plan"]["undone"][0]] {
+            assert!(changes["changes"][0].as_str().unwrap().contains("scrape_from"), "{plan}");
+        }
+        assert!(page().starts_with("HTTP/1.1 200"));
+        bob(&["up", "--allow=undo-others"]).expect(0);
+        assert!(page().starts_with("HTTP/1.1 403"));
+    }
+}
+
+/// Returns the line on stderr that begins with `start`.
+fn printed<'a>(said: &'a Said, start: &str) -> &'a str {
+    let line = said.stderr.lines().map(str::trim).find(|line| line.starts_with(start));
+    line.unwrap_or_else(|| panic!("no `{start}` in:\n{}", said.stderr))
+}
+
+/// Requests the data of the status page. Returns the answer with its head.
+fn get_cluster(address: &str) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect(address)?;
+    write!(stream, "GET /cluster HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).map(|_| answer)
+}
+
+/// Runs the ssh command that `up` has printed, and reads the page at the printed address.
+fn read_through_tunnel(said: &Said) {
+    let address = printed(said, "status page: ").split('/').nth(2).unwrap();
+    let script = format!("exec {}", printed(said, "ssh "));
+    let mut ssh = Command::new("sh").args(["-c", &script]).stdin(Stdio::null()).spawn().unwrap();
+    let answer = eventually("an answer through the tunnel", || {
+        assert!(ssh.try_wait().unwrap().is_none(), "{script}");
+        get_cluster(address).ok()
+    });
+    ssh.kill().unwrap();
+    ssh.wait().unwrap();
+    assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("\"n3\""), "{answer}");
+}

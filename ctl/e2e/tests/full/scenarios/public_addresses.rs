@@ -1,0 +1,128 @@
+//! Hosts with a public `address`, and a private `advertise` that the operator cannot reach. n1 has both
+//! addresses. n2 gets its public packets through NAT. The `address` of n3 is an alias of ssh.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use super::ssh_logins::with_home;
+use crate::lab_site::{HEALTHY, Said, Site};
+use crate::make_target::free_base_port;
+use crate::moving::servers::{INSTALLED, Redis};
+use crate::skipped;
+use test_support::wait::blocking::eventually;
+
+struct Cloud {
+    site: Site,
+    inventory: PathBuf,
+}
+
+#[test]
+#[ignore = "needs root"]
+fn commands_reach_nodes_at_their_public_addresses() {
+    let Some(site) = Site::new("public", 3) else { return };
+    let cloud = Cloud::new(site);
+    let n1 = cloud.site.address("n1");
+    cloud.ctl("up").expect(0).says(&format!("status page: http://{n1}:7381/\n"));
+    cloud.ctl(&(HEALTHY.join(" ") + " --no-ssh")).expect(0);
+    let said = cloud.ctl("check").never_says("cannot be reached");
+    said.says(
+        "n1, n2, n3 (reach): the client port 6379 answers this machine at `address`, but not",
+    );
+
+    // Only the leader serves clients. The others redirect them to its private address.
+    cloud.ctl("member lead n1").expect(0);
+    cloud.ctl("call -n n2 SET city Gouda").expect(0);
+    cloud.ctl("call -n n3 GET city").expect(0).says("Gouda");
+    cloud.ctl("bench --yes --clients 1 --keys 10 --duration 200ms").expect(0);
+    // Like any other client, `import` expects the public address in the certificate of its source.
+    let ca = cloud.inventory.with_file_name("ca.pem");
+    let import = format!("import --replace rediss://{n1}/0 --redis-ca {}", ca.display());
+    cloud.ctl(&import).expect(2).says("are the same");
+    if let Some(redis) = Redis::start(INSTALLED, "") {
+        redis.call("SET town Edam");
+        cloud.ctl(&format!("import --replace {}", redis.url)).expect(0).says("compared 1 key");
+    }
+
+    cloud.private_prometheus_keeps_the_private_addresses();
+    cloud.own_prometheus_reads_all_nodes();
+}
+
+/// Returns an address in the network of the lab, so that no packet leaves this machine.
+fn in_lab(site: &Site, last: u8) -> String {
+    let [a, b, c, _] = site.lab.address_of("n1").unwrap().octets();
+    format!("{a}.{b}.{c}.{last}")
+}
+
+impl Cloud {
+    fn new(site: Site) -> Cloud {
+        let inventory = site.open_inventory_with("redirect = true\n");
+        let tls = "[security]\ntls = { ca = \"ca.pem\", ca_key = \"ca.key\" }";
+        let mut text = fs::read_to_string(&inventory).unwrap().replace("[security]", tls);
+        for (host, last) in [("n1", 101), ("n2", 102), ("n3", 103)] {
+            let (operator, private) = (in_lab(&site, 1), in_lab(&site, last));
+            let mut lines = format!("name = \"{host}\"\nadvertise = \"{private}\"");
+            let mut chains = format!(
+                "chain wall {{ type filter hook prerouting priority -300; \
+                 ip saddr {operator} ip daddr {private} drop; }};"
+            );
+            if host == "n2" {
+                lines += &format!("\nlisten = \"{private}\"");
+                chains += &format!(
+                    "chain gate {{ type nat hook prerouting priority -100; \
+                     tcp dport != 22 dnat to {private}; }};"
+                );
+            }
+            let script = format!(
+                "ip address add {private}/24 dev eth0 && nft 'table ip cloud {{ {chains} }}'"
+            );
+            site.lab.output(host, &script).unwrap();
+            text = text.replace(&format!("name = \"{host}\""), &lines);
+        }
+        let n3 = site.address("n3");
+        fs::create_dir_all(site.path("home/.ssh")).unwrap();
+        fs::write(site.path("home/.ssh/config"), format!("Host third\nHostName {n3}\n")).unwrap();
+        let text = text.replace(&n3, "third") + "\n[monitoring]\nscrape_interval = \"1s\"\n";
+        fs::write(&inventory, text).unwrap();
+        Cloud { site, inventory }
+    }
+
+    fn ctl(&self, line: &str) -> Said {
+        let command = self.site.command(&self.inventory, &Vec::from_iter(line.split(' ')));
+        with_home(&self.site.path("home"), &command)
+    }
+
+    fn private_prometheus_keeps_the_private_addresses(&self) {
+        self.ctl("monitor render --private").expect(0);
+        self.ctl("up").expect(0).says("No changes");
+        let mut grep = Command::new("grep");
+        grep.args(["-rh", ":7381"]).arg(self.site.path("home/.monitor"));
+        let targets = Said::of(grep.output().unwrap());
+        targets.says(&format!("{}:7381", in_lab(&self.site, 101)));
+    }
+
+    fn own_prometheus_reads_all_nodes(&self) {
+        if Command::new("prometheus").arg("--version").output().is_err() {
+            return skipped("prometheus is not installed (Debian: prometheus)");
+        }
+        let port = free_base_port();
+        self.ctl(&format!("monitor up --prometheus-port {port}")).expect(0);
+        let address = format!("127.0.0.1:{port}");
+        eventually("three targets are up", || {
+            let get = monitoring::http::get(
+                &address,
+                "/api/v1/query?query=up%7Bnode!=%22%22%7D==1",
+                Duration::from_secs(10),
+            );
+            let targets = proof::speed::block_on(get).ok()?.text;
+            (targets.matches(r#""node":"#).count() == 3).then_some(())
+        });
+    }
+}
+
+impl Drop for Cloud {
+    fn drop(&mut self) {
+        self.ctl("monitor down");
+    }
+}

@@ -1,0 +1,308 @@
+//! Breaks off each command that changes hosts, at each of its steps: `paxosctl` is killed, or its ssh
+//! connections are cut. After each break, no node may stay down, `status` must name the right next
+//! step, and acknowledged writes must be there. The same command must then finish the work.
+//!
+//! The two kinds of breaks alternate. The full suite breaks every other step. The tests in
+//! [`long_runs`] break all steps, and use more kinds of hosts.
+
+mod bad_releases;
+mod bad_watchers;
+mod mixed_hosts;
+mod reboots;
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::fs;
+
+use crate::lab_site::{Breaks, CUT_FIRST, EVERY_OTHER_STEP, KILL_FIRST, Said};
+use crate::show;
+use mixed_hosts::{HostKind, MIXES, MixedHosts};
+use test_support::wait::blocking::eventually;
+
+const FIRST_HOSTS: [&str; 3] = ["n1", "n2", "n3"];
+/// The verbs of `paxosctl` that change hosts.
+const CHANGING: [&str; 8] =
+    ["up", "start", "restart", "rollback", "member", "restore", "recover", "stop"];
+
+#[test]
+#[ignore = "needs root"]
+fn pitfall_90_interrupted_run_is_finished_by_the_next() {
+    install_update_and_restart(&MIXES[0], EVERY_OTHER_STEP);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn pitfall_77_interrupted_replacement_is_finished_by_the_same_command() {
+    replace_a_member(&MIXES[0], EVERY_OTHER_STEP);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn interrupted_restore_and_recover_are_finished_by_the_same_command() {
+    restore_and_recover(&MIXES[0], EVERY_OTHER_STEP);
+}
+
+mod long_runs {
+    use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn installation_update_and_restart_are_finished() {
+        install_update_and_restart(&MIXES[0], KILL_FIRST);
+        install_update_and_restart(&MIXES[1], CUT_FIRST);
+        install_update_and_restart(&MIXES[2], KILL_FIRST);
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn replacement_is_finished() {
+        replace_a_member(&MIXES[0], KILL_FIRST);
+        replace_a_member(&MIXES[1], CUT_FIRST);
+        replace_a_member(&MIXES[2], KILL_FIRST);
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn restore_and_recover_are_finished() {
+        restore_and_recover(&MIXES[0], KILL_FIRST);
+        restore_and_recover(&MIXES[1], CUT_FIRST);
+        restore_and_recover(&MIXES[2], KILL_FIRST);
+    }
+}
+
+fn install_update_and_restart(kinds: &[HostKind], breaks: Breaks) {
+    let Some(net) = Net::new("broken", &kinds[..3], breaks) else { return };
+    net.first_up();
+    net.hosts.check_kinds();
+    let old = net.hosts.release_of("n1");
+    let new = net.hosts.releases.build("a new release");
+    net.change_release(&["up", "--yes"], &new);
+    net.up_has_nothing_to_do();
+    net.change_release(&["rollback", "--yes"], &old);
+    net.restart();
+}
+
+/// After each break, the cluster must have three running voters. The new node must be unable to start
+/// until it is a member, because it would not learn of removals. Its disk must be formatted only once.
+fn replace_a_member(kinds: &[HostKind], breaks: Breaks) {
+    let Some(net) = Net::new("swap", kinds, breaks) else { return };
+    let hosts = &net.hosts;
+    hosts.ctl(&["up"]).expect(0);
+    hosts.add_to_inventory("n4");
+    // The new host has the list of members of a former node.
+    hosts.on(
+        "n4",
+        "mkdir -p /opt/paxos; cd /opt/paxos; touch members.toml; chown --reference=. members.toml",
+    );
+    let replace = ["member", "replace", "n1", "n4", "--yes"];
+    let replaced = ["n2", "n3", "n4"];
+    let mut identities = BTreeSet::new();
+    net.break_each_step(&replace, 8, || {
+        net.writes_go_on();
+        eventually("all voters run", || {
+            let voters = net.members(&["voter"]);
+            assert!(voters == FIRST_HOSTS || voters == replaced, "{voters:?}");
+            voters.iter().all(|host| hosts.site().running_release(host).is_some()).then_some(())
+        });
+        let can_start = "test -e /var/lib/paxos/identity && test -e /opt/paxos/members.toml";
+        if hosts.site().lab.output("n4", can_start).is_ok() {
+            eventually("n4 can start, so it is a member", || {
+                net.members(&["voter", "learner"]).contains(&"n4".to_owned()).then_some(())
+            });
+        }
+        identities.extend(net.identity("n4"));
+        net.status_names("member replace", |_| net.members(&["voter"]) == replaced);
+    });
+    assert_eq!(identities.len(), 1, "the disk was formatted once");
+    // n1 has left the inventory, so the hosts need a new copy of it.
+    hosts.ctl(&replace).expect(0).says("the voters do not change");
+    hosts.ctl(&replace).expect(0).says("No changes");
+    assert_eq!(net.members(&["voter"]), replaced);
+    assert_eq!(hosts.site().running_release("n1"), None);
+    hosts.until_healthy().says("can lose 1 more");
+    hosts.check_kinds();
+    hosts.ctl(&["debug", "audit"]).expect(0).says("member replace n1 n4");
+}
+
+fn restore_and_recover(kinds: &[HostKind], breaks: Breaks) {
+    let Some(net) = Net::new("again", &kinds[..3], breaks) else { return };
+    let hosts = &net.hosts;
+    hosts.ctl(&["up"]).expect(0);
+    net.writes_go_on();
+    hosts.ctl(&["backup", "saved.paxos"]).expect(0);
+    hosts.ctl(&["stop", "--all", "--yes"]).expect(0);
+    net.start_new_cluster(&["restore", "saved.paxos", "--set-aside", "--yes"]);
+
+    // Only the disk of n3 remains. It has all writes, because n3 leads.
+    hosts.ctl(&["member", "lead", "n3"]).expect(0);
+    net.writes_go_on();
+    hosts.ctl(&["stop", "-n", "n1,n2", "--yes", "--accept-quorum-loss"]).expect(0);
+    for host in ["n1", "n2"] {
+        hosts.on(host, "find /var/lib/paxos /opt/paxos -mindepth 1 -delete");
+    }
+    eventually("n3 no longer leads", || {
+        (hosts.ctl(&["recover", "--dry-run"]).code == 0).then_some(())
+    });
+    let name = hosts.site().lab.name();
+    net.start_new_cluster(&[
+        "recover",
+        "--yes",
+        "--accept-data-loss",
+        name,
+        "--allow=missing-data",
+    ]);
+}
+
+struct Net {
+    hosts: MixedHosts,
+    breaks: Breaks,
+    /// The number of acknowledged writes. Each one has added a number to the set `written`.
+    writes: Cell<usize>,
+}
+
+impl Net {
+    fn new(purpose: &str, kinds: &[HostKind], breaks: Breaks) -> Option<Net> {
+        Some(Net { hosts: MixedHosts::new(purpose, kinds)?, breaks, writes: Cell::new(0) })
+    }
+
+    /// Breaks the command off at each step, and calls `check` after each break. Returns the output of
+    /// the last run, which nothing has disturbed. The command must have at least `steps_min` steps.
+    fn break_off(&self, args: &[&str], steps_min: usize, mut check: impl FnMut()) -> Said {
+        let (site, inventory) = (self.hosts.site(), &self.hosts.releases.inventory);
+        let mut count = 0;
+        let said = site.break_at_each_step(inventory, args, self.breaks, |how, step| {
+            show(&format!("{}: {how:?} at `{step}`", args[0]));
+            count += 1;
+            check();
+        });
+        let count_min = self.breaks.iter().cycle().take(steps_min).flatten().count();
+        assert!(count >= count_min, "{args:?} had only {count} breaks: {said:?}");
+        said
+    }
+
+    fn break_each_step(&self, args: &[&str], steps_min: usize, check: impl FnMut()) {
+        self.break_off(args, steps_min, check).expect(0);
+    }
+
+    /// Writes once more, and checks that all acknowledged writes are there.
+    fn writes_go_on(&self) {
+        let next = (self.writes.get() + 1).to_string();
+        eventually("a write is acknowledged", || {
+            (self.hosts.ctl(&["call", "SADD", "written", &next]).code == 0).then_some(())
+        });
+        self.writes.set(self.writes.get() + 1);
+        let count = eventually("a read is answered", || {
+            Some(self.hosts.ctl(&["call", "SCARD", "written"])).filter(|said| said.code == 0)
+        });
+        assert_eq!(count.stdout.trim(), next);
+    }
+
+    /// Waits until the first changing command in the hints of `status` begins with `command`, or until
+    /// `needs_no_step` returns true. The wait gives the hosts time to finish their last request.
+    #[track_caller]
+    fn status_names(&self, command: &str, needs_no_step: impl Fn(&Said) -> bool) {
+        let mut last = String::new();
+        eventually(&format!("`status` names `{command}`"), || {
+            let said = self.hosts.ctl(&["status"]);
+            if next_step(&said).is_some_and(|step| step.starts_with(command))
+                || needs_no_step(&said)
+            {
+                return Some(());
+            }
+            let hints = said.suggested().join(", ");
+            if hints != last {
+                show(&format!("`status` does not name `{command}` yet:\n{}", said.stdout));
+                last = hints;
+            }
+            None
+        });
+    }
+
+    fn members(&self, roles: &[&str]) -> Vec<String> {
+        let shown = self.hosts.ctl(&["status", "--no-ssh", "-o", "wide-json"]).json();
+        let members = shown["members"].as_array().unwrap().iter();
+        let chosen =
+            members.filter(|member| roles.iter().any(|role| member["membership"] == *role));
+        chosen.map(|member| member["name"].as_str().unwrap().to_owned()).collect()
+    }
+
+    fn identity(&self, host: &str) -> Option<Vec<u8>> {
+        fs::read(self.hosts.site().disk(host).join("var/lib/paxos/identity")).ok()
+    }
+
+    fn first_up(&self) {
+        let mut identities = BTreeSet::new();
+        self.break_each_step(&["up", "--yes"], 8, || {
+            identities.extend(FIRST_HOSTS.iter().filter_map(|host| self.identity(host)));
+            self.status_names("up", |said| said.code == 0);
+        });
+        assert_eq!(identities.len(), 3, "each disk was formatted once");
+        self.up_has_nothing_to_do();
+        self.writes_go_on();
+    }
+
+    /// Also checks that the interrupted runs have left no temporary files.
+    fn up_has_nothing_to_do(&self) {
+        self.hosts.ctl(&["up"]).expect(0).says("No changes");
+        for host in FIRST_HOSTS {
+            let left = self.hosts.on(host, "find /opt/paxos -name 'replaced-part.*'");
+            assert_eq!(left, "", "on {host}");
+        }
+    }
+
+    fn change_release(&self, command: &[&str], wanted: &str) {
+        let releases = || BTreeSet::from(FIRST_HOSTS.map(|host| self.hosts.release_of(host)));
+        let said = self.break_off(command, 4, || {
+            self.hosts.until_healthy();
+            self.writes_go_on();
+            self.status_names(command[0], |said| {
+                next_step(said).is_none() && releases().len() == 1
+            });
+        });
+        // A run may have finished its work before the break. Then no former release is left.
+        assert!(said.code == 0 || said.stderr.contains("no former release"), "{said:?}");
+        // Only a confirmed release runs again after a crash.
+        for host in FIRST_HOSTS {
+            self.hosts.site().crash_node(host);
+        }
+        self.hosts.until_healthy();
+        assert_eq!(releases(), BTreeSet::from([wanted.to_owned()]));
+        self.writes_go_on();
+    }
+
+    fn restart(&self) {
+        self.break_each_step(&["restart", "--yes"], 4, || {
+            self.hosts.until_healthy();
+            self.writes_go_on();
+        });
+    }
+
+    /// Breaks off `restore` or `recover`. While no host has changed its data, `status` need not know
+    /// of the command. Afterwards, it must name `restore` until the new cluster runs.
+    fn start_new_cluster(&self, command: &[&str]) {
+        let identities = || FIRST_HOSTS.map(|host| self.identity(host));
+        let before = identities();
+        let said = self.break_off(command, 8, || {
+            self.status_names("restore --set-aside", |said| {
+                said.code == 0 || identities() == before
+            });
+        });
+        // If all nodes were started before the break, another run must not replace their data.
+        assert!([0, 7].contains(&said.code), "{said:?}");
+        self.hosts.until_healthy();
+        self.writes_go_on();
+        // Only the copies of the inventory may be missing.
+        self.hosts.ctl(&["up"]).expect(0).never_says(" started ");
+        assert!(identities().iter().all(|identity| !before.contains(identity)));
+    }
+}
+
+/// Returns the first command in the hints that would change hosts. A busy machine can cause the advice
+/// to choose another leader, which does not count.
+fn next_step(said: &Said) -> Option<String> {
+    let changes = |command: &String| {
+        CHANGING.contains(&command.split(' ').next().unwrap())
+            && !command.starts_with("member lead")
+    };
+    said.suggested().into_iter().find(changes)
+}

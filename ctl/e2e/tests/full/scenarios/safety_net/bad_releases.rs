@@ -1,0 +1,190 @@
+//! A release on trial fails, or its host does. The host must return to the release that ran before,
+//! with or without `paxosctl`.
+
+use std::fs;
+use std::process::Command;
+
+use super::mixed_hosts::{HostKind, MIXES, MixedHosts};
+use super::{FIRST_HOSTS, Net};
+use crate::lab_site::{KILL_FIRST, Said};
+use e2e::binaries::node_binary;
+use test_support::wait::blocking::eventually;
+
+/// The real node program on each host, for `bad_node.c`.
+const GOOD: &str = "/var/lib/good/paxos-node";
+
+const TROUBLES: [fn(&Trials, &str); 8] = [
+    Trials::release_crashes_at_once,
+    Trials::release_crashes_after_a_second,
+    Trials::release_hangs,
+    Trials::release_never_becomes_healthy,
+    Trials::stopped_node_gets_a_bad_release,
+    Trials::nobody_confirms,
+    Trials::disk_is_full,
+    Trials::power_is_cut,
+];
+
+/// Each trouble hits one host.
+#[test]
+#[ignore = "needs root"]
+fn no_bad_release_stays() {
+    let Some(trials) = Trials::new(&MIXES[0]) else { return };
+    for (trouble, host) in TROUBLES.iter().zip(FIRST_HOSTS.iter().cycle()) {
+        trials.survive(*trouble, host);
+    }
+}
+
+struct Trials {
+    net: Net,
+    /// The name of the release that works.
+    good: String,
+}
+
+impl Trials {
+    fn new(kinds: &[HostKind]) -> Option<Trials> {
+        Trials::named("trial", kinds)
+    }
+
+    fn named(purpose: &str, kinds: &[HostKind]) -> Option<Trials> {
+        let net = Net::new(purpose, &kinds[..3], KILL_FIRST)?;
+        let hosts = &net.hosts;
+        for host in FIRST_HOSTS {
+            let good = hosts.site().disk(host).join(&GOOD[1..]);
+            fs::create_dir(good.parent().unwrap()).unwrap();
+            fs::copy(node_binary(), good).unwrap();
+            // The programs get a disk of their own, which a test can fill.
+            hosts.on(
+                host,
+                "mount -t tmpfs -o size=4g,mode=755 disk /opt; cp -a /mnt/disk/opt/. /opt",
+            );
+        }
+        hosts.ctl(&["up", "--allow=volatile-storage"]).expect(0);
+        let good = hosts.release_of("n1");
+        Some(Trials { net, good })
+    }
+
+    fn hosts(&self) -> &MixedHosts {
+        &self.net.hosts
+    }
+
+    fn survive(&self, trouble: fn(&Trials, &str), host: &str) {
+        trouble(self, host);
+        self.until_good_release_runs(host);
+        self.hosts().until_healthy();
+        self.net.writes_go_on();
+        for host in FIRST_HOSTS {
+            assert_eq!(self.hosts().release_of(host), self.good, "on {host}");
+        }
+    }
+
+    fn until_good_release_runs(&self, host: &str) {
+        eventually(&format!("{host} returns to the good release"), || {
+            (self.hosts().release_of(host) == self.good).then_some(())
+        });
+    }
+
+    /// Compiles `bad_node.c` as the release of the inventory. `fault` is one of its macros.
+    fn build(&self, fault: &str) {
+        let source =
+            concat!(env!("CARGO_MANIFEST_DIR"), "/tests/full/scenarios/safety_net/bad_node.c");
+        let mut compiler = Command::new("cc");
+        compiler.args([&format!("-D{fault}"), &format!("-DGOOD=\"{GOOD}\""), source, "-o"]);
+        Said::of(compiler.arg(&self.hosts().releases.binary).output().unwrap()).expect(0);
+    }
+
+    #[track_caller]
+    fn update_fails(&self, host: &str, settle: &str) -> Said {
+        let said = self.hosts().ctl(&["up", "--yes", "-n", host, "--settle", settle]);
+        assert!([4, 9].contains(&said.code), "{said:?}");
+        said.says(&format!("went back to release {}", self.good))
+    }
+
+    /// Starts the trial of a release that works, and kills `paxosctl` before it can confirm the trial.
+    fn begin_trial(&self, host: &str, settle: &str) {
+        let MixedHosts { releases, .. } = self.hosts();
+        let new = releases.build("a release that nobody confirms");
+        self.hosts().refuse_new_peers(host);
+        let up = ["up", "--yes", "-n", host, "--settle", settle];
+        let ended =
+            releases.site.kill_at(&releases.inventory, &up, |line| line.contains(" started "));
+        assert!(ended.is_none(), "{ended:?}");
+        self.hosts().accept_new_peers(host);
+        assert_eq!(self.hosts().release_of(host), new);
+    }
+
+    fn release_crashes_at_once(&self, host: &str) {
+        self.build("CRASH_AT_ONCE");
+        self.update_fails(host, "10m").says("I will not run");
+    }
+
+    fn release_crashes_after_a_second(&self, host: &str) {
+        self.build("CRASH_AFTER_A_SECOND");
+        self.update_fails(host, "10m");
+    }
+
+    fn release_hangs(&self, host: &str) {
+        self.build("HANG");
+        self.update_fails(host, "2s");
+    }
+
+    fn release_never_becomes_healthy(&self, host: &str) {
+        self.hosts().releases.build("a release that reaches no other node");
+        self.hosts().refuse_new_peers(host);
+        self.update_fails(host, "2s");
+        self.hosts().accept_new_peers(host);
+    }
+
+    fn stopped_node_gets_a_bad_release(&self, host: &str) {
+        self.hosts().ctl(&["stop", "-n", host, "--yes"]).expect(0);
+        self.build("CRASH_AT_ONCE");
+        self.update_fails(host, "10m").says("I will not run");
+    }
+
+    fn nobody_confirms(&self, host: &str) {
+        self.begin_trial(host, "2s");
+    }
+
+    /// The host cannot record a confirmation, and returns to the good release without a write.
+    fn disk_is_full(&self, host: &str) {
+        self.begin_trial(host, "10m");
+        let shrink =
+            "mount -o remount,size=$(df -k --output=used /opt | tail -n 1 | tr -d ' ')k /opt";
+        self.hosts().on(host, shrink);
+        let said = self.hosts().ctl(&["up", "--yes", "-n", host]);
+        assert_ne!(said.says("No space left").code, 0);
+        self.hosts().site().crash_node(host);
+        self.until_good_release_runs(host);
+        self.hosts().on(host, "mount -o remount,size=4g /opt");
+    }
+
+    /// This trouble must be the last one on its host, because the disk for the programs is gone then.
+    fn power_is_cut(&self, host: &str) {
+        self.begin_trial(host, "10m");
+        self.hosts().on(host, "cp -a /opt/. /mnt/disk/opt");
+        self.hosts().cut_power(host);
+    }
+}
+
+mod long_runs {
+    use super::*;
+
+    /// Each trouble hits each host.
+    #[test]
+    #[ignore = "long run"]
+    fn no_bad_release_stays_on_more_hosts() {
+        std::thread::scope(|scope| {
+            for (number, kinds) in MIXES.iter().enumerate() {
+                scope.spawn(move || {
+                    let Some(trials) = Trials::named(&format!("trial{number}"), kinds) else {
+                        return;
+                    };
+                    for trouble in TROUBLES {
+                        for host in FIRST_HOSTS {
+                            trials.survive(trouble, host);
+                        }
+                    }
+                });
+            }
+        });
+    }
+}

@@ -1,0 +1,136 @@
+//! `paxosctl` comes with a bad `paxos-host`. It must fail on the first host, which returns by itself.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use super::mixed_hosts::MIXES;
+use super::{FIRST_HOSTS, Net};
+use crate::lab_site::{KILL_FIRST, Said};
+use deploy::digest;
+use e2e::binaries::{host_binary, paxosctl_binary};
+use rustix::process::{Pid, Signal, kill_process};
+use test_support::wait::blocking::eventually;
+
+/// A text of the program, and its replacement. In this unit, the node cannot use the network.
+const BAD_UNIT: [&str; 2] =
+    ["RestrictAddressFamilies=AF_INET AF_INET6", "RestrictAddressFamilies=AF_UNIX AF_UNIX "];
+/// The test ends or freezes this watcher, or lets it pass.
+const HARMLESS: [&str; 2] = ["another watcher runs", "Another watcher runs"];
+
+#[test]
+#[ignore = "needs root"]
+fn bad_watcher_fails_on_the_first_host_and_a_good_one_is_rolled_back() {
+    let Some(net) = Net::with_good_watchers("watch") else { return };
+    let hosts = &net.hosts;
+    hosts.ctl(&["member", "lead", "n3"]).expect(0);
+    let others =
+        || ["n2", "n3"].map(|host| hosts.site().lab.processes(host, "paxos-node").unwrap());
+    let before = others();
+    net.build_watcher(BAD_UNIT);
+    let said = Said::of(net.new_up(&[]).output().unwrap());
+    said.expect(9).says("a new paxos-host").says("went back");
+    net.until_all_have(&good());
+    assert_eq!(others(), before);
+
+    let new = net.build_watcher(HARMLESS);
+    for host in FIRST_HOSTS {
+        kill_process(net.leave_watcher_on_trial(host), Signal::KILL).unwrap();
+        net.until_all_have(&good());
+    }
+    Said::of(net.new_up(&[]).output().unwrap()).expect(0);
+    Said::of(net.new_up(&[]).output().unwrap()).expect(0).says("No changes");
+    // After the confirmation, systemd starts a crashed watcher again.
+    for host in ["n1", "n3"] {
+        kill_process(net.watcher_of(host).unwrap(), Signal::KILL).unwrap();
+    }
+    net.until_all_have(&new);
+    hosts.ctl(&["rollback", "--yes"]).expect(0);
+    net.until_all_have(&good());
+    Said::of(net.new_up(&["--dry-run"]).output().unwrap()).says("installs paxos-host");
+    net.up_has_nothing_to_do();
+}
+
+mod long_runs {
+    use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn hung_watcher_and_power_cut_end_the_trial() {
+        let Some(net) = Net::with_good_watchers("hung") else { return };
+        net.build_watcher(HARMLESS);
+        for host in FIRST_HOSTS {
+            kill_process(net.leave_watcher_on_trial(host), Signal::STOP).unwrap();
+            net.until_all_have(&good());
+            net.leave_watcher_on_trial(host);
+            net.hosts.cut_power(host);
+            net.until_all_have(&good());
+        }
+    }
+}
+
+fn good() -> String {
+    digest::of_file(&host_binary()).unwrap()
+}
+
+impl Net {
+    /// The hosts use systemd, cron and `systemd --user`.
+    fn with_good_watchers(purpose: &str) -> Option<Net> {
+        let net = Net::new(purpose, &MIXES[0][..3], KILL_FIRST)?;
+        net.hosts.ctl(&["up"]).expect(0);
+        fs::copy(paxosctl_binary(), net.hosts.site().path("paxosctl")).unwrap();
+        Some(net)
+    }
+
+    /// Puts a `paxos-host` with another text beside the copy of `paxosctl`. Returns its digest.
+    fn build_watcher(&self, [old, new]: [&str; 2]) -> String {
+        let mut program = fs::read(host_binary()).unwrap();
+        let at = program.windows(old.len()).position(|it| it == old.as_bytes()).unwrap();
+        program[at..at + old.len()].copy_from_slice(new.as_bytes());
+        fs::write(self.hosts.site().path("paxos-host"), &program).unwrap();
+        digest::of_bytes(&program)
+    }
+
+    fn new_up(&self, options: &[&str]) -> Command {
+        let mut command = Command::new(self.hosts.site().path("paxosctl"));
+        command.arg("-i").arg(&self.hosts.releases.inventory).args(["up", "--yes"]).args(options);
+        command.stdin(Stdio::null());
+        command
+    }
+
+    /// Kills `paxosctl` before it can confirm the trial. Returns the new watcher.
+    fn leave_watcher_on_trial(&self, host: &str) -> Pid {
+        self.hosts.refuse_new_peers(host);
+        let mut up = self.new_up(&["-n", host, "--settle", "10m"]);
+        let mut tool = up.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(tool.stderr.take().unwrap()).lines();
+        assert!(lines.any(|line| line.unwrap().contains(" started ")), "on {host}");
+        tool.kill().unwrap();
+        tool.wait().unwrap();
+        self.hosts.accept_new_peers(host);
+        self.watcher_of(host).unwrap()
+    }
+
+    fn watcher_of(&self, host: &str) -> Option<Pid> {
+        let is_watcher = |pid: &i32| {
+            fs::read_to_string(format!("/proc/{pid}/cmdline"))
+                .is_ok_and(|it| it.contains("\0watch\0"))
+        };
+        let all = self.hosts.site().lab.processes(host, "paxos-host").unwrap();
+        Pid::from_raw(all.into_iter().find(is_watcher)?)
+    }
+
+    /// Waits until each host runs the watcher with this digest, and would boot with it.
+    fn until_all_have(&self, wanted: &str) {
+        for host in FIRST_HOSTS {
+            eventually(&format!("{host} runs the confirmed watcher"), || {
+                let program = format!("/proc/{}/exe", self.watcher_of(host)?.as_raw_nonzero());
+                digest::of_file(program.as_ref()).ok().filter(|running| running == wanted)
+            });
+            let installed = self.hosts.site().disk(host).join("opt/paxos/paxos-host");
+            assert_eq!(digest::of_file(&installed).unwrap(), wanted, "on {host}");
+        }
+        self.hosts.until_healthy();
+        self.writes_go_on();
+    }
+}

@@ -1,0 +1,99 @@
+//! `restart --reboot`. The program `reboot` of a lab host only lets the lab kill and start this host.
+
+use std::fs;
+
+use super::mixed_hosts::MIXES;
+use super::{FIRST_HOSTS, Net};
+use crate::lab_site::KILL_FIRST;
+use test_support::wait::blocking::eventually;
+
+const REBOOT: [&str; 3] = ["restart", "--reboot", "--yes"];
+
+#[test]
+#[ignore = "needs root"]
+fn interrupted_reboot_leaves_no_node_down_and_is_finished_by_the_next() {
+    let Some(net) = Net::before_reboots("boot") else { return };
+    let (hosts, site) = (&net.hosts, net.hosts.site());
+    let before = net.boots();
+    hosts.ctl(&REBOOT).expect(4).says("account ops, which may not reboot");
+    net.let_ops_reboot();
+    assert_eq!(net.boots(), before);
+
+    // `paxosctl` is killed after the node has ended, and before the host goes down.
+    hosts.ctl(&["member", "lead", "n2"]).expect(0);
+    hosts.on("n1", "printf '#!/bin/sh\\ntouch /run/ordered' > /tmp/late; chmod +x /tmp/late; mount --bind /tmp/late /mnt/bin/reboot");
+    site.kill_at(&hosts.releases.inventory, &REBOOT, |line| {
+        let is_ordered = line.ends_with(" rebooting");
+        if is_ordered {
+            eventually("the order", || site.lab.output("n1", "test -e /run/ordered").ok());
+        }
+        is_ordered
+    });
+    assert_eq!(site.running_release("n1"), None);
+    hosts.on("n1", "umount -l /mnt/bin/reboot");
+    site.lab.run("n1", "/mnt/bin/reboot").unwrap();
+    hosts.until_healthy();
+
+    let before = net.boots();
+    let said = hosts.ctl(&REBOOT).expect(0);
+    let order = said.stderr.lines().filter_map(|line| line.strip_suffix(" rebooting"));
+    assert_eq!(Vec::from_iter(order.map(str::trim)), ["n1", "n3", "n2"]);
+    assert!(net.boots().iter().zip(before).all(|(now, before)| *now != before));
+    net.writes_go_on();
+}
+
+mod long_runs {
+    use super::*;
+
+    #[test]
+    #[ignore = "long run"]
+    fn reboot_is_broken_off_at_each_step() {
+        let Some(net) = Net::before_reboots("reboot") else { return };
+        net.let_ops_reboot();
+        net.break_each_step(&REBOOT, 7, || {
+            // A host may still work on the order of the interrupted run.
+            eventually("no host is locked", || {
+                FIRST_HOSTS.iter().all(|host| !net.hosts.site().is_locked(host)).then_some(())
+            });
+            net.hosts.until_healthy();
+            net.writes_go_on();
+        });
+    }
+
+    #[test]
+    #[ignore = "long run"]
+    fn stopped_node_stays_stopped_and_lost_host_stops_the_run() {
+        let Some(net) = Net::before_reboots("lost") else { return };
+        let hosts = &net.hosts;
+        net.let_ops_reboot();
+        hosts.ctl(&["stop", "-n", "n2", "--yes"]).expect(0);
+        hosts.ctl(&REBOOT).expect(9).says("back after").says("to keep the quorum");
+        assert_eq!(hosts.site().running_release("n2"), None);
+        hosts.ctl(&["start"]).expect(0);
+
+        hosts.ctl(&["member", "lead", "n3"]).expect(0);
+        fs::remove_file(hosts.site().lab.dir().join("hosts/n1/boot.sh")).unwrap();
+        let said = hosts.ctl(&[&REBOOT[..], &["--boot-within", "10s"]].concat());
+        let said = said.expect(3).says("is not back").says("--reboot -n n1,n2,n3");
+        assert_eq!(said.stderr.matches(" rebooting").count(), 1);
+        net.writes_go_on();
+    }
+}
+
+impl Net {
+    fn before_reboots(purpose: &str) -> Option<Net> {
+        let net = Net::new(purpose, &MIXES[0][..3], KILL_FIRST)?;
+        net.hosts.ctl(&["up"]).expect(0);
+        net.writes_go_on();
+        Some(net)
+    }
+
+    fn let_ops_reboot(&self) {
+        self.hosts.on("n3", "echo 'ops ALL=(root) NOPASSWD: /mnt/bin/reboot' >> /etc/sudoers");
+    }
+
+    /// Returns when the first process of each host has started.
+    fn boots(&self) -> [String; 3] {
+        FIRST_HOSTS.map(|host| self.hosts.on(host, "cut -d ' ' -f 22 /proc/1/stat"))
+    }
+}

@@ -1,0 +1,237 @@
+//! Tests the backups that hosts send, with a real restic, Prometheus and Alertmanager. The table
+//! `[backup]` and the lines that bring the data back are taken from the operations guide.
+
+mod long_runs;
+
+use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use ctl::local::{ChildProcess, spawn_child};
+use serde_json::Value;
+use test_support::wait::blocking::{eventually, until};
+
+use super::monitor::exchange;
+use crate::lab_site::{Said, Site};
+use crate::make_target::{checkout, free_base_port};
+use crate::skipped;
+use e2e::binaries::paxosctl_binary;
+
+const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
+const PASSWORD: &str = "correct horse";
+const VARIABLES: &str = ".config/paxos/backup.env";
+
+#[test]
+#[ignore = "needs root"]
+fn hosts_send_backups_that_bring_the_data_back() {
+    let Some(site) = Site::new("sent", 3) else { return };
+    // Hosts without systemd share this folder with the real machine.
+    let repository = tempfile::tempdir_in("/dev/shm").unwrap();
+    let path = repository.path().display();
+    let Some(operator) = Operator::new(&site, &format!("RESTIC_REPOSITORY={path}")) else { return };
+    operator.switches_backups_on(&format!("restic init && chmod -R a+rwX {path}"));
+    operator.loses_one_host();
+    operator.loses_all_hosts();
+    operator.gets_an_alert();
+    operator.switches_backups_off();
+}
+
+/// An operator with a running cluster. The home folder is the folder of the site.
+struct Operator<'a> {
+    site: &'a Site,
+    inventory: PathBuf,
+    /// The text of the inventory without `[backup]`.
+    plain: String,
+}
+
+impl<'a> Operator<'a> {
+    fn new(site: &'a Site, variables: &str) -> Option<Operator<'a>> {
+        for program in ["restic", "prometheus", "prometheus-alertmanager"] {
+            if Command::new(program).arg("--help").output().is_err() {
+                skipped(&format!("{program} is not installed (Debian: {program})"));
+                return None;
+            }
+        }
+        fs::create_dir_all(site.path(VARIABLES).parent().unwrap()).unwrap();
+        fs::write(site.path(VARIABLES), format!("{variables}\nRESTIC_PASSWORD='{PASSWORD}'\n"))
+            .unwrap();
+        let inventory = site.open_inventory();
+        let plain =
+            fs::read_to_string(&inventory).unwrap() + "\n[monitoring]\nscrape_interval = \"1s\"\n";
+        let operator = Operator { site, inventory, plain };
+        operator.sh("paxosctl up").expect(0);
+        Some(operator)
+    }
+
+    fn shell(&self, line: &str) -> Command {
+        let programs = Path::new(paxosctl_binary()).parent().unwrap().display();
+        let mut command = Command::new("sh");
+        command.args(["-ec", line]).current_dir(&self.site.folder).stdin(Stdio::null());
+        command.env("HOME", self.site.folder.path()).env("PAXOS_INVENTORY", &self.inventory);
+        command.env("PATH", format!("{programs}:{}", std::env::var("PATH").unwrap()));
+        command
+    }
+
+    #[track_caller]
+    fn sh(&self, line: &str) -> Said {
+        Said::of(self.shell(line).output().unwrap()).never_says(PASSWORD)
+    }
+
+    fn write_table(&self, table: &str) {
+        fs::write(&self.inventory, format!("{}{table}", self.plain)).unwrap();
+    }
+
+    fn write_script(&self, line: &str) {
+        self.write_table(&format!("[backup]\nevery = '744h'\nsend = ['sh', '-c', '{line}']\nenvironment = '~/{VARIABLES}'\n"));
+    }
+
+    fn backups(&self) -> Value {
+        self.site.status(&self.inventory)["backup"].take()
+    }
+
+    fn nodes(&self) -> [Vec<i32>; 3] {
+        HOSTS.map(|host| self.site.lab.processes(host, "paxos-node").unwrap())
+    }
+
+    fn switches_backups_on(&self, create_repository: &str) {
+        let (table, nodes) = (block_of_guide("[backup]"), self.nodes());
+        self.write_table(&table.replace("\"restic\"", "\"rustic\""));
+        self.sh("! paxosctl check").expect(0).says("cannot run rustic");
+        self.sh("paxosctl status").says("no host sends backups");
+
+        self.write_table(&table.replace("\"1h\"", "\"6s\""));
+        self.sh("! paxosctl up").expect(0).says("Is there a repository").says("Only n1");
+        self.sh("paxosctl status").expect(12).says("no backup yet").says("Is there a repository");
+        assert!(!self.site.disk("n2").join("opt/paxos/backup.json").exists());
+
+        self.sh(&format!("set -a; . ~/{VARIABLES}; {create_repository}")).expect(0);
+        self.sh("paxosctl up").expect(0).says("-n1.paxos");
+        self.sh("HOME=$HOME/colleague paxosctl up").expect(0).says("No changes");
+        assert_eq!(self.nodes(), nodes, "a node has restarted");
+        let secrets = self.site.lab.output("n2", "stat -c '%U:%G %a' /opt/paxos/backup-env*");
+        assert_eq!(secrets.unwrap().trim(), "root:paxos 640");
+    }
+
+    fn loses_one_host(&self) {
+        self.site.lab.switch_off("n1").unwrap();
+        until("the cluster serves", || self.sh("paxosctl call SET city Gouda").code == 0);
+        // The first of these backups may have begun before the write.
+        for ending in ["-n2.paxos", "-n3.paxos", "-n2.paxos"] {
+            until("the next voter sends a backup", || {
+                let (_, page) = exchange(&format!("{}:7381", self.site.address("n2")), "/status");
+                page.contains(ending)
+            });
+        }
+        self.site.lab.switch_on("n1").unwrap();
+    }
+
+    fn loses_all_hosts(&self) {
+        let name = self.site.lab.name();
+        let newest = eventually("a status", || self.backups()["file"].as_str().map(str::to_owned));
+        let tag = newest.rsplitn(3, '-').last().unwrap();
+        let record = self.inventory.with_extension("toml.created");
+        let recorded = fs::read(&record).unwrap();
+        self.sh(&format!("paxosctl destroy --yes-destroy {name}")).expect(0);
+        assert!(!record.exists());
+        for host in HOSTS {
+            let wipe =
+                format!("! grep -r '{PASSWORD}' /opt/paxos && rm -rf /opt/paxos /var/lib/paxos");
+            self.site.lab.output(host, &wipe).unwrap();
+        }
+        self.write_table(&block_of_guide("[backup]"));
+        // The hosts are like new ones now. Without `destroy`, the record would still exist.
+        self.sh("paxosctl up --dry-run").expect(0).never_says("empty-cluster");
+        fs::write(&record, recorded).unwrap();
+        self.sh("paxosctl up --yes").expect(2).says("--allow empty-cluster").says(" restore FILE`");
+        let script = block_of_guide("restic restore").replace("shop-1a2b3c4d", tag);
+        let lines: Vec<&str> = script.lines().filter_map(|line| line.split(" #").next()).collect();
+        let [fetch @ .., open, restore] = &lines[..] else { panic!("{script}") };
+        self.sh(&fetch.join("\n")).expect(0).says(tag);
+        self.reads_the_backup(open);
+        self.sh(&format!("{restore} --yes")).expect(0).says("set up backups");
+        self.sh("paxosctl call GET city").expect(0).says("Gouda");
+    }
+
+    fn reads_the_backup(&self, open: &str) {
+        let port = free_base_port();
+        self.sh("head -c 99 fetched/* > cut; paxosctl run --from cut").expect(2).says("incomplete");
+        self.sh(&format!("{open} --clients 1")).expect(2).says("cannot be used with");
+        let _run = quietly(self.shell(&format!("exec {open} --base-port {port}")));
+        let replies = eventually("the backup is loaded", || {
+            let mut stream = TcpStream::connect(("127.0.0.1", port + 3)).ok()?;
+            stream.write_all(b"GET city\r\nDBSIZE\r\nQUIT\r\n").ok()?;
+            let replies = std::io::read_to_string(stream).ok()?;
+            (!replies.contains("-CLUSTERDOWN") && !replies.contains("-LOADING")).then_some(replies)
+        });
+        assert_eq!(replies, "$5\r\nGouda\r\n:1\r\n+OK\r\n");
+    }
+
+    fn gets_an_alert(&self) {
+        let port = free_base_port();
+        let address = format!("127.0.0.1:{}", port + 1);
+        fs::write(self.site.path("am.yml"), "{route: {receiver: a}, receivers: [{name: a}]}")
+            .unwrap();
+        let _alertmanager = quietly(self.shell(&format!(
+            "exec prometheus-alertmanager --config.file=am.yml --storage.path=am \
+             --cluster.listen-address= --web.listen-address={address} --web.route-prefix=/am"
+        )));
+        until("the Alertmanager listens", || TcpStream::connect(&address).is_ok());
+        self.sh(&format!("paxosctl monitor render --alertmanager http://{address}/am")).expect(0);
+        self.sh(&format!("paxosctl monitor up --prometheus-port {port}")).expect(0).says(&address);
+
+        self.write_script("sleep 999 & echo $RESTIC_PASSWORD of $(id -un), $(cat /proc/self/oom_score_adj); exit 7");
+        let reason = "exit status: 7: $RESTIC_PASSWORD of paxos, 1000";
+        self.sh("! paxosctl up").expect(0).says(reason);
+        until("the children of the command end", || {
+            self.site.lab.processes("n1", "sleep").unwrap().iter().all(|pid| {
+                !fs::read_to_string(format!("/proc/{pid}/cmdline"))
+                    .is_ok_and(|line| line.contains("999"))
+            })
+        });
+        self.sh("paxosctl debug bundle b.tar; tar xOf b.tar").expect(0).says(reason);
+
+        self.site.crash_node("n1");
+        until("the failure is known after a restart", || {
+            self.backups().to_string().contains(reason)
+        });
+        let page = format!("{}:7381", self.site.address("n2"));
+        until("the page shows the reason", || exchange(&page, "/cluster").1.contains(reason));
+        until("the alert arrives", || {
+            let (_, alerts) = exchange(&address, "/am/api/v2/alerts");
+            alerts.contains("the last backup of n1 has failed: command_failed")
+        });
+    }
+
+    fn switches_backups_off(&self) {
+        let has_job = |host| !self.site.lab.processes(host, "paxos-backup").unwrap().is_empty();
+        until("each host has a job", || HOSTS.into_iter().all(has_job));
+        self.site.kill_node("n3");
+        until("the job ends with its watcher", || !has_job("n3"));
+        self.write_table("");
+        self.sh("paxosctl up --yes").expect(2).says("switches the backups off");
+        self.sh("paxosctl up --allow no-backups").expect(0);
+        until("all jobs end", || !HOSTS.into_iter().any(has_job));
+        assert_eq!(self.backups(), Value::Null);
+        assert!(!self.site.disk("n1").join("opt/paxos/backup-environment.json").exists());
+    }
+}
+
+impl Drop for Operator<'_> {
+    fn drop(&mut self) {
+        let _ = self.shell("paxosctl monitor down").output();
+    }
+}
+
+/// Returns the block of code in the operations guide that contains `mark`.
+fn block_of_guide(mark: &str) -> String {
+    let guide = fs::read_to_string(checkout().join("deploy/operations/backups.md")).unwrap();
+    let block = guide.split("```").skip(1).step_by(2).find(|block| block.contains(mark));
+    block.expect(mark).split_once('\n').unwrap().1.to_owned()
+}
+
+fn quietly(mut command: Command) -> ChildProcess {
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    spawn_child(command).unwrap()
+}

@@ -1,0 +1,277 @@
+//! Gateways and a monitor from the inventory. Prometheus and Alertmanager are real, and Grafana is a stand-in.
+
+mod alerts;
+pub(super) mod inbox;
+mod long_runs;
+pub(super) mod system;
+mod updates;
+
+use std::fs;
+use std::net::TcpStream;
+use std::process::{Command, Stdio};
+
+use redis::Commands;
+use serde_json::Value;
+use test_support::wait::blocking::until;
+
+use self::system::{AS_NOBODY, System};
+use super::monitor::exchange;
+use crate::lab_site::{Said, Site, read_until};
+use crate::skipped;
+
+#[test]
+#[ignore = "needs root"]
+fn whole_system_runs_from_one_inventory_with_systemd() {
+    let Some(site) = Site::with_systemd("whole", 5) else { return };
+    whole_system_runs(&System::of(site));
+}
+
+/// Without it, says that the test is skipped.
+pub(super) fn has_alertmanager() -> bool {
+    let is_installed = Command::new("prometheus-alertmanager").arg("--version").output().is_ok();
+    if !is_installed {
+        skipped("Alertmanager is not installed (Debian: prometheus-alertmanager)");
+    }
+    is_installed
+}
+
+/// The gateway `near` shares its machine with the node n1, and `far` has n4 for itself.
+fn whole_system_runs(system: &System) {
+    if !has_alertmanager() {
+        return;
+    }
+    let site = system.site();
+    let monitor = format!(
+        "[monitoring]\nscrape_interval = '2s'\n[monitoring.host]\naddress = '{}'\n",
+        site.address("n5")
+    );
+    let far = system.gateway("far", "n4") + "socket = true\n";
+    let services = system.gateway("near", "n1") + &far + &monitor;
+    system.write_inventory(&[1, 2, 3], &services);
+    system
+        .ctl("check -n monitor,far")
+        .expect(0)
+        .says("the host lacks grafana")
+        .says("alerts reach nobody");
+    install_grafana(system, "n5");
+
+    system.ctl("up --yes").expect(0);
+    system
+        .ctl("up --yes")
+        .expect(0)
+        .says("No changes. ")
+        .says("No changes for near, far, monitor.");
+    system.await_status(&["reads all 5 targets", "runs prometheus, grafana, alertmanager"]);
+    system.ctl("status").never_says("lacks").never_says("another release");
+    let grafana = system.open_tunnel("grafana");
+    assert_eq!(exchange(&grafana.address, &grafana.path).0, 200);
+    let health = exchange(&grafana.address, "/api/datasources/uid/paxos-prometheus/health");
+    assert_eq!(health.0, 200, "{}", health.1);
+    drop(grafana);
+    system.sh("n5", &format!("rm {GRAFANA_PLUGIN}"));
+    services_have_few_rights(system);
+
+    system.with_queue(["n1", "n4"], || {
+        let release = system.releases.build("second");
+        system.ctl("up --yes").expect(0).says("without closing a connection");
+        assert_eq!(site.running_release("n5"), Some(release));
+        system.write_inventory(&[1, 2, 3, 5], &services);
+        system.ctl("member replace n3 n5 --yes").expect(0).says("send the list of targets");
+    });
+    system.await_status(&["reads all 5 targets", "has not loaded its plugin"]);
+    system.ctl("status").never_says("lacks");
+
+    until("the retired process has ended", || site.running_release("n4").is_some());
+    site.crash_node("n4");
+    system.connect("n4");
+    assert!(system.socket_answers("n4"));
+    failures_reach_alertmanager(system);
+
+    for host in site.lab.host_names() {
+        site.lab.switch_off(&host).unwrap();
+    }
+    for host in ["n4", "n5", "n1", "n2"] {
+        site.lab.switch_on(host).unwrap();
+    }
+    system.await_status(&["monitor: ready", "reads all 5 targets"]);
+    system.connect("n1");
+    system.connect("n4");
+    assert!(system.socket_answers("n4"));
+
+    system.ctl("stop --all --yes").expect(0);
+    for (host, program) in [("n1", "paxos-node"), ("n4", "paxos-node"), ("n5", "prometheus")] {
+        assert!(site.lab.processes(host, program).unwrap().is_empty(), "{program} on {host}");
+    }
+}
+
+/// The data source of the stand-in for Grafana fails while this file is missing. The package of
+/// Grafana 13.2.0 moves the plugin to this place.
+const GRAFANA_PLUGIN: &str = "/var/lib/grafana/plugins-bundled/prometheus/plugin.json";
+
+fn install_grafana(system: &System, host: &str) {
+    let program = system.site().disk(host).join("opt/grafana");
+    fs::write(program, include_str!("services/grafana")).unwrap();
+    system.sh(
+        host,
+        "mount -t tmpfs -o mode=755 none /usr/local/bin && install /opt/grafana /usr/local/bin",
+    );
+    system.sh(host, &format!("install -D -m 644 /dev/null {GRAFANA_PLUGIN}"));
+}
+
+fn services_have_few_rights(system: &System) {
+    system
+        .ctl("exec -n near,monitor --as-node -- id -un")
+        .expect(0)
+        .says("paxos-gateway")
+        .says("paxos-monitor");
+    system.ctl("exec -n near --as-node -- cat /var/lib/paxos/identity").expect(4).says("denied");
+    let files = format!("{0}/process-* {0}/trace", system.gateway_data_dir());
+    let usable = format!("{AS_NOBODY} sh -c 'test -r $0 -o -w $0' $file");
+    assert_eq!(
+        system.sh("n4", &format!("for file in {files}; do ! {usable} || echo $file; done")),
+        ""
+    );
+    for port in 7384..=7387 {
+        assert!(TcpStream::connect((system.site().address("n5"), port)).is_err(), "{port} is open");
+    }
+}
+
+fn failures_reach_alertmanager(system: &System) {
+    system.site().lab.switch_off("n4").unwrap();
+    system.ctl("status").expect(0).says("unreachable");
+    // A watcher would start a killed node again before the alert fires.
+    system.site().lab.switch_off("n2").unwrap();
+    let tunnel = system.open_tunnel("alertmanager");
+    for (name, label, value) in
+        [("PaxosGatewayDown", "gateway", "far"), ("PaxosNodeDown", "node", "n2")]
+    {
+        until(name, || {
+            let alerts: Vec<Value> =
+                serde_json::from_str(&exchange(&tunnel.address, "/api/v2/alerts").1).unwrap();
+            alerts
+                .iter()
+                .any(|it| it["labels"]["alertname"] == name && it["labels"][label] == value)
+        });
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn gateway_has_the_trials_and_the_commands_of_a_node() {
+    let Some(site) = Site::new("gwverbs", 2) else { return };
+    let system = System::of(site);
+    let site = system.site();
+    let gateway = system.gateway("gw", "n2");
+    system.write_inventory(&[1], &format!("{gateway}data_dir = '/var/lib/shop'\n"));
+    system.sh("n2", "install -d -o paxos-gateway /var/lib/shop && touch /var/lib/shop/orders");
+    system.ctl("up").expect(9).says("done, except on gw");
+    // No watcher may wait for the port of another program.
+    system.write_inventory(&[1], &gateway.replace("7382", "22"));
+    system.ctl("up -n gw").expect(7).says("port 22 is used");
+    assert_eq!(system.sh("n2", "ls /opt"), "");
+    system.write_inventory(&[1], &gateway);
+    system.ctl("up --dry-run --detailed-exitcode").expect(10);
+    assert_eq!(system.ctl("up -o json").expect(0).json()["changed"], true);
+    let first = site.running_release("n2");
+
+    if system.releases.build_one_that_does_not_run().is_some() {
+        system.ctl("up -n gw").expect(9).says("the gateway does not work with its new release");
+        assert_eq!(site.running_release("n2"), first);
+    }
+    let second = system.releases.build("second");
+    let mut client = system.connect("n2");
+    client.set::<_, _, ()>("k", "v").unwrap();
+    system.ctl("up -l kind=gateway --yes").expect(0);
+    until("the status has the retired process", || system.ctl("status").stdout.contains("retired"));
+    let said = system.ctl("restart --yes").expect(0).says("not restarted, because it has clients");
+    said.says("still to do: ").says("-n gw --allow disconnect");
+    system.ctl("restart -n gw --yes").expect(0);
+    assert!(client.exists::<_, bool>("k").is_err());
+    assert_eq!(site.running_release("n2"), Some(second));
+    system.ctl("rollback -n gw --yes").expect(0);
+    until("only the first release runs", || site.running_release("n2") == first);
+
+    system.ctl("stop -n gw").expect(2).says("--yes");
+    system.ctl("stop -n gw --yes").expect(0);
+    system.ctl("up --yes").expect(9).says("--allow undo-rollback");
+    system.ctl("up --yes --allow undo-rollback").expect(0).says("an operator has stopped it");
+    system.ctl("status").expect(12).says("start -n gw");
+    system.ctl("start").expect(0);
+    restart_waits_for_the_lock(&system);
+    system.ctl("logs -n gw").expect(0).says("serving HTTP pages");
+    let said = system.ctl("logs -n gw --since 9h --lines 1").expect(0).never_says("log_gap");
+    said.says("gw has no lines from before").says("gw has more lines since that time");
+
+    system.write_inventory(&[1], "");
+    system.ctl(&format!("destroy --gateway {} --yes", site.address("n2"))).expect(0);
+    assert_eq!(site.running_release("n2"), None);
+    assert_eq!(
+        system.sh("n2", "cat /mnt/cron/*; ls /var/lib/paxos* /var/lib/shop/* || true"),
+        "/var/lib/shop/orders\n"
+    );
+    system.ctl("call GET k").expect(0).says("v");
+}
+
+fn restart_waits_for_the_lock(system: &System) {
+    let site = system.site();
+    let lock = site.hold_lock_in("n2", &format!("opt/paxos-{}-gateway", site.lab.name()));
+    system.ctl("restart -n gw --yes").expect(8);
+    let words = ["restart", "-n", "gw", "--yes", "--lock-wait", "10m"];
+    let mut waiting =
+        site.command(&system.releases.inventory, &words).stderr(Stdio::piped()).spawn().unwrap();
+    read_until(waiting.stderr.as_mut().unwrap(), "waiting for the operator lock");
+    drop(lock);
+    Said::of(waiting.wait_with_output().unwrap()).expect(0);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn gateway_follows_a_restore_on_other_machines_and_a_new_ca() {
+    let Some(site) = Site::new("gwfollow", 3) else { return };
+    let mut system = System::of(site);
+    let gateway = system.gateway("gw", "n3") + "hold = '60s'\n";
+    system.head = system
+        .head
+        .replace("[security]", "[security]\ntls = { ca = 'first.pem', ca_key = 'first.key' }");
+    system.write_inventory(&[1], &gateway);
+    system.ctl("up --dry-run").expect(0);
+    system.ctl("up").expect(0);
+    system.connect("n3").set::<_, _, ()>("k", "kept").unwrap();
+    assert_eq!(system.sh("n3", "grep -rIl 'PRIVATE KEY' /opt /var/lib || true"), "");
+    system.ctl("backup old.paxos").expect(0);
+
+    // A copy of the inventory does not take the gateway from the cluster that it serves.
+    system.write_inventory(&[2], &gateway);
+    system.ctl("stop -n gw --yes").expect(7).says("--allow other-cluster");
+    system.site().kill_node("n3");
+    system.ctl("destroy -n gw --yes").expect(7).says("--allow other-cluster");
+    system.site().kill_node("n1");
+    system.ctl("restore old.paxos --yes").expect(0);
+    assert_eq!(system.connect("n3").get::<_, String>("k").unwrap(), "kept");
+
+    let mut at_retired = system.connect("n3");
+    let gateway = gateway.replace("60s", "59s");
+    system.write_inventory(&[2], &format!("{gateway}socket = true\n"));
+    system.ctl("up -n gw --yes").expect(0).says("redis.sock");
+    assert!(system.socket_answers("n3"));
+    system.write_inventory(&[2], &gateway);
+    system.ctl("up -n gw --yes").expect(0).says("without closing a connection");
+    until("the socket is closed", || !system.socket_answers("n3"));
+
+    system.head = system.head.replace("first.", "second.");
+    system.write_inventory(&[2], &gateway);
+    system.ctl("up --new-ca").expect(0);
+    system.ctl("up -n n2 --allow lockout").expect(0);
+    until("the hint comes", || {
+        system.ctl("status").stdout.contains("gw lacks the current members or CA")
+    });
+    system.ctl("up --no-restart").expect(0);
+    system.ctl("status").never_says("lacks");
+    system.site().crash_node("n2");
+    system.connect("n3");
+    assert_eq!(at_retired.get::<_, String>("k").unwrap(), "kept");
+    drop(at_retired);
+    until("the retired process has ended", || system.site().running_release("n3").is_some());
+    system.site().crash_node("n3");
+    system.connect("n3");
+}

@@ -1,0 +1,182 @@
+//! The way of an alert to its receiver, and what `status` says if this way is broken.
+
+mod long_runs;
+
+use std::fs;
+
+use serde_json::Value;
+use test_support::wait::blocking::until;
+
+use super::inbox::Inbox;
+use super::system::System;
+use crate::lab_site::Site;
+
+const MONITOR_DISK: &str = "/var/lib/metrics";
+
+fn lab(purpose: &str, hosts: usize) -> Option<System> {
+    super::has_alertmanager().then(|| Site::new(purpose, hosts))?.map(System::of)
+}
+
+fn mount_small_disk(system: &System, host: &str, path: &str) {
+    system
+        .sh(host, &format!("mkdir -p {path} && mount -t tmpfs -o size=200m,mode=755 none {path}"));
+}
+
+fn fill_disk(system: &System, host: &str, path: &str) {
+    system.sh(host, &format!("cat /dev/zero > {path}/filler || true"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn test_alert_reaches_each_receiver_and_no_output_has_a_secret() {
+    let Some(system) = lab("receivers", 1) else { return };
+    let inbox = Inbox::on(system.site(), "n1");
+    let Inbox { web, mail, .. } = inbox;
+    system.write_inventory(&[1], &system.monitor("n1"));
+    system.ctl("up --yes").expect(0);
+    system.await_status(&["alerts go to nobody"]);
+    system.ctl("monitor test-alert").expect(4).says("alerts go to nobody");
+
+    let environment = system.site().path("alerts.env");
+    let alerts = format!(
+        "[monitoring.alerts]\nenvironment = '{}'\nslack = '$SLACK'\nwebhook = '$HOOK'\n\
+         heartbeat = 'http://{web}/beat'\nmail = {{ to = 'ann@example.com', from = 'db@example.com', \
+         server = '{mail}', tls = false, user = 'db', password = '$PASSWORD' }}\n",
+        environment.display()
+    );
+    let write_secrets = |hook: &str| {
+        let lines = format!(
+            "SLACK=http://{web}/s3cret-slack\nHOOK=http://{hook}/s3cret-hook\nPASSWORD=s3cret\nRESTIC=unr3lated"
+        );
+        fs::write(&environment, lines).unwrap();
+    };
+    system.write_inventory(&[1], &(system.monitor("n1") + &alerts));
+    system.ctl("up -n monitor").expect(2).says("this machine cannot read");
+
+    write_secrets("127.0.0.1:1");
+    system.ctl("up --yes").expect(0).never_says("s3cret").never_says("restart the");
+    let said = system.ctl("monitor test-alert").expect(4).says("not delivered to webhook");
+    said.says("connection refused").says("delivered to slack").never_says("s3cret");
+    system.await_status(&["alerts do not reach webhook", "no heartbeat"]);
+    for command in ["status -o wide-json", "logs -n monitor", "check -n monitor"] {
+        system.ctl(command).expect(0).never_says("s3cret");
+    }
+    system.ctl("debug bundle all.tar").expect(0);
+    let bundle = fs::read(system.site().path("all.tar")).unwrap();
+    assert!(!String::from_utf8_lossy(&bundle).contains("s3cret"));
+    let search = "exec -n n1 --as-node -- grep -rIls s3cret /opt /var/lib";
+    system.ctl(search).never_says(".json").never_says(".yml");
+    assert_eq!(system.sh("n1", "grep -rIl unr3lated /opt /var/lib || true"), "");
+
+    write_secrets(&web.to_string());
+    system.ctl("up --yes -o json").expect(0).says("write_alert_secrets").never_says("s3cret");
+    system
+        .ctl("monitor test-alert")
+        .expect(0)
+        .says("delivered to webhook")
+        .says("handed over to email");
+    system.await_status(&["alerts go to email, slack, webhook"]);
+    let slack: Value = serde_json::from_str(&inbox.at("/s3cret-slack")[0]).unwrap();
+    let (slack, letter) =
+        (slack["attachments"].to_string(), inbox.at("mail")[0].replace("=\n", ""));
+    crate::show(&format!("{slack}\n{letter}"));
+    assert!(letter.contains("AUTH PLAIN AGRiAHMzY3JldA"), "the login db:s3cret is missing");
+    let title = format!("[CRITICAL] {}: this is a test alert", system.site().lab.name());
+    for message in [slack, letter] {
+        for part in [&title, "Programs notice nothing", "First run: paxosctl status"] {
+            assert!(message.contains(part), "{part}");
+        }
+        assert!(!message.contains("http"), "nobody can follow a link to the monitor");
+    }
+    assert!(inbox.at("/s3cret-hook")[0].contains("PaxosTestAlert"));
+    until("the heartbeat comes", || !inbox.at("/beat").is_empty());
+
+    // A second operator lacks the file, and the monitor keeps its secrets.
+    fs::remove_file(&environment).unwrap();
+    system.ctl("up --yes").expect(0).says("No changes for monitor");
+    system.sh(
+        "n1",
+        "amtool --alertmanager.url=http://127.0.0.1:7387 silence add -c quiet severity=critical",
+    );
+    system.ctl("monitor test-alert").expect(4).says("a silence");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn same_alert_after_a_restart_of_the_monitor_sends_a_new_message() {
+    let Some(system) = lab("again", 1) else { return };
+    let inbox = Inbox::on(system.site(), "n1");
+    let alerts = format!("[monitoring.alerts]\nwebhook = 'http://{}/hook'", inbox.web);
+    system.write_inventory(&[1], &(system.monitor("n1") + &alerts));
+    for (command, count) in [("up --yes", 1), ("restart -n monitor --yes", 2)] {
+        system.ctl(command).expect(0);
+        system.sh(
+            "n1",
+            "amtool --alertmanager.url=http://127.0.0.1:7387 alert add Outage severity=critical",
+        );
+        until("the message comes", || inbox.at("/hook").len() >= count);
+    }
+}
+
+/// Starts a monitor whose own file sends mail to a server that does not exist, like Debian's sample.
+fn with_own_file(purpose: &str) -> Option<System> {
+    let system = lab(purpose, 1)?;
+    let config = "route: {receiver: team, group_wait: 0s, group_by: [alertname]}\nreceivers: [{name: team, \
+                  email_configs: [{to: a@example.org, from: b@example.org, smarthost: 'localhost:25'}]}]";
+    fs::write(system.site().disk("n1").join("opt/am.yml"), config).unwrap();
+    system.write_inventory(&[1], &(system.monitor("n1") + "alertmanager_config = '/opt/am.yml'"));
+    system.ctl("up --yes").expect(0);
+    Some(system)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn failed_deliveries_of_an_own_file_show_in_status_and_check() {
+    let Some(system) = with_own_file("undelivered") else { return };
+    system.sh("n1", "amtool --alertmanager.url=http://127.0.0.1:7387 alert add Outage");
+    system.await_status(&["alerts do not reach email", "failed deliveries", "connection refused"]);
+    system.ctl("check -n monitor").says("the delivery of alerts fails");
+    system.ctl("monitor test-alert").expect(4).says("not delivered to email");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn typo_in_an_own_file_is_refused_before_the_monitor_stops() {
+    let Some(system) = with_own_file("typo") else { return };
+    let prometheus = || system.site().lab.processes("n1", "prometheus").unwrap();
+    let before = prometheus();
+    system.sh("n1", "sed -i s/group_wait/group_wiat/ /opt/am.yml");
+    assert_ne!(system.ctl("check -n monitor").says("group_wiat").code, 0);
+    system.releases.build("second");
+    for command in ["restart -n monitor --yes", "up -n monitor --yes"] {
+        system.ctl(command).expect(7).says("group_wiat");
+    }
+    assert_eq!(prometheus(), before);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn monitor_with_a_full_disk_is_not_ready() {
+    let Some(system) = lab("fullmon", 1) else { return };
+    mount_small_disk(&system, "n1", MONITOR_DISK);
+    system.write_inventory(&[1], &format!("{}data_dir = '{MONITOR_DISK}'", system.monitor("n1")));
+    system.ctl("up --yes --allow=volatile-storage").expect(0);
+    fill_disk(&system, "n1", MONITOR_DISK);
+    system.await_status(&["monitor: not ready", "the disk of /var/lib/metrics is full"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn gateway_that_is_cut_off_from_the_nodes_degrades_the_cluster() {
+    let Some(system) = Site::new("gwcut", 2).map(System::of) else { return };
+    system.write_inventory(&[1], &system.gateway("gw", "n2"));
+    system.ctl("up --yes").expect(0);
+    system.block("n2", 6379);
+    let words = ["degraded", "1 of 1 gateway cannot serve", "looks for a firewall"];
+    system.site().until_said(&system.releases.inventory, 12, &words);
+    assert_ne!(system.ctl("status --wait healthy --timeout 3s").code, 0);
+    system.unblock("n2");
+    system.await_status(&["healthy"]);
+    system.site().lab.switch_off("n2").unwrap();
+    system.ctl("status").expect(0).says("unreachable");
+}

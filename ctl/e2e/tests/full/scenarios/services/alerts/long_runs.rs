@@ -1,0 +1,210 @@
+//! Each way in which programs can fail sends one critical message. The tests print the time until this
+//! message, with the default intervals.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use redis::Commands;
+use serde_json::Value;
+use test_support::wait::blocking::{until, within};
+
+use super::{Inbox, MONITOR_DISK, System, fill_disk, mount_small_disk};
+use crate::lab_site::{SMALL_FILES, Site};
+
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+const GATEWAYS: [&str; 2] = ["n4", "n5"];
+const MONITOR: &str = "n6";
+const NODE_DISK: &str = "/var/lib/paxos";
+const PATIENCE: Duration = Duration::from_secs(420);
+/// A fault lasts until the warnings about its symptoms would have come too.
+const FAULT_LASTS: Duration = Duration::from_secs(170);
+
+struct Watched {
+    system: System,
+    inbox: Inbox,
+}
+
+impl Watched {
+    /// `small_disks` has hosts and their folders.
+    fn new(purpose: &str, small_disks: &[(&str, &str)]) -> Option<Watched> {
+        let site = super::super::has_alertmanager().then(|| Site::new(purpose, 6))??;
+        site.open_inventory_with(&format!("{SMALL_FILES}store_bytes_max = 4194304\n"));
+        let inbox = Inbox::on(&site, MONITOR);
+        let system = System::of(site);
+        for (host, path) in small_disks {
+            mount_small_disk(&system, host, path);
+        }
+        let tables = format!(
+            "{}{}{}data_dir = '{MONITOR_DISK}'\n[monitoring.alerts]\nwebhook = 'http://{web}/hook'\n\
+             heartbeat = 'http://{web}/beat'\n",
+            system.gateway("shop", GATEWAYS[0]),
+            system.gateway("jobs", GATEWAYS[1]),
+            system.monitor(MONITOR),
+            web = inbox.web,
+        );
+        system.write_inventory(&[1, 2, 3], &tables);
+        system.ctl("up --yes --allow=volatile-storage").expect(0);
+        system.await_status(&["reads all 5 targets"]);
+        until("the heartbeat comes", || !inbox.at("/beat").is_empty());
+        Some(Watched { system, inbox })
+    }
+
+    /// Returns a text such as `firing critical PaxosNoLeader` for each message so far.
+    fn messages(&self) -> Vec<String> {
+        let describe = |json: &String| {
+            let message: Value = serde_json::from_str(json).unwrap();
+            let labels = &message["commonLabels"];
+            let parts = [&message["status"], &labels["severity"], &labels["alertname"]];
+            parts.map(|part| part.as_str().unwrap_or("several")).join(" ")
+        };
+        self.inbox.at("/hook").iter().map(describe).collect()
+    }
+
+    fn outage(&self, way: &str, alert: &str, cause: impl FnOnce(), repair: impl FnOnce()) {
+        let before = self.messages().len();
+        let await_message = |state: &str| {
+            let wanted = format!("{state} critical {alert}");
+            let came =
+                within(PATIENCE, || self.messages()[before..].contains(&wanted).then_some(()));
+            assert!(came.is_some(), "{way}: no message `{wanted}` in {:?}", self.messages());
+        };
+        let began = Instant::now();
+        cause();
+        await_message("firing");
+        let took = began.elapsed();
+        let code = self.system.ctl("status").code;
+        crate::show(&format!("{way}: {alert} after {took:.0?}, status exits with {code}"));
+        assert_ne!(code, 0, "{way}");
+        sleep(FAULT_LASTS.saturating_sub(began.elapsed()));
+        assert_eq!(self.messages()[before..], [format!("firing critical {alert}")], "{way}");
+        repair();
+        await_message("resolved");
+        self.system.await_status(&["monitor: ready", "reads all 5 targets"]);
+    }
+
+    /// The network of a lab host would still refuse connections. That of a real machine is silent.
+    fn switch_off(&self, hosts: &[&str]) {
+        for host in hosts {
+            self.system.site().cut(host);
+            self.system.site().lab.switch_off(host).unwrap();
+        }
+    }
+
+    fn switch_on(&self, hosts: &[&str]) {
+        for host in hosts {
+            self.system.site().lab.switch_on(host).unwrap();
+            self.system.site().heal(host);
+        }
+    }
+
+    fn outage_of_hosts(&self, way: &str, alert: &str, hosts: &[&str]) {
+        self.outage(way, alert, || self.switch_off(hosts), || self.switch_on(hosts));
+    }
+
+    fn outage_of_port(&self, way: &str, alert: &str, hosts: &[&str], port: u16) {
+        let block = || hosts.iter().for_each(|host| self.system.block(host, port));
+        self.outage(way, alert, block, || hosts.iter().for_each(|host| self.system.unblock(host)));
+    }
+
+    fn write_until_refused(&self, bytes: usize, key_count: usize) {
+        let mut client = self.system.connect(GATEWAYS[0]);
+        let is_refused = |number: usize| {
+            let key = format!("k{bytes}-{}", number % key_count);
+            client.set::<_, _, ()>(key, "v".repeat(bytes)).is_err()
+        };
+        assert!((0..1_000).any(is_refused));
+    }
+}
+
+#[test]
+#[ignore = "long run"]
+fn lost_nodes_send_one_critical_message() {
+    let Some(lab) = Watched::new("lostnodes", &[]) else { return };
+    lab.outage_of_hosts("two nodes are off", "PaxosQuorumLost", &NODES[1..]);
+    lab.outage_of_hosts("all nodes are off", "PaxosQuorumLost", &NODES);
+}
+
+#[test]
+#[ignore = "long run"]
+fn broken_networks_send_one_critical_message() {
+    let Some(lab) = Watched::new("networks", &[]) else { return };
+    lab.outage_of_port("the nodes are cut off from each other", "PaxosNoLeader", &NODES, 7380);
+    lab.outage_of_port("the gateways are cut off", "PaxosGatewayReachesNoNode", &GATEWAYS, 6379);
+}
+
+#[test]
+#[ignore = "long run"]
+fn lost_gateways_send_one_critical_message() {
+    let Some(lab) = Watched::new("lostgws", &[]) else { return };
+    let signal =
+        |name: &str| _ = lab.system.sh(GATEWAYS[0], &format!("kill -{name} $(pidof paxos-node)"));
+    lab.outage("one gateway is frozen", "PaxosGatewayDead", || signal("STOP"), || signal("CONT"));
+    lab.outage_of_hosts("all gateways are off", "PaxosAllGatewaysDown", &GATEWAYS);
+}
+
+#[test]
+#[ignore = "long run"]
+fn refused_writes_send_one_critical_message() {
+    let Some(lab) = Watched::new("refused", &NODES.map(|host| (host, NODE_DISK))) else { return };
+    let fill_store = || [100_000, 10_000, 1_000].map(|bytes| lab.write_until_refused(bytes, 1_000));
+    let flush = || _ = lab.system.ctl("call FLUSHALL").expect(0);
+    lab.outage("the store is full", "PaxosStoreFull", || _ = fill_store(), flush);
+    let fill_disks = || {
+        for host in NODES {
+            fill_disk(&lab.system, host, NODE_DISK);
+        }
+        lab.write_until_refused(100_000, 1);
+    };
+    let free = || _ = NODES.map(|host| lab.system.sh(host, &format!("rm {NODE_DISK}/filler")));
+    lab.outage("the disks are full", "PaxosReadOnly", fill_disks, free);
+}
+
+#[test]
+#[ignore = "long run"]
+fn outage_during_a_reboot_of_the_monitor_sends_one_critical_message() {
+    let Some(lab) = Watched::new("monboot", &[]) else { return };
+    let cause = || {
+        lab.switch_off(&[MONITOR, "n2", "n3"]);
+        lab.switch_on(&[MONITOR]);
+    };
+    let way = "two nodes fail while the monitor reboots";
+    lab.outage(way, "PaxosQuorumLost", cause, || lab.switch_on(&NODES[1..]));
+}
+
+#[test]
+#[ignore = "long run"]
+fn monitor_with_a_full_disk_sends_one_critical_message_and_no_heartbeat() {
+    let Some(lab) = Watched::new("blind", &[(MONITOR, MONITOR_DISK)]) else { return };
+    let cause = || {
+        fill_disk(&lab.system, MONITOR, MONITOR_DISK);
+        lab.system.await_status(&["no heartbeat"]);
+        lab.switch_off(&NODES);
+    };
+    let beats = || lab.inbox.at("/beat").len();
+    let before = beats();
+    let repair = || {
+        assert!(beats() <= before + 1, "the heartbeat goes on");
+        lab.switch_on(&NODES);
+        lab.system.sh(MONITOR, &format!("rm {MONITOR_DISK}/filler"));
+    };
+    lab.outage(
+        "the monitor's disk is full, and all nodes are off",
+        "PaxosMonitorBlind",
+        cause,
+        repair,
+    );
+    until("the heartbeat returns", || beats() > before + 1);
+}
+
+#[test]
+#[ignore = "long run"]
+fn planned_work_and_single_failures_send_no_critical_message() {
+    let Some(lab) = Watched::new("harmless", &[]) else { return };
+    lab.system.releases.build("second");
+    lab.system.ctl("up --yes").expect(0);
+    lab.system.with_queue(GATEWAYS, || _ = lab.system.ctl("restart -l kind=node --yes").expect(0));
+    lab.system.ctl("member lead n1").expect(0);
+    lab.switch_off(&["n3", GATEWAYS[0]]);
+    within(PATIENCE, || lab.messages().pop());
+    assert_eq!(lab.messages(), ["firing warning several"]);
+}

@@ -1,0 +1,107 @@
+//! Updates a gateway while its programs run.
+
+use std::fs::File;
+use std::os::fd::AsRawFd;
+use std::sync::mpsc::{self, TryRecvError};
+use std::time::Duration;
+
+use redis::Commands;
+use rustix::process::{Pid, Signal, kill_process};
+use test_support::wait::blocking::until;
+
+use super::system::System;
+use crate::lab_site::Site;
+use crate::scenarios::monitor::exchange;
+
+const HOST: &str = "n2";
+
+#[test]
+#[ignore = "needs root"]
+fn programs_notice_no_update_of_their_gateway_with_systemd() {
+    let Some(site) = Site::with_systemd("gwupsys", 2) else { return };
+    update_and_end(&System::of(site), "stop -n gw --yes");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn programs_notice_no_update_of_their_gateway_with_cron() {
+    let Some(site) = Site::new("gwupcron", 2) else { return };
+    update_and_end(&System::of(site), "destroy -n gw --yes");
+}
+
+fn update_and_end(system: &System, last_command: &str) {
+    let processes = || system.site().lab.processes(HOST, "paxos-node").unwrap();
+    system.write_inventory(&[1], &(system.gateway("gw", HOST) + "socket = true\n"));
+    system.ctl("up --yes").expect(0).says("redis.sock");
+    let first_pid = processes()[0];
+    let mut at_first = system.connect(HOST);
+    with_programs(system, first_pid, || {
+        system.releases.build("second");
+        system.ctl("up -n gw --yes").expect(0).says("without closing a connection");
+        await_siblings(system, "retired", 1);
+        let mut at_second = system.connect(HOST);
+        if system.releases.build_one_that_does_not_run().is_some() {
+            system.ctl("up -n gw --yes").expect(9).says("does not work with its new release");
+        }
+        system.releases.build("third");
+        system.ctl("up -n gw --yes").expect(0);
+        system.ctl("up -n gw --dry-run --detailed-exitcode").expect(0);
+        await_siblings(system, "retired", 2);
+        crate::show(&system.ctl("status").stdout);
+
+        system.releases.build("fourth");
+        system
+            .ctl("up -n gw --yes")
+            .expect(7)
+            .says("two retired processes")
+            .says("--allow disconnect");
+        at_second.set::<_, _, ()>("k", "v").unwrap();
+        drop(at_second);
+        until("the second process ends", || processes().len() == 2);
+        system.ctl("rollback -n gw --yes").expect(0).says("without closing a connection");
+    });
+    let http = format!("{}:7383", system.site().address(HOST));
+    until("the third process ends", || processes().len() == 2);
+    until("the metrics have the client of the first process", || {
+        exchange(&http, "/metrics").1.contains("\npaxos_gateway_clients 1\n")
+    });
+    assert_eq!(at_first.get::<_, String>("k").unwrap(), "v");
+    assert!(system.socket_answers(HOST));
+    kill_process(Pid::from_raw(first_pid).unwrap(), Signal::STOP).unwrap();
+    await_siblings(system, "silent", 1);
+    system.ctl(last_command).expect(0);
+    assert!(processes().is_empty());
+}
+
+fn await_siblings(system: &System, state: &str, count: usize) {
+    until("the status has the other processes", || {
+        let status = system.ctl("status -o json").json();
+        let siblings = status["companions"][0]["status"]["siblings"].as_array();
+        siblings.into_iter().flatten().filter(|it| it["state"] == state).count() == count
+    });
+}
+
+/// Runs `work` beside a queue, and beside a program that connects for each write and never retries.
+/// This program uses the port and the Unix socket in turn.
+fn with_programs(system: &System, gateway_pid: i32, work: impl FnOnce()) {
+    let folder =
+        File::open(format!("/proc/{gateway_pid}/root{}", system.gateway_data_dir())).unwrap();
+    let socket = format!("unix:///proc/self/fd/{}/redis.sock", folder.as_raw_fd());
+    let mut clients = [
+        redis::Client::open((system.site().address(HOST), 7382)).unwrap(),
+        redis::Client::open(socket).unwrap(),
+    ];
+    let (works, has_ended) = mpsc::channel::<()>();
+    let writer = std::thread::spawn(move || {
+        let mut count: usize = 0;
+        while has_ended.try_recv() == Err(TryRecvError::Empty) {
+            count += 1;
+            assert_eq!(clients[count % 2].incr::<_, _, usize>("count", 1).unwrap(), count);
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        count
+    });
+    system.with_queue([HOST, HOST], work);
+    drop(works);
+    crate::show(&format!("{} short connections had no error", writer.join().unwrap()));
+}

@@ -1,0 +1,84 @@
+//! The kernel kills all nodes in one request, and again at each start. An operator follows the hints.
+
+use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
+
+use crate::lab_site::{HEALTHY, Site};
+use crate::skipped;
+use bench::groups::Group;
+
+const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
+const MEMORY_BYTES: u64 = 64 << 20;
+
+/// Moves the watcher and the node into the group. The node has computed its limits before, so it accepts
+/// more data than it can hold.
+fn take_memory_away(site: &Site, host: &str, group: &Group) {
+    for program in ["paxos-host", "paxos-node"] {
+        for pid in site.lab.processes(host, program).unwrap() {
+            // A `paxos-host` of the last command may end at this moment.
+            let _ = fs::write(group.processes(), pid.to_string());
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn request_that_exhausts_the_memory_is_named_and_left_out() {
+    let groups = HOSTS.iter().map(|host| Group::new(&format!("skip-{host}"), MEMORY_BYTES));
+    let groups: Vec<Group> = match groups.collect() {
+        Ok(groups) => groups,
+        Err(reason) => return skipped(&reason),
+    };
+    let Some(site) = Site::new("skip", 3) else { return };
+    let inventory = site.open_inventory();
+    let ctl = |args: &[&str]| site.ctl(&inventory, args);
+    ctl(&["up"]).expect(0);
+    ctl(&["call", "SET", "first", "1"]).expect(0);
+    ctl(&["skip", "--yes"]).expect(7).says("no request to leave out");
+
+    for (host, group) in HOSTS.iter().zip(&groups) {
+        take_memory_away(&site, host, group);
+    }
+    // After its first call, the script goes into the log without a trial.
+    let eval =
+        "EVAL \"for i = 1, tonumber(ARGV[1]) do redis.call('SETRANGE', i, 4000000, 'x') end\" 0";
+    let requests = format!("SET before 1\r\n{eval} 0\r\n{eval} 32\r\n");
+    let mut client = TcpStream::connect((site.address("n2"), 6379)).unwrap();
+    client.write_all(requests.as_bytes()).unwrap();
+    let cause = "killed by the kernel for lack of memory during EVAL in slot";
+    site.until_said(&inventory, 5, &["CRASHING", cause, "from a client of node 2"]);
+    let status = ctl(&["status"]);
+    println!("{}", status.stdout);
+    assert_eq!(status.suggested()[0], "skip");
+    ctl(&["skip", "--dry-run"]).expect(0).says(cause).says("nothing was changed");
+    ctl(&["skip"]).expect(2).says("--yes");
+
+    // This run stops n1 and n2 before their disks show that the inventory lacks a member.
+    let (text, partial) = (fs::read_to_string(&inventory).unwrap(), site.lab.dir().join("2.toml"));
+    fs::write(&partial, text.rsplit_once("[[host]]").unwrap().0).unwrap();
+    let blames = |host: &&str| {
+        site.lab.output(host, "/opt/paxos/paxos-host node crashes").unwrap().contains("EVAL")
+    };
+    test_support::wait::blocking::until("a repeated crash of n1 or n2", || {
+        HOSTS[..2].iter().any(blames)
+    });
+    site.ctl(&partial, &["skip", "--yes"]).expect(9).says("unknown whether n3 has executed");
+    assert!(ctl(&["status"]).suggested().iter().all(|command| !command.starts_with("start")));
+    assert_eq!(ctl(&["backup"]).expect(5).suggested(), ["skip"]);
+    assert_eq!(ctl(&["recover"]).expect(7).suggested(), ["skip"]);
+
+    // One node cannot write its list, so the run ends when only the others leave out the request.
+    site.lab.output("n3", "mkdir /var/lib/paxos/skipped.part").unwrap();
+    ctl(&["skip", "--yes"]).expect(9).says("cannot write");
+    assert_eq!(ctl(&["start"]).expect(7).suggested(), ["skip"]);
+    site.lab.output("n3", "rmdir /var/lib/paxos/skipped.part").unwrap();
+    ctl(&["skip", "--yes"]).expect(0);
+
+    ctl(&HEALTHY).expect(0).never_says("a request");
+    ctl(&["call", "SET", "after", "1"]).expect(0);
+    for call in [&["call", "EXISTS", "first", "before", "after"][..], &["call", "DBSIZE"]] {
+        assert!(ctl(call).expect(0).stdout.split_whitespace().any(|word| word == "3"), "{call:?}");
+    }
+    ctl(&["backup"]).expect(0).says("3 keys");
+}

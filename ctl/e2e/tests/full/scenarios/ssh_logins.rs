@@ -1,0 +1,335 @@
+//! Tests the ssh login to hosts: their keys, jump hosts and proxy commands.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process_group};
+
+use crate::lab_site::{HEALTHY, Said, Site, read_until};
+use e2e::binaries::paxosctl_binary;
+use test_support::wait::blocking::eventually;
+
+/// Returns a command that runs its arguments with `config` in the place of the system's configuration
+/// of ssh.
+fn under_ssh_config(config: &Path) -> Command {
+    let script = r#"mount --bind "$0" /etc/ssh/ssh_config && exec "$@""#;
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", script]).arg(config);
+    command
+}
+
+fn with_ssh_config(config: &Path, inventory: &Path, args: &[&str]) -> Said {
+    let mut command = under_ssh_config(config);
+    Said::of(command.arg(paxosctl_binary()).arg("-i").arg(inventory).args(args).output().unwrap())
+}
+
+/// Runs `command` while /etc/passwd names `home` as the home folder of root.
+pub(crate) fn with_home(home: &Path, command: &Command) -> Said {
+    let accounts = home.with_extension("passwd");
+    fs::write(&accounts, format!("root:x:0:0::{}:/bin/sh\n", home.display())).unwrap();
+    let mut moved = Command::new("unshare");
+    moved
+        .args(["--mount", "sh", "-c", r#"mount --bind "$0" /etc/passwd && exec "$@""#])
+        .arg(accounts);
+    moved.arg(command.get_program()).args(command.get_args()).current_dir(home);
+    moved.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    Said::of(moved.output().unwrap())
+}
+
+/// Every command refuses a host whose key has changed.
+#[test]
+#[ignore = "needs root"]
+fn pitfall_93_changed_host_key_is_refused_by_every_command() {
+    let Some(site) = Site::new("swapped", 1) else { return };
+    let inventory = &site.open_inventory();
+    site.ctl(inventory, &["check"]).expect(0);
+    // Replace the recorded key. To `paxosctl`, this looks like a host whose key has changed.
+    let known_hosts = site.lab.known_hosts();
+    let other = site.path("other");
+    let made = std::process::Command::new("ssh-keygen")
+        .args(["-q", "-t", "ed25519", "-N", "", "-f"])
+        .arg(&other)
+        .status();
+    assert!(made.unwrap().success());
+    let public = fs::read_to_string(other.with_extension("pub")).unwrap();
+    let key: Vec<&str> = public.split_whitespace().take(2).collect();
+    let text = fs::read_to_string(&known_hosts).unwrap();
+    let subject = text.split_whitespace().next().unwrap();
+    // The file has comments in Latin-1, which is not UTF-8.
+    let (comment, line) = (b"# caf\xe9\n", format!("{subject} {}", key.join(" ")));
+    fs::write(&known_hosts, [comment, line.as_bytes(), b" m\xfcller\n"].concat()).unwrap();
+    let verbs: [&[&str]; 9] = [
+        &["up", "--dry-run"],
+        &["up"],
+        &["stop", "--all", "--yes"],
+        &["destroy"],
+        &["logs"],
+        &["exec", "true"],
+        &["debug", "audit"],
+        &["debug", "lock", "show"],
+        &["check"],
+    ];
+    for verb in verbs {
+        let said = site.ctl(inventory, verb).expect(3);
+        assert!(format!("{}{}", said.stdout, said.stderr).contains("another key"), "{verb:?}");
+    }
+    site.ctl(inventory, &["status", "-o", "wide"]).says("another key").says("unreachable");
+    site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
+    site.ctl(inventory, &["check", "--trust", "--yes", "--replace"]).expect(0);
+    let saved = fs::read(&known_hosts).unwrap();
+    assert!(saved.starts_with(comment) && !saved.contains(&0xfc), "{}", saved.escape_ascii());
+
+    // A newer release of ssh has recorded a key of a type that this release does not know.
+    fs::write(&known_hosts, [comment, subject.as_bytes(), b" ssh-future AAAA\n"].concat()).unwrap();
+    site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED");
+    site.ctl(inventory, &["check", "--trust", "--yes", "--replace"]).expect(0);
+    assert_eq!(fs::read(&known_hosts).unwrap(), saved);
+
+    // An attacker presents a key of another type than the recorded one.
+    let host_key = site.lab.dir().join("hosts/n1/etc/ssh_host_ed25519_key");
+    fs::remove_file(&host_key).unwrap();
+    let mut make = Command::new("ssh-keygen");
+    make.args(["-q", "-t", "ecdsa", "-N", "", "-f"]).arg(&host_key);
+    assert!(make.status().unwrap().success());
+    site.lab.switch_off("n1").unwrap();
+    site.lab.switch_on("n1").unwrap();
+    site.ctl(inventory, &["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
+
+    // The old key is only in a file that the configuration of ssh names.
+    let (home, named) = (site.path("home"), site.path("named file"));
+    let own_file = home.join(".ssh/known_hosts");
+    fs::create_dir_all(home.join(".ssh")).unwrap();
+    let at_home = |inventory: &Path, args: &[&str]| {
+        with_home(&home, site.command(inventory, args).env("TMPDIR", "/nowhere"))
+    };
+    let trust = |args: &[&str]| at_home(inventory, args);
+    let old = fs::read(&known_hosts).unwrap();
+    fs::rename(&known_hosts, &named).unwrap();
+    let config = format!("UserKnownHostsFile {named:?}\nForkAfterAuthentication yes");
+    fs::write(home.join(".ssh/config"), config).unwrap();
+    let accepting = inventory.with_file_name("accepting.toml");
+    let text = fs::read_to_string(inventory).unwrap();
+    let text = text.replace("[defaults.ssh]", "[defaults.ssh]\nhost_keys = \"accept-new\"");
+    fs::write(&accepting, text).unwrap();
+    at_home(&accepting, &["exec", "true"]).expect(3).says("another key");
+    trust(&["check", "--trust", "--yes"]).expect(3).says("CHANGED");
+    assert!(!known_hosts.exists());
+    trust(&["check", "--trust", "--yes", "--replace"]).expect(0);
+    assert_eq!(fs::read(&named).unwrap(), comment, "ssh would accept the old key");
+    fs::write(&known_hosts, old).unwrap();
+
+    // The old key is only in the operator's own known_hosts file, with a hashed name.
+    fs::rename(&known_hosts, &own_file).unwrap();
+    let mut hash = Command::new("ssh-keygen");
+    assert!(hash.args(["-q", "-H", "-f"]).arg(&own_file).output().unwrap().status.success());
+    trust(&["check", "--trust", "--yes"]).expect(3).says("CHANGED").says("--replace");
+    trust(&["check", "--trust", "--yes", "--replace"]).expect(0);
+    assert_eq!(fs::read(&own_file).unwrap(), comment, "ssh would accept the old key");
+    site.ctl(inventory, &["check"]).expect(0);
+
+    // The configuration of ssh pins another key than the usual file has.
+    fs::rename(&known_hosts, &own_file).unwrap();
+    fs::write(&named, &saved).unwrap();
+    at_home(inventory, &["exec", "true"]).expect(3).says("another key");
+    fs::rename(&own_file, &known_hosts).unwrap();
+
+    // A new key beside the recorded one is no change, although ssh prefers the type of the new key.
+    let second_key = host_key.with_file_name("second_key");
+    let mut make = Command::new("ssh-keygen");
+    make.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&second_key);
+    assert!(make.status().unwrap().success());
+    let config = host_key.with_file_name("sshd_config");
+    let text = fs::read_to_string(&config).unwrap();
+    fs::write(&config, format!("HostKey /mnt/etc/second_key\n{text}")).unwrap();
+    site.lab.switch_off("n1").unwrap();
+    site.lab.switch_on("n1").unwrap();
+    site.ctl(inventory, &["check", "--trust", "--yes"])
+        .expect(0)
+        .says("trusted already")
+        .says("ecdsa");
+
+    // Only the operator has the key of this type, after a key that the host lacks. The inventory gets only
+    // the right one.
+    let right = fs::read(&known_hosts).unwrap();
+    fs::write(home.join(".ssh/config"), "").unwrap();
+    fs::write(&own_file, [subject.as_bytes(), b" ssh-future AAAA\n", &right].concat()).unwrap();
+    fs::remove_file(&known_hosts).unwrap();
+    trust(&["check", "--trust"]).expect(0);
+    assert_eq!(fs::read(&known_hosts).unwrap(), right);
+
+    // The operator revokes the key.
+    let revoked = site.path("revoked");
+    fs::write(home.join(".ssh/config"), format!("RevokedHostKeys {revoked:?}")).unwrap();
+    fs::write(&revoked, "").unwrap();
+    let with_config = |args: &[&str]| with_ssh_config(&home.join(".ssh/config"), inventory, args);
+    with_config(&["exec", "true"]).expect(0);
+    fs::copy(host_key.with_extension("pub"), &revoked).unwrap();
+    with_config(&["exec", "true"]).expect(3);
+
+    // `paxosctl` cannot read the keys that a command gives to ssh.
+    fs::write(home.join(".ssh/config"), "KnownHostsCommand /bin/true").unwrap();
+    fs::rename(&known_hosts, &named).unwrap();
+    with_config(&["check", "--trust", "--yes"]).expect(2).says("KnownHostsCommand");
+    fs::rename(&named, &known_hosts).unwrap();
+}
+
+/// n2 can be reached only through the jump host n1. All commands must connect to n2 through n1.
+#[test]
+#[ignore = "needs root"]
+fn commands_work_through_a_jump_host() {
+    let Some(site) = Site::new("bastion", 2) else { return };
+    let inventory = &site.path("mine.toml");
+    let text = fs::read_to_string(site.open_inventory()).unwrap();
+    // n1 is only the jump host. The cluster consists of n2.
+    let (head, hosts) = text.split_once("[[host]]").unwrap();
+    let (_, rest) = hosts.split_once("[[host]]").unwrap();
+    let ssh = format!("known_hosts = \"mine\"\njump = [\"root@{}\"]", site.address("n1"));
+    let head = head.replace("known_hosts = \"known_hosts\"", &ssh);
+    let text = format!("{head}[[host]]{rest}");
+    fs::write(inventory, text).unwrap();
+    fs::copy(site.lab.identity_file(), site.path("id_ed25519")).unwrap();
+
+    site.ctl(inventory, &["up", "--dry-run"]).expect(3);
+    unchecked_hosts_get_nothing(&site, inventory);
+    jump_host_chooses_no_key_of_another_host(&site, inventory);
+    let said = site.ctl(inventory, &["check", "--trust", "--yes"]).expect(0);
+    for host in ["n1", "n2"] {
+        assert!(said.stdout.contains(&site.address(host)), "{}", said.stdout);
+    }
+    ctrl_c_does_not_close_the_connection(&site, inventory);
+    site.ctl(inventory, &["up"]).expect(0);
+    site.ctl(inventory, &HEALTHY).expect(0);
+    killed_command_leaves_no_ssh(&site, inventory);
+    assert!(site.lab.processes("n1", "paxos-node").unwrap().is_empty());
+}
+
+fn jump_host_chooses_no_key_of_another_host(site: &Site, inventory: &Path) {
+    let [accepting, keys, of_jump, config] =
+        ["accepting.toml", "keys", "of_jump", "ssh_config"].map(|name| site.path(name));
+    let text = fs::read_to_string(inventory).unwrap();
+    fs::write(&accepting, text.replace("\"mine\"", "\"keys\"\nhost_keys = \"accept-new\""))
+        .unwrap();
+    site.ctl(&accepting, &["exec", "true"]).expect(0);
+    let lines = fs::read_to_string(&keys).unwrap();
+    let [(jump, jump_key), (host, host_key)] =
+        Vec::from_iter(lines.lines().flat_map(|line| line.split_once(' ')))[..]
+    else {
+        panic!("{lines}");
+    };
+
+    // The key of the jump host has changed.
+    let changed = format!("{jump} {host_key}\n");
+    fs::write(&keys, &changed).unwrap();
+    site.ctl(&accepting, &["exec", "true"]).expect(3).says("another key");
+    assert_eq!(fs::read_to_string(&keys).unwrap(), changed);
+
+    // The key of the host has changed, and the file of the jump host trusts the new one for all names.
+    fs::write(&keys, format!("{host} {jump_key}\n")).unwrap();
+    fs::write(&of_jump, format!("* {jump_key}\n* {host_key}\n")).unwrap();
+    fs::write(&config, format!("Host {jump}\nUserKnownHostsFile {of_jump:?}")).unwrap();
+    with_ssh_config(&config, &accepting, &["exec", "true"]).expect(3).says("another key");
+    with_ssh_config(&config, &accepting, &["check", "--trust", "--yes"]).expect(3).says("CHANGED");
+}
+
+/// The user's own configuration shares connections, and forwards a socket. `check --trust` logs in to
+/// hosts whose keys nobody has confirmed.
+fn unchecked_hosts_get_nothing(site: &Site, inventory: &Path) {
+    let (config, shared) = (site.path("ssh_config"), site.path("shared"));
+    let (jump, host) = (site.address("n1"), site.address("n2"));
+    let text = format!(
+        "Host {jump}\nControlMaster auto\nControlPersist 20\nControlPath {}\n\
+         Host {host}\nRemoteForward /tmp/forwarded /run/agent\nExitOnForwardFailure yes\n",
+        shared.display()
+    );
+    fs::write(&config, text).unwrap();
+    with_ssh_config(&config, inventory, &["check", "--trust", "--dry-run"]).expect(0).says(&jump);
+    assert!(!shared.exists(), "plain ssh would use the connection to the unchecked jump host");
+    site.lab.output("n2", "test ! -e /tmp/forwarded").unwrap();
+}
+
+/// `logs --follow` is killed while the node writes nothing.
+fn killed_command_leaves_no_ssh(site: &Site, inventory: &Path) {
+    // The arguments of each ssh process name a file in TMPDIR.
+    let tmpdir = tempfile::tempdir_in("/tmp").unwrap();
+    let count_ssh = || {
+        let is_ssh = |process: &fs::DirEntry| {
+            let words = fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
+            words.starts_with("ssh") && words.contains(tmpdir.path().to_str().unwrap())
+        };
+        fs::read_dir("/proc").unwrap().flatten().filter(is_ssh).count()
+    };
+    let mut logs = site.command(inventory, &["logs", "--follow"]);
+    logs.env("TMPDIR", tmpdir.path()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut logs = logs.spawn().unwrap();
+    read_until(logs.stdout.as_mut().unwrap(), "\n");
+    assert_eq!(count_ssh(), 2, "the host and the jump host each have a process");
+    logs.kill().unwrap();
+    logs.wait().unwrap();
+    eventually("both processes end", || (count_ssh() == 0).then_some(()));
+}
+
+/// A terminal sends SIGINT to the whole process group, which includes the ssh process for the jump host.
+fn ctrl_c_does_not_close_the_connection(site: &Site, inventory: &Path) {
+    let mut up = site.command(inventory, &["up"]);
+    up.env("SHELL", "/bin/sh").process_group(0).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let up = up.spawn().unwrap();
+    let is_locked = || site.is_locked("n2");
+    eventually("`up` takes the lock", || is_locked().then_some(()));
+    kill_process_group(Pid::from_child(&up), Signal::INT).unwrap();
+    let said = Said::of(up.wait_with_output().unwrap());
+    said.says("stopping after the current step").never_says("connection was lost");
+    assert!(!is_locked());
+}
+
+/// The operator has logged in to the host before, and reaches it through a `ProxyCommand`.
+#[test]
+#[ignore = "needs root"]
+fn usual_ssh_setup_of_an_operator_works() {
+    let Some(site) = Site::new("usual", 1) else { return };
+    let inventory = &site.open_inventory();
+    keys_of_the_operator_reach_a_colleague(&site, inventory);
+    proxy_command_has_the_terminal_and_its_memory(&site, inventory);
+
+    let programs = site.path("only-ssh");
+    fs::create_dir(&programs).unwrap();
+    std::os::unix::fs::symlink("/usr/bin/ssh", programs.join("ssh")).unwrap();
+    let mut exec = site.command(inventory, &["exec", "true"]);
+    Said::of(exec.env("PATH", programs).output().unwrap()).expect(0);
+}
+
+fn keys_of_the_operator_reach_a_colleague(site: &Site, inventory: &Path) {
+    let (home, shared) = (site.path("home"), site.lab.known_hosts());
+    fs::create_dir_all(home.join(".ssh")).unwrap();
+    fs::rename(&shared, home.join(".ssh/known_hosts")).unwrap();
+    let operator = |args: &[&str]| with_home(&home, &site.command(inventory, args));
+    operator(&["check", "--trust", "--dry-run"]).expect(0).says("trusted on this machine");
+    assert!(!shared.exists());
+    operator(&["check", "--trust"]).expect(0).says("saved the keys of 1 of 1 hosts");
+    site.ctl(inventory, &["exec", "true"]).expect(0);
+}
+
+fn proxy_command_has_the_terminal_and_its_memory(site: &Site, inventory: &Path) {
+    let [proxy, config] = ["proxy.sh", "ssh_config"].map(|name| site.path(name));
+    let script = "set -e; printf 'code? ' >/dev/tty; read -r code </dev/tty; [ \"$code\" = 1234 ]\n\
+                  dd if=/dev/zero of=/dev/null bs=200M count=1\n\
+                  exec 3<>\"/dev/tcp/$1/$2\"; cat <&3 & cat >&3; kill $!\n";
+    fs::write(&proxy, script).unwrap();
+    fs::write(&config, format!("ProxyCommand bash {} %h %p", proxy.display())).unwrap();
+    let patient = inventory.with_file_name("patient-login.toml");
+    let text = fs::read_to_string(inventory).unwrap();
+    let text = text.replace("[defaults.ssh]", "[defaults.ssh]\nconnect_timeout = \"60s\"");
+    fs::write(&patient, text).unwrap();
+
+    let typed = format!("{} -i {} exec true", paxosctl_binary(), patient.display());
+    let mut terminal = under_ssh_config(&config);
+    terminal.args(["script", "-qec", &typed, "/dev/null"]);
+    let mut terminal = terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut screen = terminal.stdout.take().unwrap();
+    let mut said = read_until(&mut screen, "code? ");
+    terminal.stdin.as_mut().unwrap().write_all(b"1234\n").unwrap();
+    screen.read_to_string(&mut said).unwrap();
+    assert!(terminal.wait().unwrap().success(), "{said}");
+}

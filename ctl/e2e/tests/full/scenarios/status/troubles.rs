@@ -1,0 +1,232 @@
+//! Troubles of nodes that still run. Each scenario causes one, checks what clients get and what
+//! `status` says, and then follows the suggested step until the cluster is healthy.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::Cluster;
+use crate::lab_site::{HEALTHY, SMALL_FILES, Said, Site};
+use test_support::wait::blocking::eventually;
+
+const HOSTS: [&str; 3] = ["n1", "n2", "n3"];
+const SMALL_LIMIT: &str = "store_bytes_max = 2097152\n";
+
+#[test]
+#[ignore = "needs root"]
+fn status_names_troubles_of_running_nodes_and_its_next_step_helps() {
+    let Some(site) = Site::new("troubles", 3) else { return };
+    // With small files, a few writes use up the space that the journal has reserved.
+    let cluster = Cluster { inventory: site.open_inventory_with(SMALL_FILES), site };
+    let disk = "mkdir -p /var/lib/paxos && mount -t tmpfs -o size=64m,nr_inodes=500,mode=755 none /var/lib/paxos";
+    cluster.on_all(disk);
+    cluster.ctl(&["up", "--allow=volatile-storage"]).expect(0);
+    cluster.ctl(&["member", "lead", "n1"]).expect(0);
+
+    one_small_memory_limit_refuses_all_writes(&cluster);
+    crashes_count_but_planned_restarts_do_not(&cluster);
+    frozen_node_needs_a_restart(&cluster);
+    leader_without_a_processor_is_slow(&cluster);
+    full_disks_are_read_only(&cluster, "cat /dev/zero > filler", "is full", "df -h");
+    let small_files = "for n in $(seq 500); do touch filler$n || break; done";
+    full_disks_are_read_only(&cluster, small_files, "has no inodes left", "df -i");
+    node_without_its_data_folder_is_replaced(&cluster);
+}
+
+impl Cluster {
+    fn on_all(&self, script: &str) {
+        for host in HOSTS {
+            self.on(host, script);
+        }
+    }
+
+    fn pid(&self, host: &str) -> Pid {
+        eventually("the node runs", || {
+            let pids = self.site.lab.processes(host, "paxos-node").unwrap();
+            Pid::from_raw(*pids.first()?)
+        })
+    }
+
+    /// Waits until `status` says degraded with these words, and returns its output.
+    #[track_caller]
+    fn degraded(&self, words: &str) -> Said {
+        eventually(words, || self.degraded_now(words))
+    }
+
+    fn degraded_now(&self, words: &str) -> Option<Said> {
+        let said = self.ctl(&["status"]);
+        let says_so = said.code == 12 && said.stdout.contains(words);
+        says_so.then(|| said.says("degraded")).inspect(|said| crate::show(&said.stdout))
+    }
+
+    /// Returns false if the cluster refuses the write with `OOM`. Asks the leader, because a follower with
+    /// a full disk holds each request for five seconds before it names another node.
+    fn write(&self, key: usize, bytes: usize) -> bool {
+        let (key, value) = (format!("k{bytes}-{key}"), "v".repeat(bytes));
+        let said = self.ctl(&["call", "-n", &self.leader(), "SET", &key, &value]);
+        !said.stdout.contains("OOM") && !said.stderr.contains("OOM")
+    }
+
+    fn write_until_refused(&self, bytes: usize) {
+        assert!((0..300).any(|key| !self.write(key, bytes)), "no write was refused");
+    }
+
+    fn is_healthy_again(&self) {
+        let said = self.ctl(&HEALTHY).expect(0);
+        assert!(!said.stdout.contains("restarted"), "{}", said.stdout);
+        self.ctl(&["call", "SET", "k", "v"]).expect(0).says("OK");
+    }
+}
+
+fn one_small_memory_limit_refuses_all_writes(cluster: &Cluster) {
+    let settings = cluster.site.path("patient.toml");
+    let without_limit = fs::read_to_string(&settings).unwrap();
+    assert!((0..20).all(|key| cluster.write(key, 100_000)));
+    fs::write(&settings, format!("{without_limit}{SMALL_LIMIT}")).unwrap();
+    let said = cluster.ctl(&["up", "-n", "n2"]).expect(4).says("went back to release");
+    crate::show(&said.stderr);
+    said.says("no memory for more data").says("the new limit is 2.0 MiB");
+    cluster.is_healthy_again();
+
+    cluster.ctl(&["stop", "-n", "n2", "--yes"]).expect(0);
+    cluster.ctl(&["up", "-n", "n2"]).expect(9).says("the new limit is 2.0 MiB");
+    cluster.is_healthy_again();
+
+    // Without data, the trial passes. The limit is reached later.
+    cluster.ctl(&["call", "FLUSHALL"]).expect(0);
+    cluster.ctl(&["up", "-n", "n2"]).expect(0);
+    // A short value may still fit after a long one was refused.
+    cluster.write_until_refused(100_000);
+    cluster.degraded("n2 had no memory for it").says("writes are refused").says(" of 2.0 MiB");
+    cluster.ctl(&["call", "FLUSHALL"]).expect(0);
+    cluster.is_healthy_again();
+    for bytes in [100_000, 10_000, 2_000] {
+        cluster.write_until_refused(bytes);
+    }
+    let said = cluster.degraded("writes are refused: n2 has no memory for more data");
+    said.says("raise `store_bytes_max`").says(" up -n n2`");
+    fs::write(&settings, without_limit).unwrap();
+    cluster.ctl(&["up", "-n", "n2"]).expect(0);
+    // n2 has had several planned restarts, and `status` must not mention them.
+    cluster.is_healthy_again();
+    cluster.ctl(&["call", "FLUSHALL"]).expect(0);
+}
+
+fn crashes_count_but_planned_restarts_do_not(cluster: &Cluster) {
+    let crash = || {
+        let starts = || cluster.on("n2", "wc -l < /var/lib/paxos/recent_starts");
+        let before = starts();
+        kill_process(cluster.pid("n2"), Signal::KILL).unwrap();
+        eventually("the host starts n2 again", || (starts() != before).then_some(()));
+    };
+    crash();
+    crash();
+    cluster.is_healthy_again();
+    let said = eventually("the crashes are named", || {
+        crash();
+        cluster.degraded_now(" times in 5 minutes: ")
+    });
+    said.says("n2 restarted ").says(" logs -n n2`").says("can lose 0 more");
+    // The crashes must not block an operator, and a planned restart begins a new count.
+    cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(0);
+    cluster.is_healthy_again();
+}
+
+fn frozen_node_needs_a_restart(cluster: &Cluster) {
+    kill_process(cluster.pid("n3"), Signal::STOP).unwrap();
+    let words = "n3 runs, but it does not answer: if it stays frozen, ";
+    let said = cluster.degraded(words).says(" restart -n n3`");
+    assert!(!said.stdout.contains("unknown"), "{}", said.stdout);
+    cluster.ctl(&["start", "-n", "n3"]).says(words);
+    cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(0);
+    cluster.is_healthy_again();
+}
+
+/// Ends the threads of a scenario, also after a panic.
+struct EndsThreads<'a>(&'a AtomicBool);
+
+impl Drop for EndsThreads<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+fn leader_without_a_processor_is_slow(cluster: &Cluster) {
+    cluster.ctl(&["member", "lead", "n1"]).expect(0);
+    // Other tests use the same processors. With this priority, the nodes run as on hosts of their own.
+    let schedule = |policy: &str| {
+        HOSTS.iter().all(|host| {
+            let pid = cluster.pid(host).as_raw_nonzero().to_string();
+            let mut chrt = Command::new("chrt");
+            chrt.args(["-a", "-p"]).args(policy.split(' ')).arg(pid);
+            chrt.status().is_ok_and(|status| status.success())
+        })
+    };
+    if !schedule("--rr 1") {
+        return crate::skipped("chrt cannot give the nodes a real-time priority");
+    }
+    let (leader, is_over) = (cluster.pid("n1"), AtomicBool::new(false));
+    let mut client = TcpStream::connect((cluster.site.address("n1"), 6379)).unwrap();
+    thread::scope(|threads| {
+        let _ends = EndsThreads(&is_over);
+        // Give the leader a fifth of the time, as the program `cpulimit` does.
+        threads.spawn(|| {
+            while !is_over.load(Relaxed) {
+                for (signal, ms) in [(Signal::STOP, 80), (Signal::CONT, 20)] {
+                    kill_process(leader, signal).unwrap();
+                    thread::sleep(Duration::from_millis(ms));
+                }
+            }
+        });
+        let status = threads.spawn(|| cluster.degraded("n1 leads but is slow").stdout);
+        while !status.is_finished() {
+            client.write_all(&b"SET k v\r\n".repeat(200)).unwrap();
+            client.read_exact(&mut [0; 200 * "+OK\r\n".len()]).unwrap();
+        }
+        let said = status.join().unwrap();
+        let (_, step) = said.split_once(" member lead ").unwrap();
+        cluster.ctl(&["member", "lead", &step[..2]]).expect(0);
+        cluster.ctl(&HEALTHY).expect(0);
+    });
+    assert!(schedule("--other 0"));
+}
+
+fn full_disks_are_read_only(cluster: &Cluster, fill: &str, state: &str, df: &str) {
+    cluster.ctl(&["call", "MSET", "kept", "precious", "gone", "v"]).expect(0);
+    cluster.on_all(&format!("cd /var/lib/paxos; {fill}; true"));
+    // The hint for n1 also stands for the other hosts whose disks are full by then.
+    let said = cluster.degraded(&format!("the disk of n1 {state}"));
+    said.says(" exec -n n1").says(&format!(" -- {df}`"));
+    let said = eventually("the cluster is read-only", || {
+        cluster.write_until_refused(100_000);
+        cluster.degraded_now("read-only: disks are full")
+    });
+    said.says("writes are refused").says(" call DEL KEY`").says(state);
+    eventually("a deletion", || (cluster.ctl(&["call", "DEL", "gone"]).code == 0).then_some(()));
+    eventually("a read", || cluster.ctl(&["call", "GET", "kept"]).stdout.find("precious"));
+    cluster.on_all("rm /var/lib/paxos/filler*");
+    cluster.is_healthy_again();
+    cluster.ctl(&["call", "FLUSHALL"]).expect(0);
+}
+
+fn node_without_its_data_folder_is_replaced(cluster: &Cluster) {
+    cluster.ctl(&["member", "lead", "n1"]).expect(0);
+    let pid = cluster.pid("n3");
+    cluster.on("n3", "rm -r /var/lib/paxos/*");
+    let said = cluster.degraded("the data folder of n3 is gone");
+    said.says(" member rebuild n3`").says("can lose 0 more");
+    let said = cluster.ctl(&["restart", "-n", "n3", "--yes"]).expect(7);
+    crate::show(&said.stderr);
+    said.says("could not start again").says(" member rebuild n3`");
+    assert_eq!(cluster.pid("n3"), pid);
+    cluster.ctl(&["restart", "-n", "n2", "--yes"]).expect(7).says("n3 has lost its data folder");
+
+    cluster.ctl(&["member", "rebuild", "n3", "--yes", "--allow=volatile-storage"]).expect(0);
+    cluster.is_healthy_again();
+}

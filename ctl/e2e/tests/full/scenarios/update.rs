@@ -1,0 +1,129 @@
+//! Updates across store versions, in idle clusters. `nemesis/upgrade.rs` updates under load.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use crate::lab_site::{Releases, Said, Site};
+use crate::make_target::free_base_port;
+use e2e::binaries::{node_binary, paxosctl_binary, write_later_release};
+
+const UNFINISHED: &str = "the update is not finished";
+
+#[test]
+#[ignore = "needs root"]
+fn update_can_be_rolled_back_until_it_is_finished() {
+    let Some(site) = Site::new("update", 3) else { return };
+    let Releases { site, inventory, binary } = Releases::of(site);
+    let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
+    let text = fs::read_to_string(&inventory).unwrap();
+    let list_hosts = |count: usize| {
+        let parts = Vec::from_iter(text.split("[[host]]").take(1 + count));
+        fs::write(&inventory, parts.join("[[host]]")).unwrap();
+    };
+    let in_effect = |host: &str| {
+        let page = site.lab.output(host, "/opt/paxos/paxos-host node get /status").unwrap();
+        let status: api::status::NodeStatus = serde_json::from_str(&page).unwrap();
+        status.configuration.store_version
+    };
+
+    list_hosts(1);
+    let first = write_later_release(&binary, 1);
+    ctl("up").expect(0).never_says(UNFINISHED);
+    assert_eq!(in_effect("n1"), first, "a new cluster has the newest version of its release");
+    ctl("call INCR visits").expect(0);
+    write_later_release(&binary, 3);
+    ctl("up --yes").expect(7).says("cannot skip a store version");
+
+    // This member replays the whole log, with the first version of the cluster instead of its own.
+    list_hosts(2);
+    let second = write_later_release(&binary, 2);
+    ctl("member add n2 --yes").expect(0);
+    ctl("up --finish --yes").expect(7).says("its release lacks");
+    ctl("up --yes").expect(0).says(UNFINISHED);
+    ctl("rollback -n n1 --yes").expect(0);
+    ctl("up --yes --allow undo-rollback").expect(0);
+    ctl("status").says(UNFINISHED);
+
+    // The next release can finish this update, and must do so.
+    write_later_release(&binary, 3);
+    ctl("up --yes").expect(7).says("first finish the last update");
+    let plan = ctl("up --finish --dry-run --detailed-exitcode -o json").expect(10).json();
+    assert_eq!(plan["steps"][0]["to"], second, "{plan}");
+    ctl("up --finish").expect(2).says("can never return");
+    assert_eq!(in_effect("n2"), first);
+    let is_raised = |line: &str| line.contains("is in effect");
+    assert!(site.kill_at(&inventory, &["up", "--finish", "--yes"], is_raised).is_none());
+    ctl("up --finish").expect(0);
+    ctl("up --finish").expect(0).says("No changes");
+    ctl("status").never_says(UNFINISHED);
+    ctl("rollback -n n1 --yes").expect(7).says("no way back");
+
+    // The release of this member no longer has the first version of the cluster.
+    list_hosts(3);
+    ctl("member add n3 --yes").expect(0);
+    assert_eq!(in_effect("n3"), second);
+
+    ctl("stop --all --yes").expect(0);
+    ctl("rollback -n n1 --yes").expect(7).says("no way back");
+    // The second newest snapshots do not need the first version either.
+    for host in ["n1", "n2"] {
+        let newest = "$(ls /var/lib/paxos/snapshots/snapshot-* | tail -n 1)";
+        site.lab.output(host, &format!("truncate -c -s 10 {newest}")).unwrap();
+    }
+    ctl("up --yes").expect(0).says(UNFINISHED);
+    assert_eq!(ctl("call GET visits").expect(0).stdout.trim().trim_matches('"'), "1");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn restore_does_not_finish_an_update() {
+    let Some(site) = Site::new("unfinished", 2) else { return };
+    let Releases { site, inventory, binary } = Releases::of(site);
+    let ctl = |words: &str| site.ctl(&inventory, &Vec::from_iter(words.split(' ')));
+    let both_hosts = fs::read_to_string(&inventory).unwrap();
+    fs::write(&inventory, both_hosts.rsplit_once("[[host]]").unwrap().0).unwrap();
+    write_later_release(&binary, 1);
+    ctl("up").expect(0);
+    ctl("call SET k kept").expect(0);
+    ctl("backup old.paxos").expect(0);
+    ctl(&format!("destroy --yes-destroy {}", site.lab.name())).expect(0);
+
+    write_later_release(&binary, 2);
+    ctl("restore old.paxos --yes").expect(0);
+    ctl("status").says(UNFINISHED);
+    write_later_release(&binary, 1);
+    ctl("up --yes").expect(0);
+    fs::write(&inventory, both_hosts).unwrap();
+    ctl("member add n2 --yes").expect(0);
+    ctl("call GET k").expect(0).says("kept");
+}
+
+#[test]
+fn kept_run_follows_each_release_but_skips_none() {
+    let folder = tempfile::tempdir().unwrap();
+    let port = free_base_port();
+    let run = |program: &Path| {
+        let mut command = Command::new(paxosctl_binary());
+        command.args("run --keep --servers 1 --clients 0 --duration 1s --base-port".split(' '));
+        command.arg(port.to_string()).arg("--binary").arg(program).current_dir(&folder);
+        Said::of(command.output().unwrap())
+    };
+    let data = || {
+        let files = format!("find .run/{port}/n1/data/journal .run/{port}/n1/data/snapshots");
+        let script = format!("{files} -type f ! -name lock -exec cksum {{}} +");
+        let output = Command::new("sh").args(["-c", &script]).current_dir(&folder).output();
+        Said::of(output.unwrap()).expect(0).says("journal/").stdout
+    };
+    run(node_binary()).expect(0).never_says("updated the data");
+    let later = folder.path().join("paxos-node");
+    // In the first round, the node has only a journal. In the second round, it has snapshots.
+    for count in [1, 2] {
+        let before = data();
+        write_later_release(&later, count + 1);
+        assert_ne!(run(&later).says("this release applies no version below").code, 0);
+        assert_eq!(data(), before);
+        let version = write_later_release(&later, count);
+        run(&later).expect(0).says(&format!("previous run to store version {version}"));
+    }
+}

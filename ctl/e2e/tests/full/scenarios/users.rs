@@ -1,0 +1,62 @@
+//! Changes users on lab hosts while a host is down. `deploy/tests/users.rs` has the other faults.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+
+use crate::lab_site::{HEALTHY, Site};
+use e2e::local_cluster::SOON;
+use test_support::wait::blocking::eventually;
+
+/// Logs in and sends a command. Returns the first line of its reply, or `None` if the node accepts
+/// no connection or closes it.
+fn ask(site: &Site, host: &str, login: &str, command: &str) -> Option<String> {
+    let mut stream = TcpStream::connect((site.address(host), 6379)).ok()?;
+    stream.set_read_timeout(Some(SOON)).unwrap();
+    stream.write_all(format!("AUTH {login}\r\n{command}\r\n").as_bytes()).ok()?;
+    BufReader::new(stream).lines().nth(1)?.ok()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn host_that_was_down_never_serves_a_removed_user() {
+    let Some(site) = Site::new("users", 3) else { return };
+    let inventory = &site.open_inventory();
+    let closed = fs::read_to_string(inventory).unwrap().replace("\"open\"", "\"auth\"");
+    fs::write(inventory, closed).unwrap();
+    let ctl = |args: &[&str]| site.ctl(inventory, args);
+    let add = |name| format!("{name} {}", ctl(&["user", "add", name]).expect(0).stdout.trim());
+    ctl(&["up"]).expect(0).says("user add app");
+    ctl(&HEALTHY).expect(0).says("user add app");
+    let app = add("app");
+    let leader = site.status(inventory)["leader"]["name"].as_str().unwrap().to_owned();
+    assert_eq!(ask(&site, &leader, &app, "SET k secret").unwrap(), "+OK");
+
+    site.lab.switch_off(&leader).unwrap();
+    ctl(&["user", "list"]).expect(0).says("cannot count its connections").says("at least 0");
+    ctl(&["user", "remove", "app"]).expect(2).says(&format!("use user app at {leader}"));
+    ctl(&["user", "remove", "app", "--allow", "lockout"]).expect(0).never_says("warning");
+    let web = add("web");
+
+    let is_refused = |host: &str| {
+        for command in ["GET k", "SET stolen 1"] {
+            let reply = ask(&site, host, &app, command);
+            assert!(reply.as_ref().is_none_or(|reply| reply.starts_with('-')), "{reply:?}");
+        }
+    };
+    site.lab.switch_on(&leader).unwrap();
+    eventually("the node serves the new user after the boot", || {
+        is_refused(&leader);
+        ask(&site, &leader, &web, "EXISTS k").filter(|reply| reply == ":1")
+    });
+    for host in site.lab.host_names() {
+        is_refused(&host);
+        assert_eq!(ask(&site, &host, &web, "EXISTS stolen").unwrap(), ":0");
+    }
+    ctl(&HEALTHY).expect(0).never_says("user add");
+    ctl(&["debug", "audit"]).expect(0).says("user remove app");
+
+    ctl(&["stop", "--all", "--yes"]).expect(0);
+    let said = ctl(&["user", "add", "pay"]).expect(5).says("nothing was changed").says("majority");
+    assert_eq!(said.stdout, "");
+}

@@ -1,0 +1,236 @@
+//! Tests the commands that start, restart and update nodes, on real lab hosts. One lab serves all
+//! cases, because a new cluster for each of them would take too long.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::lab_site::{HEALTHY, Releases, Said};
+use e2e::binaries::paxosctl_binary;
+use test_support::wait::blocking::eventually;
+
+/// A cluster whose clients need a password.
+struct Cluster {
+    releases: Releases,
+}
+
+#[test]
+#[ignore = "needs root"]
+fn nodes_are_started_restarted_updated_and_rolled_back() {
+    let Some(cluster) = Cluster::new() else { return };
+    cluster.ctl(&["up"]).expect(0).says("undo: ").says(" stop --all\n");
+    let password = cluster.ctl(&["user", "add", "app"]).expect(0).stdout.trim().to_owned();
+
+    let web = cluster.users_change_without_a_restart(&password);
+    cluster.a_new_release_is_tried_on_one_node_and_rolled_back();
+    cluster.a_stopped_node_starts_without_a_local_build();
+    cluster.a_killed_run_does_not_block_its_operator();
+    cluster.a_member_gets_another_port_and_another_folder(&web);
+    cluster.a_plan_skips_an_unreachable_host();
+}
+
+impl Cluster {
+    fn new() -> Option<Cluster> {
+        let cluster = Cluster { releases: Releases::new("verbs")? };
+        cluster.edit("\"open\"", "\"auth\"");
+        Some(cluster)
+    }
+
+    fn ctl(&self, args: &[&str]) -> Said {
+        self.releases.site.ctl(&self.releases.inventory, args)
+    }
+
+    fn edit(&self, from: &str, to: &str) {
+        let text = fs::read_to_string(&self.releases.inventory).unwrap();
+        assert!(text.contains(from), "{text}");
+        fs::write(&self.releases.inventory, text.replacen(from, to, 1)).unwrap();
+    }
+
+    fn pids(&self) -> Vec<i32> {
+        let hosts = ["n1", "n2", "n3"];
+        hosts
+            .iter()
+            .flat_map(|host| self.releases.site.lab.processes(host, "paxos-node").unwrap())
+            .collect()
+    }
+
+    /// Returns the releases that n1, n2 and n3 are running.
+    fn releases(&self) -> Vec<String> {
+        let shown = self.ctl(&["status", "-o", "wide-json"]).json();
+        let nodes = shown["hosts"].as_array().unwrap();
+        let release = |node: &serde_json::Value| node["facts"]["process"]["release"].to_string();
+        nodes.iter().map(release).collect()
+    }
+
+    fn login(&self, host: &str, user: &str, password: &str) -> (BufReader<TcpStream>, String) {
+        let stream = TcpStream::connect((self.releases.site.address(host), 6379)).unwrap();
+        stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        let mut stream = BufReader::new(stream);
+        let said = ask(&mut stream, &format!("AUTH {user} {password}"));
+        (stream, said)
+    }
+
+    /// Replaces the user `app` with the new user `web`, and returns the password of `web`.
+    fn users_change_without_a_restart(&self, password: &str) -> String {
+        let before = self.pids();
+        let (mut removed, said) = self.login("n1", "app", password);
+        assert_eq!(said, "+OK\r\n");
+        let fresh = self.ctl(&["user", "add", "web"]).expect(0).stdout.trim().to_owned();
+        let (mut stays, said) = self.login("n1", "web", &fresh);
+        assert_eq!(said, "+OK\r\n");
+        assert_eq!(ask(&mut removed, "PING"), "+PONG\r\n", "its user has not changed");
+
+        self.ctl(&["user", "remove", "app"]).expect(2).says("closes 1 connection ");
+        self.ctl(&["user", "remove", "app", "--allow", "lockout"]).expect(0);
+        assert_eq!(
+            removed.read(&mut [0]).unwrap(),
+            0,
+            "the connection of a removed user is closed"
+        );
+        assert!(self.login("n1", "app", password).1.starts_with("-WRONGPASS"));
+        assert_eq!(ask(&mut stays, "PING"), "+PONG\r\n");
+        assert_eq!(self.pids(), before, "no node was restarted");
+        self.ctl(&["up"]).expect(0).says("No changes");
+        fresh
+    }
+
+    fn a_new_release_is_tried_on_one_node_and_rolled_back(&self) {
+        let old = self.releases();
+        self.releases.build("a newer build");
+        self.ctl(&["up", "-n", "n2"])
+            .expect(0)
+            .says("rollback -n n2")
+            .says("updates the other nodes");
+        let canary = self.releases();
+        assert!(canary[0] == old[0] && canary[1] != old[1] && canary[2] == old[2], "{canary:?}");
+        // Only n2 runs the new release, so `rollback` changes only n2.
+        self.ctl(&["rollback", "--dry-run"])
+            .expect(0)
+            .says("~ n2  restart")
+            .says("1 node to restart,");
+
+        self.ctl(&["up"]).expect(0).says("2 nodes to restart").says("undo: ");
+        self.ctl(&["rollback"]).expect(2).says("use `--yes`");
+        let said = self.ctl(&["rollback", "--yes"]).expect(0).says("3 nodes to restart");
+        assert_eq!(self.releases(), old);
+        self.ctl(&["rollback"]).expect(7).says("no former release");
+        // The inventory still names the new release, so the next `up` would install it again. To
+        // prevent this, the operator needs the old program, but must not get it from a host.
+        self.ctl(&["up", "--dry-run"]).expect(0).says("(--allow undo-rollback)");
+        self.edit("scrape_from = [", "scrape_from = [\"192.0.2.0/24\", ");
+        self.ctl(&["up", "--yes"]).expect(2).says("has rolled back").says("up --no-restart");
+        self.ctl(&["up", "--no-restart"]).expect(0).says("192.0.2.0/24");
+        assert_eq!(self.releases(), old);
+        said.says("your own file of this release").never_says("ssh ");
+        self.releases.build("");
+        self.ctl(&["up"]).expect(0).says("0 nodes to restart").never_says("192.0.2.0/24");
+    }
+
+    fn a_stopped_node_starts_without_a_local_build(&self) {
+        self.ctl(&["stop", "-n", "n3", "--yes"]).expect(0).says("start -n n3");
+        self.edit("192.0.2.0/24", "192.0.2.0/25");
+        self.ctl(&["up", "--yes"]).expect(2).says("`-n n1,n2`").says("`--allow undo-stop`");
+        self.ctl(&["up", "-n", "n1,n2"]).expect(0).says("192.0.2.0/25");
+        self.edit("binary = \"", "binary = \"missing-");
+        self.ctl(&["up"]).expect(2);
+        let before = self.pids();
+        self.ctl(&["start"]).expect(0).says("Plan: start 1 node");
+        self.ctl(&["start"]).expect(0).says("All these nodes run already");
+        assert_eq!((before.len(), self.pids().len()), (2, 3));
+        let running = self.pids();
+        self.ctl(&["restart"]).expect(2).says("without a terminal").says("use `--yes`");
+        assert_eq!(self.pids(), running, "no node was restarted");
+        self.ctl(&["restart", "-n", "n1", "--yes"]).expect(0).says("1 node to restart");
+        assert_ne!(self.pids()[0], before[0]);
+        self.edit("binary = \"missing-", "binary = \"");
+        self.ctl(&["up"]).expect(0);
+    }
+
+    fn a_killed_run_does_not_block_its_operator(&self) {
+        let mut restart =
+            self.releases.site.command(&self.releases.inventory, &["restart", "-n", "n2", "--yes"]);
+        let mut tool = restart.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(tool.stderr.take().unwrap()).lines();
+        assert!(lines.any(|line| line.unwrap().contains("==> restart nodes")));
+        kill_process(Pid::from_child(&tool), Signal::STOP).unwrap();
+        self.ctl(&["debug", "audit"]).expect(0).says("running");
+        tool.kill().unwrap();
+        tool.wait().unwrap();
+        self.ctl(&["debug", "audit"]).expect(0).says("broken off");
+        self.ctl(&HEALTHY).expect(0);
+        self.ctl(&["member", "lead"]).expect(0);
+    }
+
+    fn a_member_gets_another_port_and_another_folder(&self, web: &str) {
+        // sshd already uses port 22, so the node cannot start with it. The node must run with its
+        // former port again, and `up` must correct the port in the list of members.
+        self.edit("name = \"n1\"", "name = \"n1\"\nclient_port = 22");
+        self.ctl(&["up", "--allow=lockout"]).expect(9).says("went back to release");
+        let address = self.releases.site.address("n1");
+        self.ctl(&["status", "-o", "wide"]).says(&format!("{address}:6379"));
+
+        // Simulate an interrupted `up`: the list of members already has new ports for n1, but n1
+        // still runs with its former ports.
+        self.ctl(&["member", "lead", "n2"]).expect(0);
+        let (new, http) = (format!("{address}:7480 {address}:7479"), format!("{address}:7381"));
+        let change = format!("./paxos-host node admin member move 1 {new} {http}");
+        self.ctl(&["exec", "-n", "n2", "--as-node", "--", &change]).expect(0);
+        let before = self.pids();
+        self.releases.site.lab.kill_processes("n1", "paxos-node").unwrap();
+        eventually("n1 runs again", || {
+            let now = self.pids();
+            (now.len() == before.len() && now != before).then_some(())
+        });
+        self.edit("client_port = 22", "client_port = 7479\npeer_port = 7480");
+        self.ctl(&["up", "--allow=lockout"]).expect(0).says("write the former ports into the log");
+        self.ctl(&["member", "lead", "n1"]).expect(0);
+        let (mut client, _) = self.login("n2", "web", web);
+        // The reply has five lines. The last one is the port of the leader.
+        let mut said = ask(&mut client, "SENTINEL get-master-addr-by-name mymaster");
+        for _ in 0..4 {
+            client.read_line(&mut said).unwrap();
+        }
+        assert!(said.ends_with("\n7479\r\n"), "{said}");
+        TcpStream::connect((self.releases.site.address("n1"), 7479)).unwrap();
+
+        // `up` does not move data. Its hint must contain the commands with which an operator can do
+        // it.
+        self.edit("name = \"n2\"", "name = \"n2\"\ndata_dir = \"/var/lib/paxos-data\"");
+        let said = self.ctl(&["up"]).expect(7);
+        assert!(said.stderr.contains("is still in /var/lib/paxos"), "{}", said.stderr);
+        let (_, hint) = said.stderr.split_once("stop the node with ").unwrap();
+        let steps: Vec<&str> = hint.lines().next().unwrap().split('`').skip(1).step_by(2).collect();
+        assert_eq!(steps.len(), 3, "{}", said.stderr);
+        assert!(hint.contains("create it as root, and give it to the account"), "{hint}");
+        self.releases.site.lab.output("n2", "install -d -o paxos /var/lib/paxos-data").unwrap();
+        for step in steps {
+            // The command must contain `-i`, because the inventory is not in this folder.
+            let program = paxosctl_binary();
+            let line = step.replacen("paxosctl", &format!("{program} --yes"), 1);
+            let line = line.replace("OLD/", "/var/lib/paxos/");
+            Said::of(Command::new("sh").args(["-c", &line]).output().unwrap()).expect(0);
+        }
+        self.ctl(&["up"]).expect(0).says("0 nodes to restart");
+        self.ctl(&HEALTHY).expect(0);
+    }
+
+    fn a_plan_skips_an_unreachable_host(&self) {
+        self.releases.site.lab.switch_off("n3").unwrap();
+        self.ctl(&["up", "--dry-run"]).expect(9).says("error[SSH] n3");
+        let said = self.ctl(&["up", "--skip-unreachable", "-o", "json"]).expect(9);
+        let last = said.stdout.lines().last().unwrap();
+        let result: serde_json::Value = serde_json::from_str(last).unwrap();
+        assert_eq!((&result["result"], &result["skipped"][0]), (&"partly".into(), &"n3".into()));
+    }
+}
+
+fn ask(stream: &mut BufReader<TcpStream>, request: &str) -> String {
+    stream.get_mut().write_all(format!("{request}\r\n").as_bytes()).unwrap();
+    let mut line = String::new();
+    stream.read_line(&mut line).unwrap();
+    line
+}

@@ -1,0 +1,208 @@
+//! Nodes find and repair damage to any of their files, while clients use a gateway.
+//! `damage/table.rs` has the outcome for each file.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use ctl::local::{LocalGateway, last_lines};
+use proof::check::{Limits, Verdict};
+use proof::load::{Load, Spec};
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use test_support::wait::until;
+
+use crate::damage::folder::used_offsets;
+use e2e::local_cluster::{SOON, TestCluster, scrub, start, wait_for_writes};
+
+/// The beginnings of the paths of all files that a start needs.
+const KINDS: [&str; 6] = [
+    "journal/segment-",
+    "snapshots/snapshot-",
+    "identity",
+    "starts",
+    "members.toml",
+    "longest_lease_us",
+];
+const HARMS: [&str; 3] = ["changed", "cut", "removed"];
+
+fn files(data_dir: &Path, kind: &str) -> Vec<PathBuf> {
+    let prefix = data_dir.join(kind);
+    let all = fs::read_dir(prefix.parent().unwrap()).unwrap().map(|entry| entry.unwrap().path());
+    let is_of_kind =
+        |path: &str| path.starts_with(prefix.to_str().unwrap()) && !path.ends_with(".part");
+    all.filter(|path| is_of_kind(path.to_str().unwrap())).collect()
+}
+
+/// Harms a byte within the first `percent` of the content.
+fn spoil(path: &Path, harm: &str, percent: usize, random: &mut SmallRng) {
+    let bytes = fs::read(path).unwrap();
+    let used = used_offsets(&bytes);
+    let at = *used[..(used.len() * percent).div_ceil(100)].choose(random).unwrap();
+    let file = fs::File::options().write(true).open(path).unwrap();
+    match harm {
+        "changed" => file.write_all_at(&[!bytes[at]], at as u64).unwrap(),
+        "cut" => file.set_len(at as u64).unwrap(),
+        _ => fs::remove_file(path).unwrap(),
+    }
+}
+
+fn copy_folder(from: &Path, to: &Path) {
+    let _ = fs::remove_dir_all(to);
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
+/// Three nodes under a checked load through a gateway.
+struct Experiment {
+    cluster: TestCluster,
+    load: Load,
+    _gateway: LocalGateway,
+    random: SmallRng,
+    /// How often a kind of file had an outcome.
+    counts: BTreeMap<(&'static str, &'static str), u32>,
+}
+
+impl Experiment {
+    async fn start(seed: u64) -> Experiment {
+        let mut cluster = start(3, |spec| spec.behaviour.segment_bytes = 2 << 20).await;
+        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        let options = gateway::Options::new(cluster.client_addresses(), ([127, 0, 0, 1], 0).into());
+        let gateway = LocalGateway::start(gateway::Options { hold: SOON, ..options }).unwrap();
+        let load = Load::start(Spec::new(gateway.target(), 2));
+        wait_for_writes(&load, 50).await;
+        let random = SmallRng::seed_from_u64(seed);
+        assert_eq!(scrub(&cluster, leader).await, 0);
+        Experiment { cluster, load, _gateway: gateway, random, counts: BTreeMap::new() }
+    }
+
+    /// A node without a snapshot gets its journal damaged instead.
+    fn choose_file(&mut self, id: u32, kind: &'static str) -> (&'static str, PathBuf) {
+        match files(&self.cluster.node(id).data_dir(), kind).choose(&mut self.random) {
+            Some(path) => (kind, path.clone()),
+            None => self.choose_file(id, KINDS[0]),
+        }
+    }
+
+    async fn damage_running(&mut self, id: u32, kind: &'static str, harm: &str) {
+        let before = scrub(&self.cluster, id).await;
+        let (kind, path) = self.choose_file(id, kind);
+        // The end of a segment may not be synced yet.
+        spoil(&path, harm, 50, &mut self.random);
+        assert_eq!(scrub(&self.cluster, id).await, before + 1, "{} was {harm}", path.display());
+        *self.counts.entry(("running, repaired", kind)).or_default() += 1;
+        wait_for_writes(&self.load, 20).await;
+    }
+
+    /// If the node needs a rebuild, it gets its whole files back. `scenarios/damaged_disks.rs` rebuilds nodes.
+    async fn damage_stopped(&mut self, id: u32, kind: &'static str, harm: &str, is_killed: bool) {
+        let node = self.cluster.node(id);
+        if is_killed {
+            node.kill()
+        } else {
+            node.terminate()
+        }
+        until("the end of the node", async || self.cluster.node(id).has_ended()).await;
+        let data_dir = self.cluster.node(id).data_dir();
+        let copy = data_dir.with_extension("whole");
+        copy_folder(&data_dir, &copy);
+        let (kind, path) = self.choose_file(id, kind);
+        spoil(&path, harm, 100, &mut self.random);
+        let needs_rebuild = self.start_damaged(id).await;
+        if needs_rebuild {
+            self.cluster.node(id).kill();
+            copy_folder(&copy, &data_dir);
+            self.cluster.node(id).start().unwrap();
+        }
+        self.cluster.wait_until_close(SOON, 100).await.unwrap();
+        scrub(&self.cluster, id).await;
+        let outcome = if needs_rebuild { "stopped, needs rebuild" } else { "stopped, repaired" };
+        *self.counts.entry((outcome, kind)).or_default() += 1;
+        wait_for_writes(&self.load, 20).await;
+    }
+
+    /// Returns false when the node serves, and true when it exits because it needs a rebuild.
+    async fn start_damaged(&mut self, id: u32) -> bool {
+        let node = self.cluster.node(id);
+        node.start().unwrap();
+        until("a verdict on the disk", async || {
+            if node.has_ended() {
+                let said = last_lines(&node.log_path(), 20);
+                let code = node.exit_status().and_then(|status| status.code());
+                assert!(
+                    matches!(code, Some(4 | 74)) && said.contains("member rebuild"),
+                    "{code:?}: {said}"
+                );
+                return true;
+            }
+            let Some(status) = node.status().await else { return false };
+            // A single peer can still fence the node.
+            let is_accepted = status.peers.iter().all(|peer| peer.connected);
+            is_accepted && status.cannot_serve.is_none() && status.leader.is_some()
+        })
+        .await;
+        node.has_ended()
+    }
+
+    /// No client has noticed anything, and all nodes start from their disks.
+    async fn finish(self) {
+        let Experiment { mut cluster, load, counts, .. } = self;
+        let mut finished = load.stop().await;
+        let total = finished.stats.total();
+        assert_eq!((total.failed, total.unknown), (0, 0), "{:?}", total.words);
+        for id in 1..=3 {
+            cluster.node(id).kill();
+        }
+        for id in 1..=3 {
+            cluster.node(id).start().unwrap();
+        }
+        cluster.wait_until_caught_up(SOON).await.unwrap();
+        let proof = finished.verify(&cluster.target(), SOON, Limits::default()).await;
+        assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
+        crate::show(&format!("during {} writes: {counts:#?}", total.writes_ok));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_notice_no_repair_at_any_node() {
+    let mut experiment = Experiment::start(1).await;
+    for (id, harm) in (1..).zip(HARMS) {
+        for kind in &KINDS[..2] {
+            experiment.damage_running(id, kind, harm).await;
+        }
+    }
+    let before = scrub(&experiment.cluster, 1).await;
+    fs::remove_dir_all(experiment.cluster.node(1).data_dir().join("snapshots")).unwrap();
+    assert_eq!(
+        scrub(&experiment.cluster, 1).await,
+        before + 2,
+        "the folder of the snapshots was removed"
+    );
+    experiment.damage_stopped(2, KINDS[0], "changed", false).await;
+    experiment.damage_stopped(3, KINDS[1], "cut", true).await;
+    experiment.finish().await;
+}
+
+mod long_runs {
+    use super::*;
+
+    /// Two of three damages hit the journal or a snapshot, because these have nearly all bytes.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "long run"]
+    async fn two_hundred_random_damages_stay_unnoticed() {
+        let mut experiment = Experiment::start(2).await;
+        for number in 0..200 {
+            let random = &mut experiment.random;
+            let kinds = if random.random_bool(0.5) { &KINDS[..2] } else { &KINDS[..] };
+            let (kind, harm) = (*kinds.choose(random).unwrap(), *HARMS.choose(random).unwrap());
+            let (id, is_killed) = (random.random_range(1..=3), random.random_bool(0.5));
+            match number % 2 {
+                0 => experiment.damage_running(id, kind, harm).await,
+                _ => experiment.damage_stopped(id, kind, harm, is_killed).await,
+            }
+        }
+        experiment.finish().await;
+    }
+}

@@ -1,0 +1,300 @@
+//! Tests snapshots of real nodes: damaged files, and the trimming of the log.
+
+mod long_runs;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ctl::local::{Spec, last_lines};
+use e2e::local_cluster::{SOON, TestCluster, bytes_below, call, start, status_of};
+use redis_client::resp::Reply;
+use redis_client::{Client, CommandResult};
+use test_support::wait::until;
+
+const MIB: usize = 1 << 20;
+const VALUE_BYTES: usize = 8 << 10;
+/// Number of commands that a client sends before it waits for the replies.
+const PIPELINE: usize = 32;
+
+/// Sets small file sizes, so that a few seconds of writing cause many snapshots and trim the log
+/// many times.
+fn small(spec: &mut Spec) {
+    spec.behaviour.segment_bytes = 1 << 20;
+    spec.behaviour.snapshot_every_bytes = 1 << 20;
+    spec.behaviour.command_bytes_max = 256 << 10;
+}
+
+async fn small_snapshots() -> TestCluster {
+    start(3, small).await
+}
+
+/// Writes values to `keys` keys in turn, until `mebibytes` MiB are written.
+async fn overwrite(client: &mut Client, keys: usize, mebibytes: usize, round: u8) {
+    let value = vec![round; VALUE_BYTES];
+    let count = mebibytes * MIB / VALUE_BYTES;
+    let mut done = 0;
+    while done < count {
+        let batch: Vec<_> = (done..(done + PIPELINE).min(count))
+            .map(|number| {
+                let key = format!("key:{}", number % keys);
+                vec!["SET".into(), key.into(), value.clone().into()]
+            })
+            .collect();
+        for (command, result) in batch.iter().zip(client.run(&batch).await) {
+            match result {
+                CommandResult::Done(_) => done += 1,
+                // Repeat the write. Writing the same value twice does no harm.
+                CommandResult::Refused(_) | CommandResult::Unknown(_) => {
+                    let words: Vec<&[u8]> = command.iter().map(|word| &word[..]).collect();
+                    assert_eq!(call(client, &words).await, Reply::Simple("OK".into()));
+                    done += 1;
+                }
+            }
+        }
+    }
+}
+
+/// Writes until the other two nodes have trimmed log entries that the node `absent` lacks.
+async fn trim_entries_that_are_missing(
+    cluster: &TestCluster,
+    absent: u32,
+    client: &mut Client,
+    keys: usize,
+) {
+    let others = [absent % 3 + 1, (absent + 1) % 3 + 1];
+    let last_slot = status_of(cluster, others[0]).await.chosen_slot;
+    for other in others {
+        until("the trimming of entries that the absent node lacks", async || {
+            overwrite(client, keys, 1 + keys * VALUE_BYTES / MIB / 8, b't').await;
+            status_of(cluster, other).await.first_kept_slot > last_slot + 1
+        })
+        .await;
+    }
+}
+
+/// Returns the complete snapshot files, oldest first.
+fn snapshots(data_dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(data_dir.join("snapshots")).into_iter().flatten().flatten();
+    let mut files: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    files.retain(|path| {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        name.starts_with("snapshot-") && !name.ends_with(".part")
+    });
+    files.sort();
+    files
+}
+
+fn slot_of(snapshot: &Path) -> u64 {
+    let name = snapshot.file_name().unwrap().to_str().unwrap();
+    name.rsplit('-').next().unwrap().parse().unwrap()
+}
+
+fn rot(file: &Path) {
+    let mut bytes = fs::read(file).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(file, bytes).unwrap();
+}
+
+/// Checks that `node` votes again: another node is stopped, so writes need the vote of `node`.
+async fn is_needed_and_there(cluster: &mut TestCluster, node: u32) {
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    let other = node % 3 + 1;
+    cluster.node(other).kill();
+    let mut client = Client::new(cluster.target(), 0);
+    overwrite(&mut client, 50, 1, b'n').await;
+    cluster.node(other).start().unwrap();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+}
+
+/// The newest snapshot of a stopped node is damaged. The older snapshot and the log after it are
+/// intact, so the node must start from them and catch up. The peers must not mistake its data for
+/// an old copy, which they would refuse (PITFALLS 7, 10).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_starts_from_the_older_snapshot_if_the_newest_is_damaged() {
+    let mut cluster = small_snapshots().await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let victim = leader % 3 + 1;
+    let data_dir = cluster.node(victim).data_dir();
+    let mut client = Client::new(cluster.target(), 0);
+    until("two snapshots", async || {
+        overwrite(&mut client, 50, 1, b'a').await;
+        snapshots(&data_dir).len() == 2
+    })
+    .await;
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.node(victim).kill();
+    let files = snapshots(&data_dir);
+    let newest = files.last().unwrap();
+    rot(newest);
+    cluster.node(victim).start().unwrap();
+    is_needed_and_there(&mut cluster, victim).await;
+    let log = fs::read_to_string(cluster.node(victim).log_path()).unwrap();
+    assert!(log.contains("a damaged snapshot; trying the previous one"), "{log}");
+    let name = newest.file_name().unwrap().to_str().unwrap();
+    assert!(log.contains(name), "the bad file is named: {log}");
+}
+
+/// The newest snapshot of a node came from a peer, and its file is damaged. The node also has an
+/// older snapshot, but not the log entries that follow it. Only a record in the journal shows up to
+/// which slot the node had data. Without this record, the peers would mistake its data for an old
+/// copy and refuse the node.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_with_a_damaged_received_snapshot_is_not_refused() {
+    let mut cluster = small_snapshots().await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let victim = leader % 3 + 1;
+    let data_dir = cluster.node(victim).data_dir();
+    let mut client = Client::new(cluster.target(), 0);
+    until("a snapshot of its own", async || {
+        overwrite(&mut client, 50, 1, b'a').await;
+        !snapshots(&data_dir).is_empty()
+    })
+    .await;
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    cluster.node(victim).kill();
+    let own = slot_of(snapshots(&data_dir).last().unwrap());
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    trim_entries_that_are_missing(&cluster, victim, &mut client, 50).await;
+    // Configure the node so that it takes no more snapshots of its own. Its next snapshot then
+    // comes from a peer.
+    let config = cluster.node(victim).config_path();
+    let text = fs::read_to_string(&config).unwrap();
+    let every = "snapshot_every_bytes = ";
+    assert!(text.contains(every), "{text}");
+    fs::write(&config, text.replace(&format!("{every}{MIB}"), &format!("{every}{}", MIB << 20)))
+        .unwrap();
+    cluster.node(victim).start().unwrap();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    until("two files", async || snapshots(&data_dir).len() == 2).await;
+    // The peers must know up to which slot the node has data. The node reports this to them twice a
+    // second, so wait for some reports.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    cluster.node(victim).kill();
+    let log = fs::read_to_string(cluster.node(victim).log_path()).unwrap();
+    let files = snapshots(&data_dir);
+    let [_, installed] = &files[..] else { panic!("two files are kept: {files:?}") };
+    // Check that the newest snapshot came from a peer, and was not written by the node itself.
+    assert!(slot_of(installed) > own && log.contains("snapshot installed"), "{files:?}: {log}");
+    rot(installed);
+    cluster.node(victim).start().unwrap();
+    // No client writes now, so the node can catch up only if it asks for the missing data.
+    let caught_up = cluster.wait_until_caught_up(SOON).await;
+    let log = fs::read_to_string(cluster.node(victim).log_path()).unwrap();
+    assert!(log.contains("a damaged snapshot; trying the previous one"), "{log}");
+    if let Err(error) = caught_up {
+        panic!("{error}\n{}", last_lines(&cluster.node(victim).log_path(), 20));
+    }
+    is_needed_and_there(&mut cluster, victim).await;
+}
+
+/// The newest snapshots of two running nodes are damaged. These nodes must not send the damaged
+/// files. The third node, which needs a snapshot, must still catch up (PITFALLS 6, 68).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_snapshot_is_not_sent() {
+    let mut cluster = small_snapshots().await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let victim = leader % 3 + 1;
+    let others = [leader, victim % 3 + 1];
+    let mut client = Client::new(cluster.target(), 0);
+    cluster.node(victim).kill();
+    trim_entries_that_are_missing(&cluster, victim, &mut client, 50).await;
+    // All clients have stopped. Wait until no file changes, because then every node has written its
+    // last snapshot.
+    let data_dirs = others.map(|id| cluster.node(id).data_dir());
+    let newest = || data_dirs.clone().map(|dir| snapshots(&dir).pop().expect("a snapshot"));
+    let is_writing = || {
+        let mut files =
+            data_dirs.iter().flat_map(|dir| fs::read_dir(dir.join("snapshots")).unwrap());
+        files.any(|file| {
+            let name = file.unwrap().file_name();
+            let name = name.to_string_lossy();
+            name.starts_with("snapshot-") && name.ends_with(".part")
+        })
+    };
+    let mut rotten = newest();
+    until("snapshots that stay the newest", async || {
+        rotten = newest();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        !is_writing() && rotten == newest()
+    })
+    .await;
+    rotten.iter().for_each(|file| rot(file));
+    cluster.node(victim).start().unwrap();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    let log = |id: u32| fs::read_to_string(cluster.nodes[id as usize - 1].log_path()).unwrap();
+    let found =
+        others.iter().filter(|id| log(**id).contains("cannot read the snapshot that a peer needs"));
+    assert!(found.count() > 0, "no node has checked its damaged snapshot: {}", log(leader));
+    assert!(!log(victim).contains("receive a snapshot"), "{}", log(victim));
+    is_needed_and_there(&mut cluster, victim).await;
+    cluster.nobody_died().unwrap();
+}
+
+/// PITFALLS 71: the other nodes must not keep their log for a dead node, so their disk use stays
+/// bounded. The dead node gets a snapshot when it is back.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_is_trimmed_while_a_peer_is_dead() {
+    const KEYS: usize = 100;
+    const WRITTEN_MIB: usize = 8;
+    let mut cluster = small_snapshots().await;
+    let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+    let dead = leader % 3 + 1;
+    cluster.node(dead).kill();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    let mut client = Client::new(cluster.target(), 0);
+    overwrite(&mut client, KEYS, WRITTEN_MIB, b'd').await;
+    trim_entries_that_are_missing(&cluster, dead, &mut client, KEYS).await;
+    let alive = cluster.nodes.iter().filter(|node| node.pid().is_some());
+    let dirs: Vec<PathBuf> = alive.map(|node| node.data_dir()).collect();
+    assert_eq!(dirs.len(), 2);
+    let held = || dirs.iter().map(|dir| bytes_below(dir)).max().expect("two of them");
+    let before = held();
+    overwrite(&mut client, KEYS, 4 * WRITTEN_MIB, b'f').await;
+    // A node keeps the log after its second newest snapshot. If a snapshot was slow, this log is
+    // long, and only further writes cause the snapshots that trim it.
+    let most = before + (WRITTEN_MIB * MIB) as u64;
+    until("disks that hold no more than before", async || {
+        overwrite(&mut client, KEYS, 1, b'f').await;
+        held() <= most
+    })
+    .await;
+
+    cluster.node(dead).start().unwrap();
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    let status = status_of(&cluster, dead).await;
+    assert!(status.snapshot_slot > 0, "the node must have received a snapshot");
+    assert!(was_sent_a_snapshot(&cluster, dead));
+}
+
+/// PITFALLS 71: after a short stop, a node must get the missed entries from the log, and no
+/// snapshot.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarted_node_needs_no_snapshot() {
+    const KEYS: usize = 100;
+    let mut cluster = start(3, |spec| {
+        small(spec);
+        spec.behaviour.snapshot_every_bytes = 2 << 20;
+    })
+    .await;
+    let mut client = Client::new(cluster.target(), 0);
+    overwrite(&mut client, KEYS, 8, b'a').await;
+    for round in [b'b', b'c', b'd'] {
+        let leader = cluster.wait_until_caught_up(SOON).await.unwrap();
+        let away = leader % 3 + 1;
+        cluster.node(away).kill();
+        // Write so little that no node takes two new snapshots. A node keeps the log after its
+        // second newest snapshot, so the journal still has all entries that the stopped node has
+        // missed. Only half of them are in memory.
+        overwrite(&mut client, KEYS, 1, round).await;
+        cluster.node(away).start().unwrap();
+        cluster.wait_until_caught_up(SOON).await.unwrap();
+        assert!(!was_sent_a_snapshot(&cluster, away), "n{away} was away for 1 MiB only");
+    }
+}
+
+fn was_sent_a_snapshot(cluster: &TestCluster, node: u32) -> bool {
+    let node = &cluster.nodes[node as usize - 1];
+    fs::read_to_string(node.log_path()).unwrap().contains("snapshot installed")
+}

@@ -1,0 +1,176 @@
+//! Restarts and updates of a simulated node, through a real sshd.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use deploy::artifacts::render;
+use deploy::execute::run::Run;
+use deploy::learn::facts::{self, AllFacts, Facts};
+use deploy::plan::{self, HostPlan, Plan, Step};
+use deploy::progress::Progress;
+use deploy::protocol::{Deployment, Place, Start, TakeLock, Trial, Undo, WriteSettings};
+use deploy::reach::fleet::{Fleet, Member};
+use deploy::{digest, layout};
+use serde_json::json;
+
+use e2e::binaries::host_binary;
+use e2e::sshd::Sshd;
+
+const HEALTHY: &str = r#"{"id":1,"leader":1,"can_accept":true}"#;
+
+/// Two hosts. n1 runs the `new` deployment, and has run the `old` one before. n2 has no node.
+struct Cluster {
+    inventory: hosts::Inventory,
+    fleet: Fleet,
+    old: Deployment,
+    new: Deployment,
+    sshd: Sshd,
+}
+
+impl Cluster {
+    async fn start() -> Option<Cluster> {
+        let sshd = Sshd::start()?;
+        sshd.give_folders_away("n1");
+        let (inventory, fleet) = sshd.hosts(&["n1", "n2"]).await;
+        let (n1, path) = (&fleet.members[0], |name: &str| sshd.folder.path().join(name));
+        n1.session.ask("lock", TakeLock(Default::default())).await.unwrap();
+
+        // The program `cc` exists on this machine, because Cargo has linked this test with it.
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/host/tests/host/node.c");
+        let built = Command::new("cc").arg(source).arg("-o").arg(path("node")).status();
+        assert!(built.unwrap().success());
+        let release = digest::of_file(&path("node")).unwrap();
+        n1.session
+            .upload("copy", &path("node"), Place::Release, &release, &|_, _| ())
+            .await
+            .unwrap();
+        let setup = render::setup(&inventory, &n1.host);
+        let program = digest::of_file(&host_binary()).unwrap();
+        let deploy = async |name: &str| {
+            let text = format!("data_dir = {:?}\n[behaviour]\n# {name}\n", path("n1-data"));
+            let settings = digest::name(&digest::of_bytes(text.as_bytes())).to_owned();
+            n1.session.ask("write", WriteSettings(text)).await.unwrap();
+            let [release, watcher] = [&release, &program].map(|it| digest::name(it).to_owned());
+            Deployment { release, settings, watcher, setup: setup.name() }
+        };
+        let (old, new) = (deploy("old").await, deploy("new").await);
+
+        // The request `SetUp` could write to a crontab of this machine, so install the watcher here.
+        fs::copy(host_binary(), path("n1/paxos-host")).unwrap();
+        let installation = json!({ "setup": setup, "unit": "", "program": program });
+        let stored = path("n1").join(layout::watcher(&new.watcher));
+        fs::create_dir_all(stored.parent().unwrap()).unwrap();
+        fs::copy(host_binary(), stored).unwrap();
+        let file = path("n1").join(layout::setup(&new.watcher, &new.setup));
+        fs::write(file, installation.to_string()).unwrap();
+        let state = json!({ "current": new, "previous": old, "installation": installation });
+        fs::write(path("n1/state.json"), state.to_string()).unwrap();
+        fs::write(path("n1/access.toml"), "").unwrap();
+        fs::write(path("n1/members.toml"), "id = 1\nid = 2\n").unwrap();
+        let identity =
+            json!({ "id": 1, "cluster_uuid": "c0", "incarnation": "1f", "public_key": "ab" });
+        fs::write(path("n1-data").join(layout::IDENTITY), identity.to_string()).unwrap();
+        sshd.give_folders_away("n1");
+
+        let cluster = Cluster { inventory, fleet, old, new, sshd };
+        cluster.set_status(HEALTHY);
+        let start = Start { restarts: false, keeps_clients: false, trial: None, trial_seconds: 0 };
+        cluster.n1().session.ask("start", start).await.unwrap();
+        Some(cluster)
+    }
+
+    fn n1(&self) -> &Member {
+        &self.fleet.members[0]
+    }
+
+    fn set_status(&self, page: &str) {
+        fs::write(self.sshd.folder.path().join("n1-data/status"), page).unwrap();
+    }
+
+    async fn facts(&self) -> Facts {
+        Facts { status: None, ..facts::read(self.n1()).await.unwrap() }
+    }
+
+    fn rollback(&self, facts: &AllFacts) -> Plan {
+        plan::roll_back(&self.inventory, &[&self.inventory.hosts[0]], facts).unwrap()
+    }
+
+    async fn execute(&self, plan: &Plan, healthy_within: Duration) -> deploy::Result<()> {
+        let progress = Progress::new(|_| ());
+        let mut run = Run::new(&self.inventory, plan, &self.fleet, &progress);
+        run.healthy_within = healthy_within;
+        run.execute().await
+    }
+}
+
+/// After this signal, the simulated node has a final exit code. So its watcher ends too.
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        let starts = fs::read_to_string(self.sshd.folder.path().join("n1-data/starts"));
+        if let Some(pid) = starts.unwrap_or_default().lines().last() {
+            let _ = Command::new("kill").args(["-USR2", pid]).output();
+        }
+    }
+}
+
+/// While n1 restarts with its former settings on trial, n2 exits. Only the state of n1 decides
+/// whether n1 keeps these settings.
+#[tokio::test]
+async fn trial_depends_only_on_the_restarted_node() {
+    let Some(cluster) = Cluster::start().await else { return };
+    let n1 = cluster.facts().await;
+    let plan = cluster.rollback(&BTreeMap::from([(1, n1.clone()), (2, n1)]));
+    for (status, says, kept) in [
+        (r#"{"id":1,"can_accept":true}"#, "does not work with its new release", &cluster.new),
+        (HEALTHY, "keeps the former release", &cluster.old),
+    ] {
+        cluster.set_status(status);
+        let seconds = if status == HEALTHY { 60 } else { 1 };
+        let error = cluster.execute(&plan, Duration::from_secs(seconds)).await.unwrap_err();
+        assert!(error.to_string().contains(says), "{error:?}");
+        let n1 = cluster.facts().await;
+        assert_eq!((&n1.process.unwrap().deployment, n1.supervisor.trial), (kept, None));
+    }
+}
+
+/// An interrupted `up` has left n1 on trial. The host ends this trial right before the rollback. So
+/// n1 runs the right deployment already, and the rollback must not take it further back.
+#[tokio::test]
+async fn rollback_of_a_trial_that_has_just_ended_undoes_no_second_change() {
+    let Some(cluster) = Cluster::start().await else { return };
+    let trial = Trial { deployment: cluster.old.clone(), is_rollback: false };
+    let start = Start {
+        restarts: true,
+        keeps_clients: false,
+        trial: Some(trial.clone()),
+        trial_seconds: 600,
+    };
+    cluster.n1().session.ask("restart", start).await.unwrap();
+    let plan = cluster.rollback(&BTreeMap::from([(1, cluster.facts().await)]));
+    cluster.n1().session.ask("undo", Undo(trial)).await.unwrap();
+    cluster.execute(&plan, Duration::from_secs(60)).await.unwrap();
+    assert_eq!(cluster.facts().await.current.as_ref(), Some(&cluster.new));
+}
+
+/// n1 leads. It accepts each change of an address, but never shows it.
+#[tokio::test]
+async fn hostile_answers_about_members_are_refused() {
+    let Some(cluster) = Cluster::start().await else { return };
+    cluster.set_status(r#"{"id":1,"role":"leader"}"#);
+    let mut plan = plan::start(&cluster.inventory, &[], &BTreeMap::new()).unwrap();
+    // Another host has named these addresses.
+    for (address, says) in [("--config=/x:1", "would be an option"), ("a:1", "does not show it")] {
+        let at = |address: &str| {
+            let [peer, client, http] = [address; 3].map(str::to_owned);
+            plan::addresses::Addresses { peer, client, http }
+        };
+        let step = Step::ChangeAddresses { from: at("b:1"), now: at(address), to: at("c:1") };
+        plan.hosts = vec![HostPlan { id: 1, steps: vec![step], ..HostPlan::default() }];
+        let change = cluster.execute(&plan, Duration::ZERO);
+        let ended = tokio::time::timeout(Duration::from_secs(60), change).await;
+        let error = ended.expect("the change never ends").unwrap_err();
+        assert!(error.to_string().contains(says), "{error}");
+    }
+}

@@ -1,0 +1,116 @@
+//! A real terminal for tests: a tmux server of its own, with one shell.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use crate::skipped;
+use test_support::wait::blocking::within;
+
+pub(crate) const ROWS: usize = 24;
+/// A picture takes about a second, or ten with the start of nine nodes on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Dropping this value closes the terminal, which ends its programs.
+pub(crate) struct Tmux {
+    folder: tempfile::TempDir,
+}
+
+impl Tmux {
+    /// Opens a terminal with a shell in `dir`. Without tmux, prints the reason and returns `None`.
+    pub(crate) fn open(dir: &Path, columns: usize) -> Option<Tmux> {
+        if Command::new("tmux").arg("-V").output().is_err() {
+            skipped("no tmux (Debian: tmux)");
+            return None;
+        }
+        let tmux = Tmux { folder: tempfile::tempdir().unwrap() };
+        let (dir, columns, rows) = (dir.to_str().unwrap(), columns.to_string(), ROWS.to_string());
+        tmux.run(&[
+            "new-session",
+            "-d",
+            "-c",
+            dir,
+            "-x",
+            &columns,
+            "-y",
+            &rows,
+            "env",
+            "PS1=$ ",
+            "sh",
+        ]);
+        tmux.until("a prompt", |screen| screen.starts_with('$'));
+        Some(tmux)
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new("tmux");
+        command.args(["-u", "-f", "/dev/null", "-S"]).arg(self.folder.path().join("socket"));
+        command.args(args).env_remove("PAXOS_INVENTORY");
+        command
+    }
+
+    fn run(&self, args: &[&str]) -> String {
+        let output = self.command(args).output().unwrap();
+        assert!(output.status.success(), "tmux {args:?}: {output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// Types a command. When it has ended, the shell prints `exit code N`.
+    pub(crate) fn enter(&self, command: &str) {
+        self.run(&["send-keys", &format!("trap : INT; {command}; echo exit code $?"), "Enter"]);
+    }
+
+    /// Types a line for the running command.
+    pub(crate) fn answer(&self, line: &str) {
+        self.run(&["send-keys", line, "Enter"]);
+    }
+
+    pub(crate) fn press_ctrl_c(&self) {
+        self.run(&["send-keys", "C-c"]);
+    }
+
+    pub(crate) fn resize(&self, columns: usize) {
+        self.run(&["resize-window", "-x", &columns.to_string(), "-y", &ROWS.to_string()]);
+    }
+
+    /// Tells the programs that the terminal has this width, but does not resize it.
+    pub(crate) fn report_width(&self, columns: usize) {
+        let device = self.run(&["display-message", "-p", "#{pane_tty}"]);
+        let stty = ["-F", device.trim(), "cols", &columns.to_string()];
+        assert!(Command::new("stty").args(stty).status().unwrap().success());
+    }
+
+    /// Returns the visible lines. A line that the terminal has wrapped is returned as one long line.
+    pub(crate) fn screen(&self) -> String {
+        self.run(&["capture-pane", "-p", "-J"])
+    }
+
+    /// Returns the lines that have scrolled away, and then the visible lines.
+    pub(crate) fn history(&self) -> String {
+        self.run(&["capture-pane", "-p", "-J", "-S", "-"])
+    }
+
+    /// Waits for a screen for which `is_wanted` returns true, and returns it.
+    #[track_caller]
+    pub(crate) fn until(&self, what: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+        match within(PATIENCE, || Some(self.screen()).filter(|screen| is_wanted(screen))) {
+            Some(screen) => screen,
+            None => panic!("not within {PATIENCE:?}: {what}\n{}", self.screen()),
+        }
+    }
+
+    /// Waits until the command has ended with `code`, and returns the screen.
+    #[track_caller]
+    pub(crate) fn until_exit(&self, code: i32) -> String {
+        let has_ended = |screen: &str| screen.lines().any(|line| line.starts_with("exit code "));
+        let screen = self.until("the end of the command", has_ended);
+        assert!(screen.contains(&format!("\nexit code {code}\n")), "{screen}");
+        screen
+    }
+}
+
+impl Drop for Tmux {
+    fn drop(&mut self) {
+        let _ = self.command(&["kill-server"]).output();
+    }
+}

@@ -1,0 +1,134 @@
+//! `paxosctl` turns TLS on and renews certificates on lab hosts.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use deploy::artifacts::certificates::Trust;
+use proof::load::{Load, Spec};
+use redis_client::Target;
+
+use super::issue;
+use crate::lab_site::{Said, Site};
+use e2e::local_cluster::{assert_no_lost_writes, light_load, wait_for_writes};
+
+const ISSUED: &str = r#"ca = "ca.pem", ca_key = "ca.key""#;
+const OWN: &str = r#"ca = "ca.pem", certificate = "{name}.pem", key = "{name}.key""#;
+
+struct Cluster {
+    site: Site,
+    inventory: PathBuf,
+}
+
+impl Cluster {
+    /// Writes an inventory with the first hosts of the lab, and with these keys in `tls`.
+    fn write(&self, hosts: usize, tls: Option<&str>) {
+        let text = fs::read_to_string(self.site.open_inventory()).unwrap();
+        let parts: Vec<&str> = text.split("\n[[host]]").take(1 + hosts).collect();
+        let line = tls.map(|keys| format!("\ntls = {{ {keys} }}")).unwrap_or_default();
+        let text = parts.join("\n[[host]]").replace("[security]", &format!("[security]{line}"));
+        fs::write(&self.inventory, text).unwrap();
+    }
+
+    fn ctl(&self, words: &str) -> Said {
+        let words: Vec<&str> = words.split(' ').collect();
+        self.site.ctl(&self.inventory, &words).never_says("PRIVATE KEY")
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.inventory.with_file_name(name)
+    }
+
+    fn pids(&self) -> [Vec<i32>; 2] {
+        ["n1", "n2"].map(|host| self.site.lab.processes(host, "paxos-node").unwrap())
+    }
+
+    fn target(&self, is_encrypted: bool) -> Target {
+        let nodes = ["n1", "n2"].map(|host| format!("{}:6379", self.site.address(host)));
+        let tls =
+            is_encrypted.then(|| Trust::of(Some(&self.file("ca.pem"))).unwrap().client_config());
+        Target { tls, ..Target::open(nodes.to_vec()) }
+    }
+
+    async fn load(&self, is_encrypted: bool) -> Load {
+        let (prefix, target) = (format!("tls-{is_encrypted}"), self.target(is_encrypted));
+        let load = Load::start(Spec { prefix, ..light_load(target, 2) });
+        wait_for_writes(&load, 10).await;
+        load
+    }
+
+    async fn assert_undisturbed(&self, load: Load) {
+        // A verdict needs 100 operations, and the history has only a third of them.
+        wait_for_writes(&load, 400).await;
+        let finished = load.stop().await;
+        let errors = finished.stats.total().words;
+        assert!(errors.is_empty(), "{errors:?}");
+        assert_no_lost_writes(finished, &self.target(true)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart() {
+    let Some(site) = Site::new("tls", 3) else { return };
+    let cluster = Cluster { inventory: site.lab.dir().join("mine.toml"), site };
+    cluster.write(2, None);
+    cluster.ctl("up").expect(0);
+    let (pids, plain) = (cluster.pids(), cluster.load(false).await);
+
+    cluster.write(2, Some(&format!("{ISSUED}, allow_plain = true")));
+    cluster.ctl("up --dry-run --out plan.json").expect(0).says("`up` creates a CA");
+    assert!(!cluster.file("ca.key").exists());
+    cluster.ctl("up --plan plan.json").expect(0).says("created a CA");
+    assert_eq!(cluster.file("ca.key").metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    let encrypted = cluster.load(true).await;
+    cluster.assert_undisturbed(plain).await;
+
+    // Require TLS, with own certificates that expire in 20 days. First, both are made for n1.
+    let write_files = |host: &str, of: &str| {
+        let pair = issue(cluster.site.lab.dir(), &cluster.site.address(of), 345);
+        fs::write(cluster.file(&format!("{host}.pem")), pair.chain.to_pem()).unwrap();
+        fs::write(cluster.file(&format!("{host}.key")), pair.key.to_pem()).unwrap();
+    };
+    write_files("n1", "n1");
+    write_files("n2", "n1");
+    cluster.write(2, Some(OWN));
+    cluster.ctl("check -n n2").says("FAIL").says("is not valid for 10.");
+    write_files("n2", "n2");
+    cluster.ctl("up --allow lockout").expect(0).says("~ tls: allowed -> required");
+    cluster.ctl("status").says("of n1 expires within 20 days").says("the same for n2");
+
+    cluster.ctl("debug bundle bundle.tar").expect(0);
+    let mut tar = Command::new("tar");
+    let bundle = Said::of(tar.arg("-xOf").arg(cluster.site.path("bundle.tar")).output().unwrap());
+    let key = fs::read_to_string(cluster.file("n1.key")).unwrap();
+    bundle.says("BEGIN CERTIFICATE").never_says(key.lines().nth(2).unwrap());
+
+    // The line `tls` is missing, as after `init --from`.
+    cluster.write(2, None);
+    cluster.ctl("up --yes").expect(2).says("turns TLS off").says("`--allow lockout,less-security`");
+    cluster.ctl("up --yes --allow lockout").expect(2).says("`--allow less-security`");
+
+    cluster.write(2, Some(ISSUED));
+    cluster.ctl("up").expect(0).says("~ certificate: expires");
+    cluster.ctl("status").never_says("certificate");
+    cluster.assert_undisturbed(encrypted).await;
+    assert_eq!(cluster.pids(), pids);
+    fs::rename(cluster.file("ca.key"), cluster.file("away")).unwrap();
+    cluster.ctl("up").expect(0).says("No changes");
+
+    cluster.write(3, Some(ISSUED));
+    cluster.ctl("member add n3 --yes").expect(2).says("the key of the CA is not in");
+    fs::rename(cluster.file("away"), cluster.file("ca.key")).unwrap();
+    cluster.ctl("member add n3 --yes").expect(0);
+    cluster.ctl("call -n n3 SET city Gouda").expect(0);
+
+    cluster.ctl("stop --all --yes").expect(0);
+    for lost in ["n1", "n2"] {
+        cluster.site.lab.output(lost, "rm -r /var/lib/paxos /opt/paxos").unwrap();
+    }
+    let name = cluster.site.lab.name();
+    cluster.ctl(&format!("recover --yes --accept-data-loss {name} --allow missing-data")).expect(0);
+    cluster.ctl("call -n n1 GET city").expect(0).says("Gouda");
+}

@@ -1,0 +1,210 @@
+//! Tests the main promise of this project: every acknowledged write is executed exactly once and is
+//! never lost, even if nodes are killed. PITFALLS 1, 34, 53, 82, 102.
+
+use api::status::StateHash;
+use ctl::verification::agreement::compare_states;
+use e2e::local_cluster::{
+    SOON, TestCluster, as_by_default, ask_node, assert_no_lost_writes, start, status_of,
+    wait_for_writes,
+};
+use e2e::show;
+use proof::check::{Limits, Verdict};
+use proof::load::{Load, Mix, Spec as LoadSpec};
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use serde_json::{Map, Value};
+use test_support::wait::until;
+
+const ROUNDS: u64 = 20;
+const CLIENTS: usize = 8;
+/// Minimum number of acknowledged writes after each kill. Without writes, the round would prove
+/// nothing.
+const WRITES_A_ROUND: u64 = 50;
+/// While clients write, a node counts as caught up if it lags by fewer slots than this.
+const CLOSE_SLOTS: u64 = 1_000;
+
+/// Starts clients with all kinds of writes. Records up to 40 000 operations for the check at the
+/// end.
+fn load_on(cluster: &TestCluster, seed: u64, pipeline: usize) -> Load {
+    let mut spec = LoadSpec::new(cluster.target(), CLIENTS);
+    spec.mix = Mix { set: 35, incr: 25, append: 15, get: 5, register: 20 };
+    spec.seed = seed;
+    spec.pipeline = pipeline;
+    spec.history_max = 40_000;
+    Load::start(spec)
+}
+
+/// Waits until more operations have failed or have an unknown outcome: as many as there are
+/// clients.
+async fn refused_or_unanswered(load: &Load) {
+    let failures = || {
+        let total = load.stats().total();
+        total.failed + total.unknown
+    };
+    let before = failures();
+    until("failed operations", async || failures() >= before + CLIENTS as u64).await;
+}
+
+/// 20 rounds of `kill -9` while clients write. Every third round kills the leader, the others a
+/// random node.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn twenty_kills_lose_no_write_and_repeat_none() {
+    let seed = 7;
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let mut cluster = start(3, |_| ()).await;
+    let load = load_on(&cluster, seed, 1);
+    wait_for_writes(&load, WRITES_A_ROUND).await;
+    let mut leaders_killed = 0;
+    for round in 0..ROUNDS {
+        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        let victim = if round % 3 == 0 { leader } else { rng.random_range(1..=3) };
+        leaders_killed += u64::from(victim == leader);
+        cluster.node(victim).kill();
+        wait_for_writes(&load, WRITES_A_ROUND).await;
+        cluster.node(victim).start().unwrap();
+        // Wait for the restarted node in half of the rounds only. In the other rounds, the next
+        // kill happens while this node is still catching up.
+        if rng.random_bool(0.5) {
+            cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+        } else {
+            status_of(&cluster, victim).await;
+        }
+    }
+    wait_for_writes(&load, WRITES_A_ROUND).await;
+
+    let target = cluster.target();
+    let mut finished = load.stop().await;
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    let proof = finished.verify(&target, SOON, Limits::default()).await;
+    let counts = finished.stats.total();
+    show(&format!(
+        "{ROUNDS} kills ({leaders_killed} of the leader): {} writes acknowledged, {} refused, {} \
+         unknown {:?}; longest time without a write {:?}; {} keys checked, {} operations checked: {}",
+        counts.writes_ok,
+        counts.failed,
+        counts.unknown,
+        counts.words,
+        finished.stats.longest_gap(),
+        proof.audit.keys_checked,
+        proof.recorded,
+        proof.verdict
+    ));
+    assert_eq!(proof.verdict, Verdict::Holds, "{:#?}", proof.audit.findings);
+    assert!(leaders_killed >= ROUNDS / 3, "too few of the kills hit the leader");
+    let mut compared = Err("no node was asked".to_owned());
+    until("a slot whose state hash all three publish", async || {
+        compared = compare_states(&cluster.statuses().await);
+        compared != Ok(0)
+    })
+    .await;
+    show(&format!("states compared at {} slots", compared.expect("equal states")));
+    all_doors_say_the_same(&cluster).await;
+
+    // Kill all nodes at the same time. All acknowledged writes must still be there.
+    for node in &mut cluster.nodes {
+        node.kill();
+    }
+    for node in &mut cluster.nodes {
+        node.start().unwrap();
+    }
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    assert_no_lost_writes(finished, &target).await;
+}
+
+/// PITFALLS 36 and 110: kills the leader while clients use pipelines. Then some commands of a
+/// pipeline are answered, and others are not.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pipelines_survive_kills_of_the_leader() {
+    let mut cluster = start(3, |_| ()).await;
+    let load = load_on(&cluster, 11, 8);
+    for _ in 0..5 {
+        wait_for_writes(&load, WRITES_A_ROUND).await;
+        let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+        cluster.node(leader).kill();
+        wait_for_writes(&load, WRITES_A_ROUND).await;
+        cluster.node(leader).start().unwrap();
+        cluster.wait_until_close(SOON, CLOSE_SLOTS).await.unwrap();
+    }
+    let finished = load.stop().await;
+    cluster.wait_until_caught_up(SOON).await.unwrap();
+    assert_no_lost_writes(finished, &cluster.target()).await;
+}
+
+/// Without a quorum, no write may be acknowledged. When there is a quorum again, writes must
+/// succeed. The final check also finds writes that were refused but executed later (PITFALLS 34).
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_quorum_nothing_is_acknowledged() {
+    let mut cluster = start(3, as_by_default).await;
+    let load = load_on(&cluster, 13, 1);
+    wait_for_writes(&load, 10 * WRITES_A_ROUND).await;
+    let leader = cluster.wait_for_leader(SOON, |_| true).await.unwrap();
+    let followers: Vec<u32> = (1..=3).filter(|id| *id != leader).collect();
+    for follower in &followers {
+        cluster.node(*follower).kill();
+    }
+    // Writes that were sent before the kill may still be acknowledged now. Wait until the clients
+    // have sent new operations and these have failed. By then, all earlier answers have arrived.
+    refused_or_unanswered(&load).await;
+    let before = load.stats().total().writes_ok;
+    refused_or_unanswered(&load).await;
+    assert_eq!(load.stats().total().writes_ok, before, "a write was acknowledged without a quorum");
+    for follower in followers {
+        cluster.node(follower).start().unwrap();
+    }
+    // The check for lost writes gives a verdict only if there were enough acknowledged writes.
+    wait_for_writes(&load, 20 * WRITES_A_ROUND).await;
+    assert_no_lost_writes(load.stop().await, &cluster.target()).await;
+}
+
+/// Fields of a node's status that change even while the cluster is idle, or that only the HTTP page
+/// fills in. They are left out when two statuses are compared.
+const MOVES: [&str; 14] = [
+    "age_ms",
+    "disk_free_bytes",
+    "events",
+    "journal_bytes",
+    "leader_contact_ms",
+    "leader_for_ms",
+    "lease_remaining_us",
+    "memory_free_bytes",
+    "memory_total_bytes",
+    "peers",
+    "stalled_ms",
+    "sync_p99_us",
+    "time_ms",
+    "uptime_ms",
+];
+
+/// An idle node must report the same status over its admin socket and over HTTP. Its metrics must
+/// contain the newest state hash of that status.
+async fn all_doors_say_the_same(cluster: &TestCluster) {
+    for node in &cluster.nodes {
+        let ask = |args: [&str; 2]| ask_node(node, args).unwrap();
+        let status = |args| {
+            let mut status: Map<String, Value> = serde_json::from_str(&ask(args)).unwrap();
+            let moving = MOVES.map(|word| status.remove(word).is_some());
+            assert_eq!(moving, [true; MOVES.len()], "{args:?} lacks some of {MOVES:?}");
+            status
+        };
+        // The HTTP pages may be a tenth of a second old, so repeat the comparison until both
+        // statuses are equal.
+        until(&format!("the same status on all interfaces of {}", node.name), async || {
+            let mut said = status(["admin", "status"]);
+            let metrics = ask(["get", "/metrics"]);
+            if said != status(["get", "/status"]) {
+                return false;
+            }
+            let metric = |name: &str| -> f64 {
+                let mut lines = metrics.lines();
+                let value = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+                value.unwrap_or_else(|| panic!("no {name} in {metrics}")).parse().unwrap()
+            };
+            let hashes: Vec<StateHash> =
+                serde_json::from_value(said["state_hashes"].take()).unwrap();
+            let newest = hashes.last().expect("the node has published a state hash");
+            metric("paxos_state_hash_slot") == newest.slot as f64
+                && metric("paxos_state_hash_low48") == newest.low48() as f64
+        })
+        .await;
+    }
+}

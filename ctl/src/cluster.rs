@@ -1,0 +1,25 @@
+//! The cluster that a command works on: which one it is, which of its hosts are selected, and how
+//! to connect to them.
+
+mod connection;
+pub mod created;
+pub mod discovery;
+mod inventory;
+pub mod login;
+mod selection;
+
+pub use connection::{
+    connect, connect_all, connect_selected, connect_to_change, except_on, of_selected, parallel,
+    refuse_skipped, skipped_json,
+};
+pub use inventory::{
+    is_folder_of_run, load_inventory, load_inventory_quietly, show_insecure, ssh_address,
+};
+pub use selection::{refuse_selection, select, select_all, select_by_kind, select_or_nodes};
+
+use crate::error::{Result, internal};
+
+/// Returns a new identifier or secret: this number of random bytes, as hex digits.
+pub fn random(bytes: usize) -> Result<String> {
+    deploy::digest::random(bytes).map_err(internal("read random bytes from the system"))
+}

@@ -1,0 +1,85 @@
+//! Connects to hosts over ssh, and reports the hosts that a command had to skip.
+
+use deploy::reach::fleet::Fleet;
+use deploy::reach::lock;
+use deploy::reach::ssh::Destination;
+use hosts::{Host, Inventory};
+use serde_json::{Value, json};
+
+use super::selection::select;
+use crate::error::{self, Error, Kind, Result};
+use crate::job::Context;
+
+/// Returns the maximum number of hosts to work on at the same time.
+pub fn parallel(context: &Context, inventory: &Inventory) -> usize {
+    context.global.parallel.map_or(inventory.max_parallel, usize::from)
+}
+
+pub async fn connect(context: &Context, inventory: &Inventory, hosts: &[&Host]) -> Fleet {
+    deploy::reach::fleet::connect(hosts, parallel(context, inventory), |host| {
+        Destination::of(inventory, host)
+    })
+    .await
+}
+
+pub async fn connect_selected(context: &Context, inventory: &Inventory) -> Result<Fleet> {
+    Ok(connect(context, inventory, &select(context, inventory)?).await)
+}
+
+pub async fn connect_all(context: &Context, inventory: &Inventory) -> Fleet {
+    connect(context, inventory, &inventory.hosts.iter().collect::<Vec<_>>()).await
+}
+
+/// Connects to all hosts for a command that changes some of them. A host counts as unreachable if
+/// `paxosctl` cannot write the operator lock there. Otherwise, one bad disk would block all
+/// changes. A dry run takes no lock, and must not write to any host.
+pub async fn connect_to_change(context: &Context, inventory: &Inventory) -> Fleet {
+    let mut fleet = connect_all(context, inventory).await;
+    if context.global.dry_run {
+        return fleet;
+    }
+    let unwritable = lock::skip_unwritable(&mut fleet).await;
+    if context.has_selection() {
+        // The callers report only the errors of selected hosts.
+        context.ui.warn_all(
+            unwritable.iter().map(|it| it.message().and("; treating this host as unreachable")),
+        );
+    }
+    fleet
+}
+
+/// Keeps only the errors of the `selected` hosts.
+pub fn of_selected(selected: &[&Host], errors: impl IntoIterator<Item = Error>) -> Vec<Error> {
+    let is_selected =
+        |error: &Error| selected.iter().any(|host| error.host.as_deref() == Some(&host.name));
+    errors.into_iter().filter(is_selected).collect()
+}
+
+/// Fails if one of `host_errors` is about a selected host, unless `may_skip` is true.
+pub fn refuse_skipped(selected: &[&Host], host_errors: &[Error], may_skip: bool) -> Result<()> {
+    if may_skip {
+        return Ok(());
+    }
+    Error::merge(of_selected(selected, host_errors.to_vec())).map_err(|error| {
+        error.and_hint("`--skip-unreachable` skips this host and continues with the others")
+    })
+}
+
+fn host_names(errors: &[Error]) -> Vec<&str> {
+    errors.iter().filter_map(|error| error.host.as_deref()).collect()
+}
+
+/// Returns the JSON fields that name the skipped hosts, or null if there are none.
+pub fn skipped_json(skipped: &[Error]) -> Value {
+    match host_names(skipped).as_slice() {
+        [] => Value::Null,
+        names => json!({ "result": error::word(Kind::Partly), "skipped": names }),
+    }
+}
+
+/// Returns an error if hosts were skipped. `errors` holds the reason for each of them.
+pub fn except_on(errors: Vec<Error>) -> Result<()> {
+    let doing = format!("done, except on {}", host_names(&errors).join(", "));
+    let hint = "solve the problems of these hosts, and run the command again";
+    Error::merge(errors).map_err(|error| Error::new(Kind::Partly, doing).hint(hint).and(error))
+}

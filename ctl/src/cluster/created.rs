@@ -1,0 +1,49 @@
+//! The file `INVENTORY.created`, which says that the cluster of an inventory has data worth restoring.
+//! `restore` writes it, and so does `up` if the inventory has `[backup]`. If all hosts are replaced, nothing
+//! else shows the former cluster. `up` then asks before it creates an empty one.
+
+use std::fs;
+use std::path::PathBuf;
+
+use hosts::Inventory;
+
+use crate::files;
+use crate::job::Context;
+
+/// True if the file `INVENTORY.created` exists and names this cluster.
+pub fn is_recorded(context: &Context, inventory: &Inventory) -> bool {
+    let found = record_path(context).and_then(|path| fs::read_to_string(path).ok());
+    found.is_some_and(|text| text.lines().next() == Some(&inventory.cluster.name))
+}
+
+/// Writes the file `INVENTORY.created`. An error is ignored, because its folder may be read-only.
+pub fn record(context: &Context, inventory: &Inventory) {
+    if context.global.dry_run || is_recorded(context, inventory) {
+        return;
+    }
+    let text = format!(
+        "{}\n# This cluster was created. If its hosts are blank, `paxosctl up` asks before it creates \
+         an empty one.\n# Keep this file with the inventory. `paxosctl destroy` removes it.\n",
+        inventory.cluster.name
+    );
+    if let Some(path) = record_path(context) {
+        let _ = files::write_atomically(&path, text);
+    }
+}
+
+/// Removes the file `INVENTORY.created`, if this is possible.
+pub fn forget(context: &Context) {
+    if !context.global.dry_run
+        && let Some(path) = record_path(context)
+    {
+        let _ = fs::remove_file(path);
+    }
+}
+
+/// Returns `None` if the inventory is not a file, such as stdin.
+fn record_path(context: &Context) -> Option<PathBuf> {
+    let inventory = context.global.inventory.canonicalize().ok().filter(|it| it.is_file())?;
+    let mut path = inventory.into_os_string();
+    path.push(".created");
+    Some(path.into())
+}

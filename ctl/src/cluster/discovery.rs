@@ -1,0 +1,188 @@
+//! Lets commands in another terminal find and use the cluster of `paxosctl run`.
+//!
+//! Such a cluster has no inventory and no sshd, so `-i` names its folder. While it runs, `run` holds
+//! a mark in this folder (see [`marks`]), and other commands find the mark in `/proc`. So no list of
+//! clusters exists that a killed `run` could leave behind.
+
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use api::messages::Message;
+use config::Members;
+use deploy::reach::ssh::quote_path;
+use hosts::Inventory;
+
+use crate::cli::{Global, Source};
+use crate::cluster;
+use crate::error::file_error;
+use crate::error::{Error, Result};
+use crate::files;
+use crate::job::Context;
+use crate::local::loopback::{self, State};
+use crate::local::marks;
+use crate::local::{LocalNode, SERVERS_MAX, Spec, highest_base_port};
+use crate::ui::Ui;
+
+const MARK: &str = "open-in-paxosctl-run";
+/// The argument `run` as it appears in `/proc/PID/cmdline`.
+const RUN_ARGUMENT: &str = "\0run\0";
+
+/// The cluster of a `paxosctl run`, as another process sees it.
+pub struct RunCluster {
+    spec: Spec,
+}
+
+/// Lets other commands find the cluster in `dir`, until the returned file is closed.
+pub fn announce(dir: &Path) -> Result<File> {
+    let path = dir.join(MARK);
+    marks::hold(&path).map_err(file_error("write", &path))
+}
+
+/// If the user has named no inventory and a `paxosctl run` is running, selects its cluster. A running
+/// cluster of `make ssh_up` has priority, so that `status` and `stop` mean the same cluster.
+pub fn prefer(global: &mut Global, ui: &Ui) -> Result<()> {
+    if global.source != Source::Default || loopback::state() == State::Running {
+        return Ok(());
+    }
+    let here = std::env::current_dir().unwrap_or_default();
+    let mut trusted_folders = Vec::new();
+    for dir in marks::folders(MARK, RUN_ARGUMENT) {
+        match files::check_owner(&dir) {
+            Ok(()) => trusted_folders.push(dir),
+            Err(error) if dir.starts_with(&here) => {
+                let (why, dir) = (Message::join(&error.causes, ": "), quote_path(&dir));
+                ui.warn(format!(
+                    "ignoring the cluster in {dir}, because {why}; `-i {dir}` selects it"
+                ));
+            }
+            // Root sees the clusters of all accounts, and a warning about each would only disturb.
+            Err(_) => {}
+        }
+    }
+    if let Some(dir) = choose_folder(&trusted_folders, &here)? {
+        global.inventory = dir.to_owned();
+        global.source = Source::Run;
+    }
+    Ok(())
+}
+
+/// Chooses among the folders of clusters. Prefers those below the folder `here`, and returns their
+/// relative paths. Returns `None` without any folder, and an error if several remain.
+fn choose_folder<'a>(folders: &'a [PathBuf], here: &Path) -> Result<Option<&'a Path>> {
+    let mut choices: Vec<&Path> = Vec::new();
+    for dir in folders {
+        if dir == here {
+            choices.push(Path::new("."));
+        } else if let Ok(relative) = dir.strip_prefix(here) {
+            choices.push(relative);
+        }
+    }
+    if choices.is_empty() {
+        choices = folders.iter().map(PathBuf::as_path).collect();
+    }
+    if choices.len() <= 1 {
+        return Ok(choices.pop());
+    }
+    let options: Vec<String> =
+        choices.iter().map(|dir| format!("`-i {}`", quote_path(dir))).collect();
+    Err(Error::usage(format!("{} clusters of `paxosctl run` run on this machine", options.len()))
+        .hint(format!("select one with {}", options.join(" or "))))
+}
+
+/// Says which cluster the command uses, and returns its inventory. `read` reads an inventory file.
+/// The second result is `None` unless the cluster belongs to a `paxosctl run`.
+pub fn load(
+    context: &Context,
+    read: fn(&Context) -> Result<Inventory>,
+) -> Result<(Inventory, Option<RunCluster>)> {
+    let Global { inventory: path, source, .. } = &context.global;
+    if !cluster::is_folder_of_run(&context.global) {
+        // `read` names the default file itself, for all commands.
+        if *source != Source::Default {
+            context.ui.say(format!("inventory: {} ({source})", path.display()));
+        }
+        return Ok((read(context)?, None));
+    }
+    context.ui.say(format!("cluster of `paxosctl run`: {} ({source})", path.display()));
+    let cluster = RunCluster::read(path)?;
+    Ok((cluster.inventory()?, Some(cluster)))
+}
+
+impl RunCluster {
+    /// Derives the size and the ports of the cluster in `dir` from its `members.toml`.
+    fn read(dir: &Path) -> Result<RunCluster> {
+        let path = dir.join("members.toml");
+        let members = Members::load(&path).map_err(file_error("read", &path))?.members;
+        let servers = members.len() as u32;
+        let first_client =
+            members.first().and_then(|member| member.client.parse::<SocketAddr>().ok());
+        let first_client = first_client
+            .filter(|first_client| {
+                servers <= SERVERS_MAX && first_client.port() <= highest_base_port(servers)
+            })
+            .ok_or_else(|| file_error("use", &path)("`paxosctl run` has not written this file"))?;
+        let dir = fs::canonicalize(dir).map_err(file_error("find", dir))?;
+        // This process starts no node, so it needs no program.
+        let spec = Spec::new(servers, &dir, PathBuf::new());
+        Ok(RunCluster { spec: Spec { base_port: first_client.port(), ..spec } })
+    }
+
+    /// Makes up an inventory of the local nodes, so that commands can treat them like hosts.
+    fn inventory(&self) -> Result<Inventory> {
+        let mut text = "schema = 1\ncluster.name = \"local\"\n\
+                        security = { peers = \"plain\", clients = \"open\" }\n"
+            .to_owned();
+        for LocalNode { id, name, listen, .. } in (1..=self.spec.servers).map(|id| self.node(id)) {
+            // No command uses the two folders, but each node of a host must have its own.
+            text += &format!(
+                "[[host]]\nname = \"{name}\"\nid = {id}\naddress = \"{}\"\n\
+                 deploy_dir = \"/unused/{name}/deploy\"\ndata_dir = \"/unused/{name}/data\"\n",
+                self.spec.address
+            );
+            for (key, address) in listen.named() {
+                text += &format!("{key}_port = {}\n", address.port());
+            }
+        }
+        let origin = self.spec.dir.display().to_string();
+        hosts::parse(&text, &origin, &self.spec.dir).map_err(file_error("use", &self.spec.dir))
+    }
+
+    pub fn node(&self, id: u32) -> LocalNode {
+        LocalNode::new(&self.spec, id)
+    }
+
+    /// Returns an error if the `paxosctl run` of this cluster has ended, or if this account may not
+    /// change its folder.
+    pub fn check_running(&self) -> Result<()> {
+        let Spec { dir, servers, base_port, .. } = &self.spec;
+        if marks::open_held(&dir.join(MARK)).is_some() {
+            return rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).map_err(|cause| {
+                file_error("use the cluster in", dir)(cause)
+                    .hint("run the command under the account that runs this cluster")
+            });
+        }
+        let parent = quote_path(dir.parent().unwrap_or(dir));
+        Err(Error::usage("the `paxosctl run` of this cluster has ended").hint(format!(
+            "to continue with its data, run: paxosctl run --keep --servers {servers} --base-port \
+             {base_port} --dir {parent}"
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cluster_below_the_current_folder_is_preferred_and_several_need_a_choice() {
+        let folders = ["/a/.run/7379", "/b/.run/7379", "/b/.run/8379"].map(PathBuf::from);
+        let choose = |count, here| choose_folder(&folders[..count], Path::new(here));
+        assert_eq!(choose(0, "/a").unwrap(), None);
+        assert_eq!(choose(1, "/c").unwrap(), Some(Path::new("/a/.run/7379")));
+        assert_eq!(choose(3, "/a").unwrap(), Some(Path::new(".run/7379")));
+        assert_eq!(choose(3, "/a/.run/7379").unwrap(), Some(Path::new(".")));
+        let hint = choose(3, "/b").unwrap_err().advice().to_string();
+        assert_eq!(hint, "select one with `-i .run/7379` or `-i .run/8379`");
+    }
+}

@@ -1,0 +1,70 @@
+//! The text of `paxosctl --help`. It lists the commands in groups, which clap cannot do by itself.
+
+use clap::{Command, CommandFactory, Subcommand};
+
+use crate::commands::{Change, Cli, Run, Save, SetUp, Watch};
+
+const FOOTER: &str = "\
+Try it on this machine:  paxosctl run
+Install it on hosts:     init, check --trust, up, user add
+Details and more:        COMMAND --help, man, completions SHELL";
+
+/// Returns the definition of the command line, with the grouped list as its help text.
+pub fn command() -> Command {
+    let command = Cli::command();
+    let bold = command.get_styles().get_literal();
+    let usage = "paxosctl [-i INVENTORY] COMMAND";
+    let mut text = format!("{{about}}\n{bold}Usage:{bold:#} {usage} [OPTIONS]\n\n");
+    for (title, lines) in [
+        ("Set up", lines::<SetUp>()),
+        ("Watch", lines::<Watch>()),
+        ("Run", lines::<Run>()),
+        ("Change", lines::<Change>()),
+        ("Save", lines::<Save>()),
+    ] {
+        for (index, (name, about)) in lines.iter().enumerate() {
+            let title = if index == 0 { title } else { "" };
+            text += &format!("{bold}{title:8}{bold:#}{name:17}{about}\n");
+        }
+        text.push('\n');
+    }
+    command.help_template(text + FOOTER)
+}
+
+/// Returns the name and the summary of each command of a group. If the group has only one command,
+/// returns those of its subcommands.
+fn lines<Group: Subcommand>() -> Vec<(String, String)> {
+    let group = Group::augment_subcommands(Command::new("group"));
+    let (prefix, parent) = match group.get_subcommands().collect::<Vec<_>>()[..] {
+        [only] => (format!("{} ", only.get_name()), only),
+        _ => (String::new(), &group),
+    };
+    let name_and_summary = |command: &Command| {
+        let about = command.get_about().expect("each command has a doc comment");
+        (format!("{prefix}{}", command.get_name()), about.to_string())
+    };
+    parent.get_subcommands().map(name_and_summary).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn help_shows_every_command_on_one_screen() {
+        command().debug_assert();
+        let help = command().render_long_help().to_string();
+        for command in Cli::command().get_subcommands() {
+            let name = command.get_name();
+            let is_listed = |line: &str| line.get(8..).is_some_and(|rest| rest.starts_with(name));
+            let is_shown = match command.is_hide_set() {
+                // Users reach it through `make ssh_up`.
+                true if name == "loopback" => true,
+                true => FOOTER.contains(&format!(" {name}")),
+                false => help.lines().any(is_listed),
+            };
+            assert!(is_shown, "`{name}` is in no group:\n{help}");
+        }
+        assert!(help.lines().count() <= 43 && help.lines().all(|line| line.len() <= 80), "{help}");
+    }
+}

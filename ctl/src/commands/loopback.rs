@@ -1,0 +1,269 @@
+//! The hidden command behind `make ssh_up`, `ssh_show`, `ssh_down` and `ssh_clean` without `HOSTS`.
+//!
+//! It provides the hosts ([`crate::local::loopback`]). The cluster itself is installed and operated by the
+//! same commands that a user would type.
+
+use std::fs;
+use std::path::Path;
+use std::process::{ExitCode, Stdio};
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use deploy::reach::ssh::quote_path;
+use hosts::Inventory;
+use serde_json::Value;
+use tokio::process::Command;
+
+use crate::cli::DEFAULT_INVENTORY;
+use crate::error::{Error, Kind, Result, file_error, internal};
+use crate::files::{check_owner, write_atomically};
+use crate::job::Context;
+use crate::local::loopback::{Loopback, inventory, sshd};
+use crate::local::setup;
+
+/// Prometheus needs some seconds for its first scrapes.
+const SCRAPED_WITHIN: Duration = Duration::from_secs(20);
+
+/// Operate a cluster on this machine, behind a private sshd. It belongs to the current directory.
+#[derive(Debug, Subcommand)]
+pub enum Action {
+    /// Create or start the cluster.
+    Up {
+        /// First of the 100 ports of a new cluster [default: 7500].
+        #[arg(long, value_name = "PORT")]
+        base_port: Option<String>,
+    },
+    /// Show the status.
+    Show,
+    /// Stop all processes, and keep the data.
+    Down,
+    /// Stop all processes, and delete the data, the keys and the inventory.
+    Clean,
+}
+
+pub async fn run(action: Action, context: &Context) -> Result<ExitCode> {
+    let loopback = Loopback::find()?;
+    if let Some(dir) = &loopback.copied_from {
+        context.ui.say(format!(
+            "ignoring the cluster in {}, because it belongs to another checkout",
+            dir.display()
+        ));
+    }
+    match action {
+        Action::Up { base_port } => up(loopback, base_port.as_deref(), context).await,
+        Action::Show => show(&loopback).await,
+        Action::Down => down(&loopback, context).await.map(|()| ExitCode::SUCCESS),
+        Action::Clean => clean(&loopback, context).await.map(|()| ExitCode::SUCCESS),
+    }
+}
+
+async fn up(
+    mut loopback: Loopback,
+    base_port: Option<&str>,
+    context: &Context,
+) -> Result<ExitCode> {
+    let base_port = base_port.map(|text| setup::number("BASE_PORT", text, inventory::BASE_PORTS));
+    let base_port = base_port.transpose()?.map(|port| port as u16);
+    loopback.create()?;
+    let inventory = prepare_inventory(&loopback, base_port, context).await?;
+    // In a container, /var/tmp may be on a volatile file system.
+    let code = run_paxosctl(&["up", "--yes", "--allow", "volatile-storage,undo-stop"]).await?;
+    if code != ExitCode::SUCCESS {
+        return Ok(code);
+    }
+    let status = wait_until_monitored(context).await?;
+    context.ui.data("");
+    let code = run_paxosctl(&["status"]).await?;
+    let Some(status) = status else { return Ok(code) };
+    context.ui.data(instructions(&inventory, &status, context));
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Writes the inventory unless it exists, checks its ports, and starts the sshd.
+async fn prepare_inventory(
+    loopback: &Loopback,
+    base_port: Option<u16>,
+    context: &Context,
+) -> Result<Inventory> {
+    let path = Path::new(DEFAULT_INVENTORY);
+    let is_new = !path.exists();
+    let old_text = if is_new {
+        inventory::render(&loopback.dir, base_port.unwrap_or(inventory::DEFAULT_BASE_PORT))?
+    } else {
+        check_owner(path)?;
+        fs::read_to_string(path).map_err(file_error("read", path))?
+    };
+    let text = match inventory::has_prometheus() {
+        true => inventory::with_monitor(&old_text),
+        false => old_text.clone(),
+    };
+    // The inventory names the user's key.
+    sshd::create_keys(&loopback.dir).await?;
+    let inventory = inventory::parse(&text)?;
+    if base_port.is_some_and(|port| inventory.all_hosts().all(|host| host.client_port != port)) {
+        return Err(Error::usage(format!(
+            "the cluster exists, with the ports in {DEFAULT_INVENTORY}"
+        ))
+        .hint("omit BASE_PORT, or first delete the cluster and its data with `make ssh_clean`"));
+    }
+    // While a part of the cluster runs, only `up` can tell its ports from those of other processes.
+    if !loopback.has_processes() {
+        check_ports(&inventory, is_new)?;
+    }
+    if is_new || text != old_text {
+        write_atomically(path, text)?;
+    }
+    let port = inventory.hosts[0].ssh.port.ok_or_else(|| {
+        Error::usage(format!("{DEFAULT_INVENTORY} names no port for the sshd"))
+            .hint("add a line `port = NUMBER` under [defaults.ssh]")
+    })?;
+    if sshd::start(&loopback.dir, port).await? {
+        context.ui.say(format!(
+            "started a private sshd at 127.0.0.1:{port}, with its keys and hosts in {}",
+            loopback.dir.display()
+        ));
+    }
+    Ok(inventory)
+}
+
+fn check_ports(inventory: &Inventory, is_new: bool) -> Result<()> {
+    let taken = inventory::taken_ports(inventory);
+    if taken.is_empty() {
+        return Ok(());
+    }
+    let error = taken.into_iter().fold(Error::usage("some ports are in use"), Error::because);
+    let free = inventory::free_base_port().map_or("PORT".to_owned(), |port| port.to_string());
+    Err(error.hint(if is_new {
+        format!("choose other ports: `make ssh_up BASE_PORT={free}`")
+    } else {
+        format!(
+            "stop the processes that use them. Or delete this cluster and its data, and choose other \
+             ports: `make ssh_clean ssh_up BASE_PORT={free}`"
+        )
+    }))
+}
+
+/// Waits until the cluster is healthy, and for a short time until the monitor has scraped all hosts.
+/// Returns the JSON of `status`, or `None` if the cluster has not become healthy.
+async fn wait_until_monitored(context: &Context) -> Result<Option<Value>> {
+    let deadline = Instant::now() + SCRAPED_WITHIN;
+    loop {
+        let mut command = paxosctl(&["status", "--wait", "healthy", "-o", "json"])?;
+        let output = command.output().await.map_err(internal("run `paxosctl status`"))?;
+        if context.interrupt.is_requested() {
+            return Err(Error::new(Kind::Interrupted, "stopped by Ctrl-C"));
+        }
+        if !output.status.success() {
+            return Ok(None);
+        }
+        let status: Value =
+            serde_json::from_slice(&output.stdout).map_err(internal("read the status"))?;
+        let mut services = status["companions"].as_array().into_iter().flatten();
+        let is_scraping = services.any(|it| it["status"]["unread_count"].as_u64() > Some(0));
+        if !is_scraping || Instant::now() >= deadline {
+            return Ok(Some(status));
+        }
+        tokio::time::sleep(Duration::from_millis(300)).await;
+    }
+}
+
+/// Returns the addresses of the cluster, and commands to try.
+fn instructions(inventory: &Inventory, status: &Value, context: &Context) -> String {
+    let node = &inventory.hosts[0];
+    let mut lines = vec![
+        format!("\nstatus page:    http://{}", node.http_endpoint()),
+        format!(
+            "Redis clients:  {}",
+            inventory.gateways().next().unwrap_or(node).client_endpoint()
+        ),
+        format!("inventory:      {DEFAULT_INVENTORY} (after an edit, run `make ssh_up` again)"),
+    ];
+    if !inventory::has_prometheus() {
+        let install = "`sudo .ci/install prometheus && make ssh_up`";
+        lines.push(format!("monitor:        none, because it needs Prometheus: {install}"));
+    }
+    if let Some(leader) = status["leader"]["name"].as_str().and_then(|name| inventory.host(name)) {
+        let paxosctl = &context.ui.paxosctl;
+        let binaries = std::env::current_exe().unwrap_or_default().with_file_name("");
+        lines.extend([
+            format!(
+                "\nWrite a key, and kill the leader {}. Its host starts it again:",
+                leader.name
+            ),
+            format!("  export PATH={}:\"$PATH\"", quote_path(binaries.components().as_path())),
+            format!("  {paxosctl} call SET greeting hello"),
+            format!("  pkill -9 -f '^{}/releases/'", leader.deploy_dir.display()),
+            format!("  {paxosctl} call GET greeting"),
+            format!("  {paxosctl} status"),
+        ]);
+    }
+    lines.push("`make ssh_down` stops everything, and keeps the data.".to_owned());
+    lines.join("\n")
+}
+
+async fn show(loopback: &Loopback) -> Result<ExitCode> {
+    if loopback.copied_from.is_some() || !Path::new(DEFAULT_INVENTORY).exists() {
+        return Err(Error::usage("this checkout has no cluster yet")
+            .hint("`make ssh_up` creates one on this machine"));
+    }
+    if !sshd::is_running(&loopback.dir) {
+        return Err(Error::usage("the sshd of this cluster is stopped")
+            .hint("`make ssh_up` starts the sshd and the cluster"));
+    }
+    run_paxosctl(&["status", "-o", "wide"]).await
+}
+
+async fn down(loopback: &Loopback, context: &Context) -> Result<()> {
+    if !loopback.exists() {
+        context.ui.data("this checkout has no cluster, so nothing was stopped");
+        return Ok(());
+    }
+    if sshd::is_running(&loopback.dir) && loopback.copied_from.is_none() {
+        // The output goes to a file, because its advice needs the sshd.
+        let mut command = paxosctl(&["stop", "--all", "--yes"])?;
+        let output = command.output().await.map_err(internal("run `paxosctl stop`"))?;
+        if !output.status.success() {
+            let log = loopback.dir.join("stop.log");
+            // A full disk must not prevent the stop.
+            let _ = fs::write(&log, [output.stdout, output.stderr].concat());
+            context.ui.warn(format!(
+                "`paxosctl stop` has failed (see {}); stopping the processes with signals",
+                log.display()
+            ));
+        }
+    }
+    loopback.stop_processes().await?;
+    context.ui.data(
+        "the cluster and its sshd are stopped; `make ssh_up` starts them with their data, and `make \
+         ssh_clean` deletes it",
+    );
+    Ok(())
+}
+
+async fn clean(loopback: &Loopback, context: &Context) -> Result<()> {
+    let had_cluster = loopback.exists();
+    loopback.stop_processes().await?;
+    loopback.delete()?;
+    if had_cluster {
+        let dir = loopback.dir.display();
+        context.ui.data(format!("deleted the cluster in {dir}, and its inventory"));
+    }
+    Ok(())
+}
+
+/// Returns a command of this binary for the loopback cluster, even if `PAXOS_INVENTORY` names another.
+/// The variable stays set, so that the hints of the command then contain `-i`.
+fn paxosctl(arguments: &[&str]) -> Result<Command> {
+    let mut command = Command::new(std::env::current_exe().map_err(internal("find paxosctl"))?);
+    if std::env::var_os("PAXOS_INVENTORY").is_some() {
+        command.args(["-i", DEFAULT_INVENTORY]);
+    }
+    command.args(arguments).stdin(Stdio::null());
+    Ok(command)
+}
+
+/// Runs a command with its output on the terminal, and returns its exit code.
+async fn run_paxosctl(arguments: &[&str]) -> Result<ExitCode> {
+    let status = paxosctl(arguments)?.status().await.map_err(internal("run paxosctl"))?;
+    Ok(status.code().map_or(ExitCode::FAILURE, |code| ExitCode::from(code as u8)))
+}

@@ -1,0 +1,263 @@
+//! Backup files on this machine: their names, and how they are written and checked.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+pub use api::backup::series;
+use api::backup::{BackupFacts, CheckedBackup};
+use api::format::mebibytes;
+use deploy::artifacts::release::Release;
+use deploy::local_file::{self, NamedTempFile};
+use monitoring::date::rfc3339;
+use rustix::process::{Resource, Rlimit, setrlimit};
+use tokio::fs::File;
+
+use crate::error::{Error, Kind, Result};
+use crate::error::{file_error, internal};
+
+pub const RDB_HINT: &str = "load it into a server of the same version: `redis-server --bind 127.0.0.1 \
+                            --port 6390 --save '' --dir FOLDER --dbfilename NAME`. Then run \
+                            `paxosctl import redis://127.0.0.1:6390`";
+const ENDING: &str = ".paxos";
+/// Number of characters of a [`stamp`].
+const STAMP_LEN: usize = "20261221T140211.042Z".len();
+/// Maximum memory for the check of a backup. The check keeps no keys, so only a forged file needs
+/// more.
+const CHECK_BYTES_MAX: u64 = 1536 << 20;
+
+/// Returns the present time for a file name, so that sorted names are in the order of their age.
+pub fn stamp() -> String {
+    let now = SystemTime::now();
+    let millis = now.duration_since(UNIX_EPOCH).unwrap_or_default().subsec_millis();
+    format!("{}.{millis:03}Z", rfc3339(now).replace(['-', ':', 'Z'], ""))
+}
+
+/// Returns a new file name in a [`series`].
+pub fn name(series: &str) -> String {
+    format!("{series}-{}{ENDING}", stamp())
+}
+
+/// Returns the path of an empty file beside the backup that `recover` has written. It exists from the
+/// confirmation of the user until the new cluster runs.
+pub fn unfinished_mark(backup: &Path) -> PathBuf {
+    let mut path = backup.as_os_str().to_owned();
+    path.push(".unfinished");
+    path.into()
+}
+
+/// Returns the backups of a [`series`] in a folder, oldest first. They have names like [`name`].
+pub fn list(folder: &Path, series: &str) -> Result<Vec<PathBuf>> {
+    let entries = std::fs::read_dir(folder).map_err(file_error("list", folder))?;
+    let mut found = Vec::new();
+    for entry in entries.flatten() {
+        let is_file = entry.file_type().is_ok_and(|it| it.is_file());
+        if is_file && entry.file_name().to_str().is_some_and(|name| is_in_series(name, series)) {
+            found.push(entry.path());
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
+/// True if `file_name` has the form `SERIES-STAMP.paxos`.
+fn is_in_series(file_name: &str, series: &str) -> bool {
+    let Some(rest) = file_name.strip_prefix(&format!("{series}-")) else { return false };
+    let Some(stamp) = rest.strip_suffix(ENDING) else { return false };
+    stamp.len() == STAMP_LEN && stamp.bytes().all(|b| b.is_ascii_digit() || b"T.Z".contains(&b))
+}
+
+/// Deletes the oldest backups of `series` beside the backup `new`, until `keep` are left. Returns the
+/// number of deleted files.
+pub fn prune(new: &Path, series: &str, keep: usize) -> Result<usize> {
+    // Without the lock, two commands could delete each other's new backup. Some network file
+    // systems cannot lock a folder.
+    let folder = std::fs::File::open(local_file::folder_of(new));
+    let _ = folder.as_ref().map(std::fs::File::lock);
+    let old = surplus(new, series, keep)?;
+    for path in &old {
+        std::fs::remove_file(path).map_err(file_error("delete", path))?;
+    }
+    Ok(old.len())
+}
+
+/// Returns the oldest backups in the folder of the backup `new`. After the caller has deleted them,
+/// `keep` backups are left. Never returns `new` itself, even if its name is older than the others,
+/// because the clock of this machine may have been set back.
+fn surplus(new: &Path, series: &str, keep: usize) -> Result<Vec<PathBuf>> {
+    let mut old = list(local_file::folder_of(new), series)?;
+    let surplus_count = old.len().saturating_sub(keep);
+    old.retain(|path| path.file_name() != new.file_name());
+    old.truncate(surplus_count);
+    Ok(old)
+}
+
+/// Checks that a finished backup matches `expected`, and renames its file to `path`. Returns false
+/// if the backup was not checked, because `releases` has no program for this machine.
+pub async fn finish(
+    partial: NamedTempFile,
+    file: File,
+    path: &Path,
+    expected: &BackupFacts,
+    releases: &BTreeMap<String, Release>,
+) -> Result<bool> {
+    file.sync_all().await.map_err(file_error("write", path))?;
+    drop(file);
+    let found = check(releases, partial.path()).await?;
+    // The host may run another release, which reports other facts about the same file.
+    let fingerprint = |it: &BackupFacts| (it.cluster_uuid.clone(), it.below, it.state_hash.clone());
+    if found.as_ref().is_some_and(|found| fingerprint(&found.facts) != fingerprint(expected)) {
+        let doing = format!("the backup {} is damaged", path.display());
+        return Err(Error::new(Kind::Internal, doing)
+            .because("its state hash differs from that of the snapshot on the host")
+            .hint("check the disk of this machine, then run the command again"));
+    }
+    local_file::persist(partial, path).map_err(file_error("write", path))?;
+    Ok(found.is_some())
+}
+
+/// Like [`check`], but also returns an error if the node program is too old for the backup.
+/// Returns `None` if this machine has no node program to read the backup.
+pub async fn check_for_restore(
+    releases: &BTreeMap<String, Release>,
+    path: &Path,
+) -> Result<Option<CheckedBackup>> {
+    refuse_rdb(path)?;
+    let Some(found) = check(releases, path).await? else { return Ok(None) };
+    let (needed, newest) = (found.facts.store_version, found.store_version_newest);
+    if needed > newest {
+        return Err(Error::usage(format!("cannot restore the backup {}", path.display()))
+            .because(format!(
+                "it needs store version {needed}, but the node program supports only up to {newest}"
+            ))
+            .hint("use the release that the former cluster ran, or a newer one"));
+    }
+    Ok(Some(found))
+}
+
+/// Returns an error with a hint if the file begins like an RDB dump of Redis or Valkey.
+fn refuse_rdb(path: &Path) -> Result<()> {
+    let mut magic = [0; 6];
+    // The check of the backup reports a file that cannot be read.
+    let _ = std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut magic));
+    if !matches!(&magic, b"REDIS0" | b"VALKEY") {
+        return Ok(());
+    }
+    Err(Error::usage(format!("{} is no backup of a cluster", path.display()))
+        .because("it is an RDB file of Redis or Valkey")
+        .hint(RDB_HINT))
+}
+
+/// Reads a backup, and returns facts such as its state hash. Returns `None` if `releases` has no
+/// node program for this machine.
+async fn check(releases: &BTreeMap<String, Release>, path: &Path) -> Result<Option<CheckedBackup>> {
+    let Some(release) = releases.get(std::env::consts::ARCH) else { return Ok(None) };
+    let mut program = tokio::process::Command::new(&release.path);
+    let set_limits = || {
+        let limit_of = |bytes| Rlimit { current: Some(bytes), maximum: Some(bytes) };
+        // If a limit is lower already, it stays.
+        let _ = setrlimit(Resource::Data, limit_of(CHECK_BYTES_MAX));
+        Ok(setrlimit(Resource::Core, limit_of(0))?)
+    };
+    // SAFETY: `set_limits` only makes system calls.
+    unsafe { program.pre_exec(set_limits) };
+    program.args(["backup", "check"]).arg(path).stdin(Stdio::null()).kill_on_drop(true);
+    let doing = format!("read the backup {}", path.display());
+    let output = program.output().await.map_err(internal(&doing))?;
+    if !output.status.success() {
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        return Err(Error::usage(format!("cannot {doing}"))
+            .because("the file is damaged or incomplete, or is not a backup")
+            .because(stderr.trim().trim_start_matches("error: "))
+            .hint("use another backup"));
+    }
+    serde_json::from_slice(&output.stdout).map(Some).map_err(internal(&doing))
+}
+
+pub fn describe(facts: &BackupFacts) -> String {
+    let size = mebibytes(facts.bytes);
+    match last_write(facts) {
+        None => "no data".to_owned(),
+        Some(time) => format!("{} keys, {size}, last write at {time}", facts.keys),
+    }
+}
+
+/// Says which users a new cluster gets from a backup. `facts` is `None` if this machine cannot read
+/// the backup.
+pub fn returning_users(facts: Option<&BackupFacts>) -> String {
+    let users = match facts.map(|facts| facts.users.as_slice()) {
+        Some([]) => return "This data has no users.".to_owned(),
+        Some(names) => format!("These users come back: {}.", names.join(", ")),
+        None => "The users in this data come back.".to_owned(),
+    };
+    users
+        + " They have their passwords and rules of that time. If you have removed or changed a \
+           user since then, do this again in the new cluster."
+}
+
+/// Returns the time of the last write in the backup, or `None` if it has no data.
+pub fn last_write(facts: &BackupFacts) -> Option<String> {
+    let time = UNIX_EPOCH + Duration::from_millis(facts.time_ms);
+    (facts.time_ms > 0).then(|| rfc3339(time))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_backups_of_this_cluster_are_listed() {
+        let folder = tempfile::tempdir().unwrap();
+        let names = [
+            "demo-20260102T030405.000Z.paxos",
+            "demo-20260101T030405.000Z.paxos",
+            "demo-eu-20260101T030405.000Z.paxos",
+            "demo-20260101T030405.000Z.paxos.a1B2c3.paxosctl-part",
+            "demo-before-upgrade.paxos",
+        ];
+        for name in names {
+            std::fs::write(folder.path().join(name), "").unwrap();
+        }
+        let listed = list(folder.path(), "demo").unwrap();
+        assert_eq!(listed, [folder.path().join(names[1]), folder.path().join(names[0])]);
+        std::fs::write(folder.path().join(name("new")), "").unwrap();
+        assert_eq!(list(folder.path(), "new").unwrap().len(), 1);
+    }
+
+    #[tokio::test]
+    async fn check_of_a_backup_has_a_memory_limit() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("paxos-node");
+        std::fs::write(&path, "#!/bin/sh\nulimit -d >&2; exit 1\n").unwrap();
+        std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755))
+            .unwrap();
+        let release = Release {
+            path,
+            digest: String::new(),
+            bytes: 0,
+            store_versions: None,
+            local_only: None,
+        };
+        let releases = BTreeMap::from([(std::env::consts::ARCH.to_owned(), release)]);
+        let error = check(&releases, Path::new("forged.paxos")).await.unwrap_err();
+        assert_eq!(error.causes[1].to_string(), (CHECK_BYTES_MAX >> 10).to_string());
+    }
+
+    #[test]
+    fn new_backup_with_the_oldest_name_is_kept() {
+        let folder = tempfile::tempdir().unwrap();
+        let paths = ["01", "02", "03"]
+            .map(|day| folder.path().join(format!("demo-202601{day}T030405.000Z.paxos")));
+        for path in &paths {
+            std::fs::write(path, "").unwrap();
+        }
+        let [first, second, third] = &paths;
+        let surplus = |new, keep| surplus(new, "demo", keep).unwrap();
+        assert_eq!(surplus(first, 2), std::slice::from_ref(second));
+        assert_eq!(surplus(first, 1), [second.clone(), third.clone()]);
+        assert_eq!(surplus(third, 2), std::slice::from_ref(first));
+        assert!(surplus(first, 3).is_empty());
+    }
+}

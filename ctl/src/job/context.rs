@@ -1,0 +1,132 @@
+//! The state of a running command, and how it reports progress and results.
+
+use std::time::Instant;
+
+use api::messages::{Command, Verb};
+use deploy::progress::{Event, Progress};
+use serde_json::{Value, json};
+
+use crate::cli::{Format, Global};
+use crate::ui::{Cell, Interrupt, Ui, Unit};
+
+#[derive(Debug)]
+pub struct Context {
+    pub global: Global,
+    pub ui: Ui,
+    pub interrupt: Interrupt,
+    pub began: Instant,
+}
+
+impl Context {
+    pub fn json(&self) -> bool {
+        matches!(self.global.output, Format::Json | Format::WideJson)
+    }
+
+    /// Prints the result of a command: `json` with the option `-o json`, otherwise `text`.
+    pub fn print(&self, json: Value, text: impl AsRef<str>) {
+        self.ui.finish_progress();
+        if !self.print_json(json) {
+            self.ui.data(text);
+        }
+    }
+
+    /// With the option `-o json`, prints the result of a command and returns true. Otherwise
+    /// returns false.
+    pub fn print_json(&self, mut json: Value) -> bool {
+        if self.json() {
+            json["schema_version"] = 1.into();
+            self.ui.json(&json);
+        }
+        self.json()
+    }
+
+    /// Prints a list as a table, or with `-o json` as the field `name` of an object.
+    pub fn print_list(
+        &self,
+        name: &str,
+        head: &[&str],
+        items: impl IntoIterator<Item = (Value, Vec<Cell>)>,
+    ) {
+        let (json, rows): (Vec<Value>, Vec<Vec<Cell>>) = items.into_iter().unzip();
+        self.print(json!({ name: json }), self.ui.table(head, rows));
+    }
+
+    /// With the option `-o json`, prints the final result of a long command and returns true.
+    /// Otherwise returns false.
+    pub fn print_result(&self, mut json: Value) -> bool {
+        json["event"] = "result".into();
+        json["duration_seconds"] = self.began.elapsed().as_secs_f64().into();
+        self.print_json(json)
+    }
+
+    /// Reports the end of `command`. `audit_id` is `None` if nothing was changed. `extra_json` has the
+    /// JSON fields of this command. Returns true if the caller should print what to do next.
+    pub fn report(&self, command: &str, audit_id: Option<&str>, extra_json: Value) -> bool {
+        let json = json!({ "result": "ok", "changed": audit_id.is_some(), "audit_id": audit_id });
+        if self.print_result(merge(json, extra_json)) {
+            return false;
+        }
+        if let Some(id) = audit_id {
+            let seconds = self.began.elapsed().as_secs_f64();
+            self.ui.say(format!("{command}: done in {seconds:.1} s (audit log entry {id})"));
+        }
+        audit_id.is_some()
+    }
+
+    /// True if the user has typed `-n` or `-l`.
+    pub fn has_selection(&self) -> bool {
+        !self.global.node.is_empty() || !self.global.label.is_empty()
+    }
+
+    /// Returns `verb` with the options `-n` and `-l` that the user has typed.
+    pub fn with_selection(&self, verb: Verb) -> Command {
+        let labels = self.global.label.iter().map(|(key, value)| format!("-l {key}={value}"));
+        Command { verb, hosts: self.global.node.clone(), arguments: labels.collect() }
+    }
+
+    /// Suggests `status` as the next command. `undo` is the command that reverts the change, for
+    /// example `rollback`.
+    pub fn say_next(&self, undo: Option<Command>) {
+        let paxosctl = &self.ui.paxosctl;
+        let undo = undo.map(|undo| format!("   undo: {paxosctl} {undo}")).unwrap_or_default();
+        self.ui.say(format!("next: {paxosctl} status{undo}"));
+    }
+}
+
+/// Adds the fields of the JSON object `more` to the object `json`. `more` may also be null.
+pub fn merge(mut json: Value, more: Value) -> Value {
+    if let (Value::Object(json), Value::Object(more)) = (&mut json, more) {
+        json.extend(more);
+    }
+    json
+}
+
+/// Shows the steps of a long command, with one line for each host. After Ctrl-C, stops the command
+/// before the next step.
+pub fn progress(context: &Context) -> Progress {
+    let (json, ui) = (context.json(), context.ui.clone());
+    let progress = Progress::new(move |event| match event {
+        event if json => ui.json(&event),
+        Event::Phase { title } => {
+            ui.finish_progress();
+            ui.say(format!("==> {title}"));
+        }
+        Event::Step { host, text } => ui.step(&host, &text),
+        Event::Warnings { texts } => ui.warn_all(texts),
+        Event::Tick { host, text } => ui.tick(&host, &text),
+        Event::Transfer { host, doing, done_bytes, total_bytes } => {
+            ui.bar(&host, doing, done_bytes, total_bytes, Unit::Bytes);
+        }
+    });
+    until_interrupted(context, progress)
+}
+
+/// Lets Ctrl-C and `--timeout` stop a run before its next step.
+pub fn until_interrupted(context: &Context, progress: Progress) -> Progress {
+    let (interrupt, stopper) = (context.interrupt.clone(), progress.clone());
+    tokio::spawn(async move {
+        interrupt.requested().await;
+        stopper.stop("stop requested by Ctrl-C or --timeout");
+    });
+    progress
+}

@@ -1,0 +1,135 @@
+//! The private sshd. It listens only on 127.0.0.1, and accepts one key of the current account.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use procfs::process::Process;
+use rustix::process::{Signal, geteuid};
+
+use super::processes;
+use crate::cli::DEFAULT_INVENTORY;
+use crate::error::{Error, Result, file_error};
+use crate::files::write_atomically;
+
+const SSHD: &str = "/usr/sbin/sshd";
+/// The `PATH` of the hosts.
+pub(super) const HOST_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
+const START_WITHIN: Duration = Duration::from_secs(20);
+
+fn find(dir: &Path) -> Vec<Process> {
+    let command = format!("{SSHD} -f {}/sshd_config", dir.display());
+    // sshd rewrites its arguments into one text.
+    let mut found = processes::find(|arguments| {
+        arguments.join(" ").trim_start_matches("sshd: ").starts_with(&command)
+    });
+    let owner = dir.metadata().ok().map(|dir| dir.uid());
+    found.retain(|process| owner.is_none_or(|owner| process.uid().is_ok_and(|uid| uid == owner)));
+    found
+}
+
+pub fn is_running(dir: &Path) -> bool {
+    !find(dir).is_empty()
+}
+
+/// Stops the sshd with its files in `dir`, and its sessions.
+pub(super) async fn stop(dir: &Path) -> Result<()> {
+    processes::stop(&processes::with_descendants(&find(dir)), Signal::TERM).await
+}
+
+/// Creates the keys of the host and of the user in `dir`, unless they exist.
+pub async fn create_keys(dir: &Path) -> Result<()> {
+    for key in [dir.join("host_key"), dir.join("user_key")] {
+        if !key.exists() {
+            stop(dir).await?;
+            output(
+                Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(&key),
+            )?;
+        }
+        write_atomically(&key.with_extension("pub"), format!("{}\n", public_key(&key)?))?;
+    }
+    Ok(())
+}
+
+fn public_key(private_key: &Path) -> Result<String> {
+    output(Command::new("ssh-keygen").args(["-y", "-f"]).arg(private_key))
+}
+
+/// Starts the sshd with its keys in `dir`, unless it runs with this `port` already. Returns whether it
+/// has started one.
+pub async fn start(dir: &Path, port: u16) -> Result<bool> {
+    let host_key = public_key(&dir.join("host_key"))?;
+    write_atomically(&dir.join("known_hosts"), format!("[127.0.0.1]:{port} {host_key}\n"))?;
+    let config = config(dir, port, &account()?);
+    let [config_file, pid_file, log_file] =
+        ["sshd_config", "sshd.pid", "sshd.log"].map(|name| dir.join(name));
+    // sshd writes its pid when it listens.
+    let is_listening = || pid_file.metadata().is_ok_and(|file| file.len() > 0);
+    let has_config = fs::read_to_string(&config_file).is_ok_and(|old| old == config);
+    if is_running(dir) && is_listening() && has_config {
+        return Ok(false);
+    }
+    stop(dir).await?;
+    write_atomically(&config_file, config)?;
+    for old in [&pid_file, &log_file] {
+        let _ = fs::remove_file(old);
+    }
+    if geteuid().is_root() {
+        // An sshd of root needs this empty directory. Usually the system service creates it.
+        let empty = Path::new("/run/sshd");
+        fs::create_dir_all(empty).map_err(file_error("create", empty))?;
+    }
+    let mut sshd = Command::new(SSHD);
+    sshd.env_clear().arg("-f").arg(&config_file).arg("-E").arg(&log_file).stdin(Stdio::null());
+    let status = sshd.status().map_err(file_error("run", Path::new(SSHD)))?;
+    let deadline = Instant::now() + START_WITHIN;
+    while status.success() && !is_listening() && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    if is_listening() {
+        return Ok(true);
+    }
+    Err(Error::usage("the private sshd has not started")
+        .because(crate::local::last_lines(&log_file, 3))
+        .hint(format!("if its port is in use, change `port` in {DEFAULT_INVENTORY}")))
+}
+
+fn config(dir: &Path, port: u16, account: &str) -> String {
+    // Without PAM, sshd rejects an account whose password is locked. Only root can see this lock.
+    let shadow = fs::read_to_string("/etc/shadow").unwrap_or_default();
+    let is_locked = shadow.lines().any(|line| line.starts_with(&format!("{account}:!")));
+    let (dir, use_pam) = (dir.display(), if is_locked { "yes" } else { "no" });
+    format!(
+        "ListenAddress 127.0.0.1:{port}
+PidFile {dir}/sshd.pid
+HostKey {dir}/host_key
+AuthorizedKeysFile {dir}/user_key.pub
+AllowUsers {account}
+AuthenticationMethods publickey
+UsePAM {use_pam}
+# This check rejects all keys below /var/tmp.
+StrictModes no
+PermitUserRC no
+# This sshd takes the logins of all hosts at once.
+MaxStartups 100
+SetEnv PATH={HOST_PATH}
+"
+    )
+}
+
+/// Returns the name of the current account.
+pub(super) fn account() -> Result<String> {
+    output(Command::new("id").arg("-un"))
+}
+
+/// Runs a command that must succeed, and returns its output.
+fn output(command: &mut Command) -> Result<String> {
+    let program = Path::new(command.get_program()).to_owned();
+    let output = command.stdin(Stdio::null()).output().map_err(file_error("run", &program))?;
+    if !output.status.success() {
+        return Err(file_error("run", &program)(String::from_utf8_lossy(&output.stderr)));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}

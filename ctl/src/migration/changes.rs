@@ -1,0 +1,236 @@
+//! Collects the names of the keys that change at the source or the target. One background task for
+//! each master receives them.
+//!
+//! The names come from `CLIENT TRACKING … BCAST`, or from keyspace events if a provider forbids
+//! tracking. Both miss `SWAPDB` and some changes of consumer groups, and events also miss a flush.
+//! So the *feed* also watches how often the server has executed such commands.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use redis_client::resp::Reply;
+use redis_client::{Connection, Lost, command};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::migration::error::{Error, Result};
+use crate::migration::replies::{self, Info};
+use crate::migration::server::Server;
+
+/// Time between two probes on a listening connection. They detect a dead connection, and keep Redis
+/// from closing an idle one (its setting `timeout`).
+const PROBE_AFTER: Duration = Duration::from_secs(1);
+const COMMANDS_ON_ALL_KEYS: [&str; 3] = ["swapdb", "flushall", "flushdb"];
+/// A program may use this command to turn keyspace events off and on again. So after it, any key
+/// may have changed without an event.
+const SET_SETTING: &str = "config|set";
+const PUSHES: [&str; 3] = ["lpush", "rpush", "zadd"];
+const COMMANDS_ON_GROUPS: [&str; 9] = [
+    "xreadgroup",
+    "xack",
+    "xackdel",
+    "xdelex",
+    "xnack",
+    "xclaim",
+    "xautoclaim",
+    "xgroup",
+    "xsetid",
+];
+
+#[derive(Default)]
+pub(crate) struct Changes {
+    /// The names of the changed or expired keys. A name may belong to any database.
+    pub(crate) names: HashSet<Bytes>,
+    /// Whether any key may have changed.
+    pub(crate) are_all: bool,
+    /// Whether any stream may have changed.
+    pub(crate) are_all_streams: bool,
+    /// Whether a program has added to any list or sorted set of the source.
+    pub(crate) has_pushes: bool,
+}
+
+type ChangesSender = oneshot::Sender<Result<Changes, Lost>>;
+
+pub(crate) struct Feed {
+    listeners: Vec<mpsc::Sender<ChangesSender>>,
+    /// The section `commandstats` at the last look.
+    statistics: Info,
+    /// False if the changes come from `CLIENT TRACKING`.
+    uses_events: bool,
+    /// How often the move itself has sent `CONFIG SET` since `statistics` was read.
+    own_setting_count: u64,
+}
+
+impl Feed {
+    /// Fails with [`Error::CannotFollow`] if this side reports no changes.
+    pub(crate) async fn open(side: &mut Server<'_>) -> Result<Feed> {
+        let statistics = side.info("commandstats").await?;
+        let (server, uses_events) = match track(side).await {
+            Ok(server) => (server, false),
+            Err(Error::Refused(_, said)) => match subscribe(side).await? {
+                Some(server) => (server, true),
+                None => return Err(Error::CannotFollow(said)),
+            },
+            Err(other) => return Err(other),
+        };
+        // Prefer `DBSIZE`, because a read makes a lagging paxos-node catch up, and `PING` does not.
+        let probe = if uses_events { "PING" } else { "DBSIZE" };
+        let mut listeners = Vec::new();
+        for connection in server.into_connections() {
+            let (sender, requests) = mpsc::channel(1);
+            tokio::spawn(Listener { connection, probe, changes: Changes::default() }.run(requests));
+            listeners.push(sender);
+        }
+        Ok(Feed { listeners, statistics, uses_events, own_setting_count: 0 })
+    }
+
+    /// Notes a `CONFIG SET` that does not concern keyspace events.
+    pub(crate) fn note_own_setting(&mut self) {
+        self.own_setting_count += 1;
+    }
+
+    /// Returns the changes since the last call. They include each write that was answered before this call.
+    pub(crate) async fn take(&mut self, side: &mut Server<'_>) -> Result<Changes> {
+        let mut all = Changes::default();
+        for listener in &self.listeners {
+            let (request, answer) = oneshot::channel();
+            let _ = listener.send(request).await;
+            let answer = answer.await.unwrap_or(Err(Lost::Closed));
+            let changes = answer.map_err(|lost| side.lost(lost))?;
+            all.names.extend(changes.names);
+            all.are_all |= changes.are_all;
+        }
+        if self.uses_events && !publishes_all_events(side).await? {
+            return Err(side.unfit(
+                "its setting notify-keyspace-events has changed during the move, so it no longer \
+                 reports all changes; send it `CONFIG SET notify-keyspace-events KEA`",
+            ));
+        }
+        let statistics = side.info("commandstats").await?;
+        let [before, now] = [&self.statistics, &statistics].map(|it| calls(it, &[SET_SETTING]));
+        let own_count = std::mem::take(&mut self.own_setting_count);
+        all.are_all |= self.uses_events && now > before.saturating_add(own_count);
+        // `CONFIG RESETSTAT` clears the counts, so any command may have run unnoticed before it.
+        all.are_all |= calls(&statistics, &["config|resetstat"])
+            != calls(&self.statistics, &["config|resetstat"])
+            || calls(&statistics, &["info"]) < calls(&self.statistics, &["info"]);
+        let were_called = |names| calls(&statistics, names) != calls(&self.statistics, names);
+        all.are_all |= were_called(&COMMANDS_ON_ALL_KEYS);
+        all.are_all_streams = were_called(&COMMANDS_ON_GROUPS);
+        all.has_pushes = were_called(&PUSHES);
+        self.statistics = statistics;
+        Ok(all)
+    }
+}
+
+async fn track<'a>(side: &Server<'a>) -> Result<Server<'a>> {
+    let mut server = side.open_for_listening().await?;
+    server.tell_all(&[b"HELLO", b"3"]).await?;
+    server.tell_all(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]).await?;
+    Ok(server)
+}
+
+async fn publishes_all_events(side: &mut Server<'_>) -> Result<bool> {
+    for master in 0..side.facts.masters.len() {
+        let flags = side.setting(master, "notify-keyspace-events").await?.unwrap_or_default();
+        if !flags.contains('E') || !flags.contains('A') {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns `None` unless each master publishes all events.
+async fn subscribe<'a>(side: &mut Server<'a>) -> Result<Option<Server<'a>>> {
+    if !publishes_all_events(side).await? {
+        return Ok(None);
+    }
+    let mut server = side.open_for_listening().await?;
+    for master in 0..server.facts.masters.len() {
+        if let Reply::Error(_) = server.ask(master, &[b"PSUBSCRIBE", b"__keyevent@*"]).await? {
+            return Ok(None);
+        }
+    }
+    Ok(Some(server))
+}
+
+/// Counts the calls of these commands, with their subcommands.
+fn calls(statistics: &Info, names: &[&str]) -> u64 {
+    let is_named = |name: &str| {
+        names.contains(&name) || name.split_once('|').is_some_and(|(it, _)| names.contains(&it))
+    };
+    let calls = statistics.calls().filter(|(name, _)| is_named(name));
+    calls.map(|(_, count)| count).fold(0, u64::wrapping_add)
+}
+
+struct Listener {
+    connection: Connection,
+    /// A harmless command that this connection may send. Its reply shows that the connection is
+    /// alive.
+    probe: &'static str,
+    changes: Changes,
+}
+
+impl Listener {
+    async fn run(mut self, mut requests: mpsc::Receiver<ChangesSender>) {
+        let mut probes = tokio::time::interval(PROBE_AFTER);
+        let lost = loop {
+            let result = tokio::select! {
+                reply = self.connection.receive() => reply.map(|reply| _ = self.note(reply)),
+                _ = probes.tick() => self.round_trip().await,
+                request = requests.recv() => {
+                    let Some(request) = request else { return };
+                    let _ = request.send(self.take().await);
+                    Ok(())
+                }
+            };
+            if let Err(lost) = result {
+                break lost;
+            }
+        };
+        if let Some(request) = requests.recv().await {
+            let _ = request.send(Err(lost));
+        }
+    }
+
+    async fn take(&mut self) -> Result<Changes, Lost> {
+        // Two round trips are needed. Redis sends invalidations at the end of an iteration of its
+        // event loop, so they can arrive after the first reply.
+        self.round_trip().await?;
+        self.round_trip().await?;
+        Ok(std::mem::take(&mut self.changes))
+    }
+
+    async fn round_trip(&mut self) -> Result<(), Lost> {
+        self.connection.send_all([&command(&[self.probe.as_bytes()])]).await?;
+        loop {
+            let reply = self.connection.receive().await?;
+            if self.note(reply) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Records the changed keys that `reply` names. Returns true if it is the reply to the probe
+    /// instead.
+    fn note(&mut self, reply: Reply) -> bool {
+        let Reply::Array(mut message) = reply else {
+            // After an error, the probe does not prove that all changes have arrived.
+            self.changes.are_all |= reply.error_word().is_some();
+            return true;
+        };
+        let (Some(last), Some(Reply::Bulk(kind))) = (message.pop(), message.first()) else {
+            return false;
+        };
+        let names = match &kind[..] {
+            b"invalidate" => replies::strings(last),
+            b"pmessage" => replies::string(last).map(|name| vec![name]),
+            other => return other == b"pong",
+        };
+        match names {
+            Ok(names) => self.changes.names.extend(names),
+            Err(_) => self.changes.are_all = true,
+        }
+        false
+    }
+}

@@ -1,0 +1,309 @@
+//! Finds the keys that need a task, and runs rounds with several workers.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeSet, HashSet};
+use std::time::Instant;
+
+use bytes::Bytes;
+use futures_util::future::{try_join, try_join_all};
+
+use crate::migration::changes::{Changes, Feed};
+use crate::migration::digest::Digest;
+use crate::migration::error::{Error, Result, Side};
+use crate::migration::ledger::{Key, Ledger, Task};
+use crate::migration::mark::is_mark;
+use crate::migration::pipeline::Pipeline;
+use crate::migration::plan::{Event, Existing, Operator, Plan};
+use crate::migration::server::Server;
+use crate::migration::worker::Worker;
+use crate::migration::{reading, replies};
+
+/// The number of parallel workers. While one waits for the disks of the target, the others can
+/// read.
+const WORKERS: usize = 4;
+const BATCH_KEYS_MAX: usize = 1_000;
+
+pub(crate) struct Copier<'a> {
+    plan: &'a Plan,
+    operator: &'a dyn Operator,
+    workers: Vec<Worker<'a>>,
+    pub(crate) ledger: Ledger,
+    /// The databases in which either side has had keys.
+    databases: BTreeSet<u32>,
+    /// Reports the changes at the target. `None` during the first copy, and if the target cannot
+    /// report them.
+    target_feed: Option<Feed>,
+    /// The keys that the move has found at the target, and leaves unchanged.
+    pub(crate) kept: HashSet<Key>,
+    /// The mark of another move, if the source has one.
+    pub(crate) mark_at_source: Option<Key>,
+}
+
+/// The keys of both sides that match the database and the pattern of the plan.
+#[derive(Default)]
+pub(crate) struct Listing {
+    /// A key can be in this list twice, because `SCAN` may repeat keys.
+    pub(crate) source: Vec<Key>,
+    pub(crate) target: HashSet<Key>,
+}
+
+/// Sorts the keys, and divides them into batches that each have one database.
+fn batches(keys: &mut [Key]) -> impl Iterator<Item = &[Key]> {
+    keys.sort_by_key(|key| key.db);
+    keys.chunk_by(|one, other| one.db == other.db).flat_map(|keys| keys.chunks(BATCH_KEYS_MAX))
+}
+
+impl<'a> Copier<'a> {
+    pub(crate) async fn connect(plan: &'a Plan, operator: &'a dyn Operator) -> Result<Copier<'a>> {
+        let source = Server::discover(Side::Source, &plan.source).await?;
+        let target = Server::discover(Side::Target, &plan.target).await?;
+        if !target.facts.has_expire_time {
+            let why = "it is older than Redis 7.0; use a newer one".to_owned();
+            return Err(Error::Unfit(Side::Target, why));
+        }
+        let mut workers = Vec::new();
+        for _ in 0..WORKERS {
+            let (source, target) = try_join(source.open_another(), target.open_another()).await?;
+            workers.push(Worker { source, target });
+        }
+        Ok(Copier {
+            plan,
+            operator,
+            workers,
+            ledger: Ledger::default(),
+            databases: BTreeSet::new(),
+            target_feed: None,
+            kept: HashSet::new(),
+            mark_at_source: None,
+        })
+    }
+
+    /// Returns connections to both sides, for single commands between the rounds.
+    pub(crate) fn sides(&mut self) -> &mut Worker<'a> {
+        &mut self.workers[0]
+    }
+
+    async fn find_databases(&mut self, side: Side) -> Result<()> {
+        let used = match (self.plan.source.database, side) {
+            (Some(only), _) => BTreeSet::from([only]),
+            (None, Side::Source) => self.sides().source.used_databases().await?,
+            (None, Side::Target) => self.sides().target.used_databases().await?,
+        };
+        self.databases.extend(used);
+        Ok(())
+    }
+
+    pub(crate) async fn list(&mut self) -> Result<Listing> {
+        self.find_databases(Side::Source).await?;
+        self.find_databases(Side::Target).await?;
+        let pattern = self.plan.pattern.as_deref().unwrap_or("*");
+        let Worker { source, target } = &mut self.workers[0];
+        let mut listing = Listing::default();
+        for &db in &self.databases {
+            let key = |name: &[u8]| (!is_mark(name)).then(|| Key { db, name: name.into() });
+            try_join(source.select(db), target.select(db)).await?;
+            let mut at_source = |name: &[u8]| match key(name) {
+                Some(key) => listing.source.push(key),
+                None => self.mark_at_source = Some(Key { db, name: name.into() }),
+            };
+            let mut at_target = |name: &[u8]| listing.target.extend(key(name));
+            try_join(source.scan(pattern, &mut at_source), target.scan(pattern, &mut at_target))
+                .await?;
+        }
+        Ok(listing)
+    }
+
+    /// Returns a key for each name in each used database. Leaves out marks, and names that do not
+    /// match the pattern.
+    async fn keys_named(&mut self, names: &HashSet<Bytes>) -> Result<Vec<Key>> {
+        self.find_databases(Side::Source).await?;
+        let matches = |name: &[u8]| match self.plan.pattern.as_deref() {
+            None | Some("*") => true,
+            Some(pattern) => {
+                let mut unlimited_steps = usize::MAX;
+                resp::glob::matches(pattern.as_bytes(), name, &mut unlimited_steps) == Ok(true)
+            }
+        };
+        let mut keys = Vec::new();
+        for name in names.iter().filter(|name| !is_mark(name) && matches(name)) {
+            keys.extend(self.databases.iter().map(|&db| Key { db, name: name[..].into() }));
+        }
+        Ok(keys)
+    }
+
+    pub(crate) async fn note_changes(&mut self, names: &HashSet<Bytes>) -> Result<()> {
+        let now = Instant::now();
+        for key in self.keys_named(names).await? {
+            self.ledger.note_change(key, now);
+        }
+        Ok(())
+    }
+
+    /// Lets each later round look for changes at the target. Returns false if the target cannot
+    /// report changes.
+    pub(crate) async fn follow_target(&mut self) -> Result<bool> {
+        self.target_feed = match Feed::open(&mut self.sides().target).await {
+            Ok(feed) => Some(feed),
+            Err(Error::CannotFollow(_)) => None,
+            Err(other) => return Err(other),
+        };
+        Ok(self.follows_target())
+    }
+
+    pub(crate) fn follows_target(&self) -> bool {
+        self.target_feed.is_some()
+    }
+
+    /// Passes the changes at the target since the last call to the ledger. `done` has the tasks
+    /// since that call, because the target reports the move's own writes too.
+    pub(crate) async fn note_target_changes(&mut self, done: &[(Task, Key)]) -> Result<()> {
+        let Some(feed) = &mut self.target_feed else { return Ok(()) };
+        let changes = match feed.take(&mut self.workers[0].target).await {
+            Err(Error::Lost(..)) => {
+                self.target_feed = Some(Feed::open(&mut self.sides().target).await?);
+                Changes { are_all: true, ..Changes::default() }
+            }
+            changes => changes?,
+        };
+        if changes.are_all {
+            self.ledger.doubt_all();
+        }
+        if changes.names.is_empty() {
+            return Ok(());
+        }
+        let copies = done.iter().filter(|(task, _)| *task != Task::Compare);
+        let written: HashSet<&[u8]> = copies.map(|(_, key)| &*key.name).collect();
+        let mut foreign = Vec::new();
+        for key in self.keys_named(&changes.names).await? {
+            if written.contains(&*key.name) {
+                // The move has written this name itself, but perhaps in another database. The
+                // report names no database, so compare the key.
+                self.ledger.doubt(key);
+            } else if self.ledger.contains(&key) || self.plan.existing != Existing::Replace {
+                foreign.push(key);
+            }
+        }
+        self.look_at_target(foreign).await
+    }
+
+    /// Reads these keys at the target, and notes what programs have done to them.
+    async fn look_at_target(&mut self, mut keys: Vec<Key>) -> Result<()> {
+        let worker = &mut self.workers[0];
+        for batch in batches(&mut keys) {
+            let names: Vec<&[u8]> = batch.iter().map(|key| &*key.name).collect();
+            worker.target.select(batch[0].db).await?;
+            for (key, copy) in batch.iter().zip(reading::read(&mut worker.target, &names).await?) {
+                match copy.map(|copy| Digest::of(&copy)) {
+                    Err(_) => self.ledger.doubt(key.clone()),
+                    Ok(copy) if self.ledger.contains(key) => {
+                        self.ledger.note_copy(key, &copy, worker.now_ms());
+                    }
+                    Ok(copy) if copy.is_gone(worker.now_ms()) => _ = self.kept.remove(key),
+                    Ok(_) => _ = self.kept.insert(key.clone()),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a key that a program has changed at the source since the last task for this key. It
+    /// does not read the target, because programs may use the target already.
+    pub(crate) async fn find_write(
+        &mut self,
+        changes: &Changes,
+        is_partial: bool,
+    ) -> Result<Option<Key>> {
+        let mut keys = self.keys_named(&changes.names).await?;
+        if changes.are_all {
+            keys.extend(self.ledger.all_seen().map(|(key, _)| key.clone()));
+        } else if changes.are_all_streams {
+            keys.extend(self.ledger.streams().cloned());
+        }
+        let worker = &mut self.workers[0];
+        for batch in batches(&mut keys) {
+            let names: Vec<&[u8]> = batch.iter().map(|key| &*key.name).collect();
+            let outcomes = worker.work(Task::Inspect, batch[0].db, &names).await?;
+            for (key, outcome) in batch.iter().zip(outcomes) {
+                if self.ledger.was_written(key, outcome, &worker.source.facts) {
+                    return Ok(Some(key.clone()));
+                }
+            }
+        }
+        // A queue can be in use although it is always empty when read. So after a push, a reported
+        // key that the ledger lacks counts as written. A partial move skips this rule, because the
+        // push may have gone to a key that stays behind.
+        let was_queue_used = changes.has_pushes && !changes.are_all && !is_partial;
+        Ok(keys.into_iter().find(|key| was_queue_used && !self.ledger.contains(key)))
+    }
+
+    /// Does all tasks that are due, and returns their number. If `doing` is set, reports the
+    /// progress under this label.
+    pub(crate) async fn round(&mut self, doing: Option<&'static str>) -> Result<usize> {
+        // Read these copies before this round replaces them. A program may have popped from one of
+        // them, and the target's report of this looks like that of the move's own write.
+        let uncompared = self.ledger.take_uncompared();
+        self.look_at_target(uncompared).await?;
+        let mut tasks = self.ledger.take_tasks(Instant::now());
+        let kind = |(task, key): &(Task, Key)| (key.db, *task);
+        tasks.sort_by_key(kind);
+        let batch_len = tasks.len().div_ceil(WORKERS).clamp(1, BATCH_KEYS_MAX);
+        let batches = tasks.chunk_by(|one, other| kind(one) == kind(other));
+        let batches = RefCell::new(batches.flat_map(|same_kind| same_kind.chunks(batch_len)));
+        let next_batch = || batches.borrow_mut().next();
+        let ledger = RefCell::new(&mut self.ledger);
+        let last_end = Cell::new(Instant::now());
+        let done = Cell::new(0);
+        let advance = |count| {
+            done.set(done.get() + count);
+            if let Some(doing) = doing {
+                self.operator.tell(Event::Progress { doing, done: done.get(), total: tasks.len() });
+            }
+        };
+        advance(0);
+        let work = async |worker: &mut Worker<'a>| {
+            while let Some(batch) = next_batch() {
+                let (db, task) = kind(&batch[0]);
+                let names: Vec<&[u8]> = batch.iter().map(|(_, key)| &*key.name).collect();
+                let outcomes = worker.work(task, db, &names).await?;
+                // The workers run in parallel. So each batch counts only the time since the
+                // previous batch has ended, and no time counts twice.
+                let took = last_end.replace(Instant::now()).elapsed();
+                ledger.borrow_mut().record_batch(batch, outcomes, took);
+                advance(batch.len());
+            }
+            Ok::<(), Error>(())
+        };
+        try_join_all(self.workers.iter_mut().map(|worker| work(worker))).await?;
+        self.note_target_changes(&tasks).await?;
+        Ok(tasks.len())
+    }
+
+    /// Deletes the keys at the target that cannot be copied. Returns how many of them the target had.
+    pub(crate) async fn delete_left_out(&mut self) -> Result<usize> {
+        let target = &mut self.workers[0].target;
+        let mut keys = Vec::from_iter(self.ledger.unsupported_keys().cloned());
+        keys.retain(|key| key.name.len() <= target.facts.word_bytes_max);
+        let mut deleted_count = 0;
+        for batch in batches(&mut keys) {
+            target.select(batch[0].db).await?;
+            let mut pipeline = Pipeline::default();
+            for key in batch {
+                pipeline.at(&key.name).push(&[b"UNLINK", &key.name]);
+            }
+            for reply in target.call(&pipeline).await? {
+                let count =
+                    replies::integer(reply).map_err(|said| Error::Refused(Side::Target, said))?;
+                deleted_count += usize::from(count > 0);
+            }
+        }
+        Ok(deleted_count)
+    }
+
+    /// Runs rounds until each key is done or given up, or has changed at the target. No key may be postponed.
+    pub(crate) async fn drain(&mut self) -> Result<()> {
+        while self.ledger.task_count() > 0 && self.ledger.changed_at_target().is_none() {
+            self.round(None).await?;
+        }
+        Ok(())
+    }
+}

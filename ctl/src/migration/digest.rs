@@ -1,0 +1,230 @@
+//! The *digest* of a value: its hashes and times. The move uses digests to compare the source with
+//! the target, and to find later changes at the source.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+
+use crate::migration::value::{Content, Deadline, Element, Scanned, Value};
+
+/// Two times count as equal if they differ by at most this much. Times are inexact: Redis shows
+/// idle times only as durations, Redis 6 also deadlines, and a paxos-node converts deadlines
+/// between two clocks.
+const TOLERANCE_MS: i64 = 1_000;
+
+/// The default is the digest of a key that does not exist.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Digest {
+    /// The hash of all parts that are not in `timed`. `None` if there are no such parts.
+    lasting: Option<u64>,
+    deadline: Deadline,
+    /// The fields that expire, or the pending entries of a stream. Sorted by their hashes.
+    timed: Box<[Timed]>,
+    pub(crate) is_stream: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Timed {
+    hash: u64,
+    unix_ms: i64,
+}
+
+fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
+}
+
+fn hash_element(kind: Scanned, Element { name, value, .. }: &Element) -> u64 {
+    // Versions of Redis print the same score with different digits. The addition turns -0 into 0.
+    if kind == Scanned::SortedSet
+        && let Ok(score) = String::from_utf8_lossy(value).parse::<f64>()
+    {
+        return hash((name, (score + 0.0).to_bits()));
+    }
+    hash((name, value))
+}
+
+impl Digest {
+    pub(crate) fn of(Value { content, deadline }: &Value) -> Digest {
+        let mut timed = Vec::new();
+        let lasting = match content {
+            Content::Absent | Content::Foreign(_) => None,
+            Content::String(bytes) => Some(hash(("string", bytes))),
+            // A list is empty if it was deleted between its type and its first page.
+            Content::List(items) => (!items.is_empty()).then(|| hash(("list", items))),
+            Content::Scanned(kind, elements) => {
+                let mut hashes = Vec::new();
+                for element in elements {
+                    let hash = hash_element(*kind, element);
+                    match element.deadline {
+                        Some(unix_ms) => timed.push(Timed { hash, unix_ms }),
+                        None => hashes.push(hash),
+                    }
+                }
+                hashes.sort_unstable();
+                hashes.dedup();
+                (!hashes.is_empty()).then(|| hash((kind, hashes)))
+            }
+            Content::Stream(stream) => {
+                timed.extend(
+                    stream.deliveries().map(|(it, unix_ms)| Timed { hash: hash(it), unix_ms }),
+                );
+                Some(hash(("stream", stream.without_deliveries())))
+            }
+        };
+        timed.sort_unstable_by_key(|part| part.hash);
+        let is_stream = matches!(content, Content::Stream(_));
+        Digest { lasting, deadline: *deadline, timed: timed.into(), is_stream }
+    }
+
+    pub(crate) fn has_expiring_fields(&self) -> bool {
+        !self.is_stream && !self.timed.is_empty()
+    }
+
+    pub(crate) fn has_deadlines(&self) -> bool {
+        self.deadline.is_some() || self.has_expiring_fields()
+    }
+
+    /// Whether clients see the same data in both values. Keys and fields that have expired at
+    /// `now_ms` are ignored, because the two values were read at different moments.
+    pub(crate) fn matches(&self, other: &Digest, now_ms: i64) -> bool {
+        if self.is_gone(now_ms) && other.is_gone(now_ms) {
+            return true;
+        }
+        self.lasting == other.lasting
+            && are_close(self.deadline.unwrap_or(i64::MIN), other.deadline.unwrap_or(i64::MIN))
+            && self.live_parts(now_ms).all(|part| other.contains(part))
+            && other.live_parts(now_ms).all(|part| self.contains(part))
+    }
+
+    /// Whether this value is `before`, except for parts that have expired. Both values come from
+    /// the same server. `is_exact` says that this server always shows the same deadline for an
+    /// unchanged key.
+    pub(crate) fn follows_by_expiry(&self, before: &Digest, now_ms: i64, is_exact: bool) -> bool {
+        if self.lasting.is_none() && self.timed.is_empty() {
+            return before.is_gone(now_ms);
+        }
+        self.matches(before, now_ms)
+            && self.lasting == before.lasting
+            && (self.deadline == before.deadline || !is_exact)
+            && self.timed.iter().all(|part| before.contains(part))
+    }
+
+    /// Whether both values are equal, ignoring the deadline of the key and all parts in `timed`.
+    pub(crate) fn has_content_of(&self, other: &Digest) -> bool {
+        self.lasting == other.lasting
+    }
+
+    /// Whether a write must have changed `before` into this value. Expiry and inexact times do not
+    /// count.
+    pub(crate) fn shows_write_since(&self, before: &Digest, now_ms: i64) -> bool {
+        /// This margin exceeds the allowed difference between the clocks, because a false alarm
+        /// would end the move.
+        const MARGIN_MS: i64 = 5_000;
+        let may_have_expired = before.deadline.is_some_and(|ms| is_due(ms, now_ms + MARGIN_MS));
+        // Two values that are about to expire count as equal. So the target may still have an older
+        // value, and `before` may never have been copied.
+        let are_both_gone = [self, before].iter().all(|it| it.is_gone(now_ms + MARGIN_MS));
+        !self.has_content_of(before) && !may_have_expired && !are_both_gone
+    }
+
+    pub(crate) fn is_gone(&self, now_ms: i64) -> bool {
+        self.deadline.is_some_and(|ms| is_due(ms, now_ms))
+            || (self.lasting.is_none() && self.live_parts(now_ms).next().is_none())
+    }
+
+    fn live_parts(&self, now_ms: i64) -> impl Iterator<Item = &Timed> {
+        self.timed.iter().filter(move |part| self.is_stream || !is_due(part.unix_ms, now_ms))
+    }
+
+    fn contains(&self, wanted: &Timed) -> bool {
+        let found = self.timed.binary_search_by_key(&wanted.hash, |part| part.hash);
+        found.is_ok_and(|index| are_close(self.timed[index].unix_ms, wanted.unix_ms))
+    }
+}
+
+fn is_due(deadline_ms: i64, now_ms: i64) -> bool {
+    deadline_ms <= now_ms + TOLERANCE_MS
+}
+
+fn are_close(one_ms: i64, other_ms: i64) -> bool {
+    one_ms.abs_diff(other_ms) <= TOLERANCE_MS.unsigned_abs()
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    const NOW_MS: i64 = 100_000;
+    const PAST: Deadline = Some(NOW_MS - 1);
+    const SOON: Deadline = Some(NOW_MS + 5_000);
+    const LATER: Deadline = Some(NOW_MS + 7_000);
+
+    fn string(text: &'static str, deadline: Deadline) -> Value {
+        Value { content: Content::String(text.into()), deadline }
+    }
+
+    fn list(items: [&'static str; 2]) -> Value {
+        Value { content: Content::List(items.map(Bytes::from).to_vec()), deadline: None }
+    }
+
+    fn scanned(kind: Scanned, elements: &[(&'static str, &'static str, Deadline)]) -> Value {
+        let elements = elements.iter().map(|&(name, value, deadline)| Element {
+            name: name.into(),
+            value: value.into(),
+            deadline,
+        });
+        Value { content: Content::Scanned(kind, elements.collect()), deadline: None }
+    }
+
+    #[test]
+    fn values_match_only_if_clients_see_the_same() {
+        let hash = |fields: &[_]| scanned(Scanned::Hash, fields);
+        let sorted = |score| scanned(Scanned::SortedSet, &[("a", score, None)]);
+        let (a, b) = (("a", "1", None), ("b", "2", None));
+        let groups_of_equals = [
+            vec![Value::ABSENT, string("x", PAST), hash(&[("a", "1", PAST)])],
+            vec![string("", None)],
+            vec![string("x", None)],
+            vec![string("x", SOON), string("x", Some(NOW_MS + 5_100))],
+            vec![string("x", LATER)],
+            vec![list(["a", "b"])],
+            vec![list(["b", "a"])],
+            vec![hash(&[a]), hash(&[a, ("b", "2", PAST)])],
+            vec![hash(&[a, b]), hash(&[b, a, b])],
+            vec![hash(&[("a", "1.0", None)])],
+            vec![hash(&[("a", "1", SOON)])],
+            vec![hash(&[("a", "1", LATER)])],
+            vec![sorted("1")],
+            vec![sorted("0.1"), sorted("0.10000000000000001")],
+            vec![sorted("0.10000000000000002")],
+            vec![sorted("-inf")],
+        ];
+        let groups = groups_of_equals.iter().enumerate();
+        let all = groups.flat_map(|(group, values)| values.iter().map(move |it| (group, it)));
+        for (group, one) in all.clone() {
+            for (other_group, other) in all.clone() {
+                let matches = Digest::of(one).matches(&Digest::of(other), NOW_MS);
+                assert_eq!(matches, group == other_group, "{one:?} {other:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn older_copy_that_has_passed_as_equal_is_no_write_at_the_target() {
+        let soon = Some(NOW_MS + 10);
+        let original = Digest::of(&scanned(Scanned::Hash, &[("a", "2", soon)]));
+        let copy =
+            Digest::of(&Value { deadline: soon, ..scanned(Scanned::Hash, &[("a", "1", None)]) });
+        assert!(copy.matches(&original, NOW_MS) && !copy.shows_write_since(&original, NOW_MS));
+        assert!(Digest::of(&string("new", None)).shows_write_since(&original, NOW_MS));
+    }
+
+    #[test]
+    fn write_to_a_short_lived_key_is_no_expiry() {
+        let [one, two] = ["1", "2"].map(|text| Digest::of(&string(text, Some(NOW_MS + 10))));
+        let absent = Digest::default();
+        assert!(absent.follows_by_expiry(&one, NOW_MS, true));
+        assert!(!one.follows_by_expiry(&absent, NOW_MS, false));
+        assert!(!two.follows_by_expiry(&one, NOW_MS, false));
+    }
+}

@@ -1,0 +1,403 @@
+//! The state of each key of a move. This module has no I/O.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use crate::migration::digest::Digest;
+use crate::migration::error::Unsupported;
+use crate::migration::server::Facts;
+
+/// The move gives up a key after this many failures, unless the source reports a change of the key
+/// in between.
+const FAILURES_MAX: u8 = 3;
+/// A larger key is copied again only after `QUIET_FOR` without a change, or in the last rounds.
+/// Otherwise the move would copy a long, busy queue again and again.
+const LARGE_BYTES: usize = 64 << 10;
+const QUIET_FOR: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Key {
+    pub(crate) db: u32,
+    pub(crate) name: Rc<[u8]>,
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const SHOWN_BYTES: usize = 80;
+        let shown = String::from_utf8_lossy(&self.name[..self.name.len().min(SHOWN_BYTES)]);
+        let dots = if self.name.len() > SHOWN_BYTES { "..." } else { "" };
+        write!(out, "the key {shown:?}{dots}")?;
+        if self.db > 0 {
+            write!(out, " in database {}", self.db)?;
+        }
+        Ok(())
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Task {
+    /// Write the value of the source to the target. If the source lacks the key, delete it at the
+    /// target.
+    Copy,
+    /// Like `Copy`, but never delete. The move has not written this key, so a key with this name at
+    /// the target is not a copy.
+    CopyIfPresent,
+    Compare,
+    /// Create the key at the target in one atomic step, unless the target has it.
+    Add,
+    /// Only read the source.
+    Inspect,
+}
+
+/// The facts about a key from its last read at the source.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Seen {
+    pub(crate) weight_bytes: usize,
+    /// The memory that the key will need at the target. Only [`Task::Inspect`] estimates it.
+    pub(crate) memory_bytes: usize,
+    pub(crate) digest: Digest,
+    /// Whether a copy of this value is sure to have `digest`. It is false if a change during the
+    /// read may have produced a value that no server can hold.
+    pub(crate) is_consistent: bool,
+}
+
+/// The result of a task.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    /// The target was written. `None` if its key was deleted.
+    Copied(Option<Seen>),
+    /// Nothing is left to do. `None` if the key is no longer a part of the move.
+    Done(Option<Seen>),
+    Unsupported(String),
+    Differs(Box<Difference>),
+    Failed(String),
+}
+
+/// The values of a key at both sides, if they do not match.
+#[derive(Debug)]
+pub(crate) struct Difference {
+    pub(crate) original: Digest,
+    pub(crate) copy: Digest,
+    pub(crate) now_ms: i64,
+}
+
+#[derive(Default)]
+struct Entry {
+    seen: Option<Seen>,
+    /// Whether the target had the value `seen` after the last task.
+    is_at_target: bool,
+    task: Option<Task>,
+    failure_count: u8,
+    /// How long the last copy of this key took: its share of the time of its batch.
+    copy_us: u32,
+}
+
+impl Entry {
+    /// Returns the digest that the key must have at the target, or `None` if it is not known.
+    fn expected(&self) -> Option<Digest> {
+        self.is_at_target.then(|| self.seen.clone().unwrap_or_default().digest)
+    }
+
+    fn is_consistent(&self) -> bool {
+        self.seen.as_ref().is_some_and(|seen| seen.is_consistent)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Ledger {
+    entries: HashMap<Key, Entry>,
+    /// The keys that have a task, each once.
+    queue: Vec<Key>,
+    /// The large keys that need a copy, with the time of their last change.
+    postponed: HashMap<Key, Instant>,
+    /// The streams, with the time that their last task took.
+    streams: HashMap<Key, Duration>,
+    unsupported: HashMap<Key, String>,
+    /// The keys that were given up, with the last reason.
+    failed: HashMap<Key, String>,
+    /// A key that a program has changed at the target. The move must then end, because another copy
+    /// could bring back a popped job.
+    changed_at_target: Option<Key>,
+    /// The keys that have changed again before their last copy was compared.
+    uncompared: Vec<Key>,
+}
+
+impl Ledger {
+    /// Gives a task to a key. It replaces any earlier task of this key.
+    pub(crate) fn assign(&mut self, key: Key, task: Task) {
+        self.postponed.remove(&key);
+        self.failed.remove(&key);
+        let entry = self.entries.entry(key.clone()).or_default();
+        entry.failure_count = 0;
+        if entry.task == Some(Task::Compare) && task == Task::Copy && entry.is_consistent() {
+            self.uncompared.push(key.clone());
+        }
+        if entry.task.replace(task).is_none() {
+            self.queue.push(key);
+        }
+    }
+
+    /// Notes that the source has reported a change of this key.
+    pub(crate) fn note_change(&mut self, key: Key, now: Instant) {
+        match self.entries.get(&key) {
+            Some(Entry { seen: Some(seen), .. }) if seen.weight_bytes > LARGE_BYTES => {
+                self.assign(key.clone(), Task::Copy);
+                self.postponed.insert(key, now);
+            }
+            None | Some(Entry { task: Some(Task::CopyIfPresent), .. }) => {
+                self.assign(key, Task::CopyIfPresent);
+            }
+            Some(_) => self.assign(key, Task::Copy),
+        }
+    }
+
+    /// Schedules a comparison of all keys of the move. Call this if any key may have changed at the
+    /// source.
+    pub(crate) fn compare_all(&mut self) {
+        let written = self.entries.iter().filter(|(_, it)| it.task != Some(Task::CopyIfPresent));
+        for key in Vec::from_iter(written.map(|(key, _)| key.clone())) {
+            self.assign(key, Task::Compare);
+        }
+    }
+
+    /// Schedules a comparison of a key that may have changed at the target. A key with a task needs
+    /// none, because each task ends with a comparison.
+    pub(crate) fn doubt(&mut self, key: Key) {
+        if self.entries.get(&key).is_some_and(|it| it.is_at_target && it.task.is_none()) {
+            self.assign(key, Task::Compare);
+        }
+    }
+
+    pub(crate) fn doubt_all(&mut self) {
+        for key in Vec::from_iter(self.entries.keys().cloned()) {
+            self.doubt(key);
+        }
+    }
+
+    /// Checks the value that was just read at the target. Notes if a program has changed it.
+    pub(crate) fn note_copy(&mut self, key: &Key, copy: &Digest, now_ms: i64) {
+        let Some(expected) = self.entries.get(key).and_then(Entry::expected) else { return };
+        if copy.shows_write_since(&expected, now_ms) {
+            self.changed_at_target = Some(key.clone());
+        } else if !copy.matches(&expected, now_ms) {
+            self.doubt(key.clone());
+        }
+    }
+
+    /// Returns the keys that the caller must read at the target and pass to [`Ledger::note_copy`],
+    /// before the next round overwrites them.
+    pub(crate) fn take_uncompared(&mut self) -> Vec<Key> {
+        std::mem::take(&mut self.uncompared)
+    }
+
+    pub(crate) fn changed_at_target(&self) -> Option<&Key> {
+        self.changed_at_target.as_ref()
+    }
+
+    /// Makes all postponed tasks due, and tries failed keys again. Also compares each stream,
+    /// because the source does not report changes of consumer groups.
+    pub(crate) fn begin_last_rounds(&mut self) {
+        self.postponed.clear();
+        for key in Vec::from_iter(self.streams.keys().chain(self.failed.keys()).cloned()) {
+            let task = self.entries[&key].task.unwrap_or(Task::Compare);
+            self.assign(key, task);
+        }
+    }
+
+    /// Removes and returns the tasks that are due. Pass their outcomes to [`Ledger::record_batch`].
+    pub(crate) fn take_tasks(&mut self, now: Instant) -> Vec<(Task, Key)> {
+        self.postponed.retain(|_, changed_at| now - *changed_at < QUIET_FOR);
+        let due = self.queue.extract_if(.., |key| !self.postponed.contains_key(key));
+        let with_task = |key| {
+            let task = self.entries.get_mut(&key).and_then(|entry| entry.task.take());
+            (task.expect("each key in the queue has a task"), key)
+        };
+        due.map(with_task).collect()
+    }
+
+    /// Records the outcomes of a batch. Divides its time `took` among its keys, by their sizes.
+    pub(crate) fn record_batch(
+        &mut self,
+        batch: &[(Task, Key)],
+        outcomes: Vec<Outcome>,
+        took: Duration,
+    ) {
+        let weight = |outcome: &Outcome| match outcome {
+            Outcome::Copied(Some(seen)) | Outcome::Done(Some(seen)) => seen.weight_bytes as f64,
+            _ => 1.0,
+        };
+        let total: f64 = outcomes.iter().map(weight).sum();
+        for ((task, key), outcome) in batch.iter().zip(outcomes) {
+            let share = took.mul_f64(weight(&outcome) / total);
+            self.record(*task, key, outcome, share);
+        }
+    }
+
+    fn record(&mut self, task: Task, key: &Key, outcome: Outcome, took: Duration) {
+        let entry = self.entries.get_mut(key).expect("a key with a task has an entry");
+        self.unsupported.remove(key);
+        // A copy that differs from the expected value shows a write at the target. But the expected
+        // value must be reliable: it is consistent, or the source still has it.
+        if let Outcome::Differs(found) = &outcome
+            && let Some(expected) = entry.expected()
+            && (entry.is_consistent() || found.original.has_content_of(&expected))
+            && found.copy.shows_write_since(&expected, found.now_ms)
+        {
+            self.changed_at_target = Some(key.clone());
+        }
+        entry.is_at_target = matches!(outcome, Outcome::Copied(_) | Outcome::Done(_));
+        match outcome {
+            Outcome::Copied(seen) => {
+                entry.seen = seen;
+                entry.copy_us = took.as_micros().try_into().unwrap_or(u32::MAX);
+                entry.task = Some(Task::Compare);
+            }
+            Outcome::Done(Some(seen)) => entry.seen = Some(seen),
+            Outcome::Done(None) => {
+                self.entries.remove(key);
+                self.streams.remove(key);
+                return;
+            }
+            Outcome::Unsupported(reason) => {
+                entry.seen = None;
+                self.unsupported.insert(key.clone(), reason);
+            }
+            Outcome::Failed(reason) if entry.failure_count + 1 == FAILURES_MAX => {
+                self.failed.insert(key.clone(), reason);
+            }
+            Outcome::Differs(_) if entry.failure_count + 1 == FAILURES_MAX => {
+                self.failed.insert(key.clone(), "its copy differs".to_owned());
+            }
+            Outcome::Differs(_) | Outcome::Failed(_) => {
+                entry.failure_count += 1;
+                let is_repeated = matches!(task, Task::Add | Task::Inspect);
+                entry.task = Some(if is_repeated { task } else { Task::Copy });
+            }
+        }
+        if entry.task.is_some() {
+            self.queue.push(key.clone());
+        }
+        if entry.seen.as_ref().is_some_and(|seen| seen.digest.is_stream) {
+            self.streams.insert(key.clone(), took);
+        }
+    }
+
+    pub(crate) fn task_count(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Estimates the time of the tasks that wait for the last rounds.
+    pub(crate) fn postponed_time(&self) -> Duration {
+        let copy_us = self.postponed.keys().map(|key| u64::from(self.entries[key].copy_us)).sum();
+        let other_streams =
+            self.streams.iter().filter(|(key, _)| !self.postponed.contains_key(key));
+        // The comparison takes about half as long as the copy.
+        Duration::from_micros(copy_us) * 3 / 2
+            + other_streams.map(|(_, took)| took).sum::<Duration>()
+    }
+
+    /// Returns a key that was given up, and the reason. Ignores streams while programs run, because
+    /// a stream can change without a report.
+    pub(crate) fn failure(&self, do_programs_run: bool) -> Option<(&Key, &String)> {
+        self.failed.iter().find(|(key, _)| !(do_programs_run && self.streams.contains_key(key)))
+    }
+
+    pub(crate) fn contains(&self, key: &Key) -> bool {
+        self.entries.contains_key(key)
+    }
+
+    /// Whether the outcome of [`Task::Inspect`] shows a change since the last read. Expiry is no change.
+    pub(crate) fn was_written(&self, key: &Key, outcome: Outcome, source: &Facts) -> bool {
+        match outcome {
+            Outcome::Done(now) | Outcome::Copied(now) => {
+                let before = self.entries.get(key).and_then(|entry| entry.seen.clone());
+                let [before, now] = [before, now].map(|seen| seen.unwrap_or_default().digest);
+                let is_exact = source.has_expire_time && !source.is_paxos;
+                !now.follows_by_expiry(&before, source.now_ms(), is_exact)
+            }
+            Outcome::Unsupported(_) => !self.unsupported.contains_key(key),
+            // The key has changed between its pages.
+            Outcome::Differs(_) | Outcome::Failed(_) => true,
+        }
+    }
+
+    pub(crate) fn streams(&self) -> impl Iterator<Item = &Key> {
+        self.streams.keys()
+    }
+
+    pub(crate) fn all_seen(&self) -> impl Iterator<Item = (&Key, &Seen)> {
+        self.entries.iter().filter_map(|(key, entry)| Some((key, entry.seen.as_ref()?)))
+    }
+
+    pub(crate) fn unsupported_keys(&self) -> impl Iterator<Item = &Key> {
+        self.unsupported.keys()
+    }
+
+    pub(crate) fn unsupported(&self) -> Unsupported {
+        let mut all = Unsupported::default();
+        for (key, reason) in &self.unsupported {
+            all.add(reason, key);
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key() -> Key {
+        Key { db: 0, name: Rc::from(&b"k"[..]) }
+    }
+
+    /// Runs rounds until no task is due, and returns their tasks.
+    fn rounds(ledger: &mut Ledger, now: Instant, seen: &Seen, is_equal: bool) -> Vec<Task> {
+        let mut tasks = Vec::new();
+        while let [(task, key)] = &ledger.take_tasks(now)[..] {
+            let outcome = match task {
+                Task::Compare if is_equal => Outcome::Done(Some(seen.clone())),
+                Task::Compare => Outcome::Failed("differs".to_owned()),
+                _ => Outcome::Copied(Some(seen.clone())),
+            };
+            ledger.record(*task, key, outcome, Duration::from_secs(1));
+            tasks.push(*task);
+        }
+        tasks
+    }
+
+    #[test]
+    fn large_key_waits_until_it_is_quiet_or_the_programs_stop() {
+        let (mut ledger, now) = (Ledger::default(), Instant::now());
+        let large = &Seen { weight_bytes: 1 << 20, ..Seen::default() };
+        ledger.note_change(key(), now);
+        assert_eq!(rounds(&mut ledger, now, large, true), [Task::CopyIfPresent, Task::Compare]);
+        ledger.note_change(key(), now);
+        assert_eq!(rounds(&mut ledger, now, large, true), []);
+        assert_eq!(ledger.postponed_time(), Duration::from_millis(1_500));
+        assert_eq!(rounds(&mut ledger, now + QUIET_FOR, large, true), [Task::Copy, Task::Compare]);
+        ledger.note_change(key(), now);
+        ledger.begin_last_rounds();
+        assert_eq!(rounds(&mut ledger, now, large, true), [Task::Copy, Task::Compare]);
+    }
+
+    #[test]
+    fn key_that_stays_different_is_given_up_but_a_stream_only_at_the_end() {
+        for is_stream in [false, true] {
+            let (mut ledger, now) = (Ledger::default(), Instant::now());
+            let seen = &mut Seen::default();
+            seen.digest.is_stream = is_stream;
+            ledger.assign(key(), Task::Copy);
+            assert_eq!(
+                rounds(&mut ledger, now, seen, false),
+                [Task::Copy, Task::Compare].repeat(3)
+            );
+            assert_eq!(ledger.failure(true).is_none(), is_stream);
+            assert!(ledger.failure(false).is_some());
+            ledger.begin_last_rounds();
+            assert_eq!(rounds(&mut ledger, now, seen, true), [Task::Compare]);
+            assert!(ledger.failure(false).is_none());
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! The *mark* is a key at the target that names an unfinished move. It lets the same move continue
+//! after an interruption. A finished move removes its mark, so that a repeated command cannot
+//! overwrite data that programs now use.
+
+use std::hash::{BuildHasher, RandomState};
+
+use redis_client::resp::Reply;
+
+use crate::migration::error::{Error, Result, Side};
+use crate::migration::plan::Plan;
+use crate::migration::replies;
+use crate::migration::server::Server;
+
+/// The key of each mark begins with this name.
+const NAME: &str = "paxosctl:move";
+
+pub(crate) fn is_mark(key: &[u8]) -> bool {
+    matches!(key.strip_prefix(NAME.as_bytes()), Some([] | [b':', ..]))
+}
+
+pub(crate) struct Mark {
+    /// The name of the mark's key. It contains the pattern, so that moves of different keys can run
+    /// at the same time.
+    key: String,
+    /// The start of the mark's value. It is the same in each run with the same plan.
+    description: String,
+    /// The value that this run has written. `None` before that, and if the user may not write this
+    /// key.
+    written: Option<String>,
+}
+
+impl Mark {
+    pub(crate) fn of(plan: &Plan) -> Mark {
+        let key = plan.pattern.as_ref().map_or(NAME.to_owned(), |it| format!("{NAME}:{it}"));
+        let description =
+            format!("unfinished copy of {} ({:?}), ", plan.source.name, plan.existing);
+        Mark { key, description, written: None }
+    }
+
+    async fn read(&self, server: &mut Server<'_>) -> Result<Option<String>> {
+        server.select(0).await?;
+        Ok(replies::text(server.ask_about_key(&[b"GET", self.key.as_bytes()]).await?).ok())
+    }
+
+    /// Whether an earlier run with the same plan has left its mark.
+    pub(crate) async fn was_left(&self, target: &mut Server<'_>) -> Result<bool> {
+        Ok(self.read(target).await?.is_some_and(|value| value.starts_with(&self.description)))
+    }
+
+    /// Returns false if the user may not write the mark.
+    pub(crate) async fn write(&mut self, target: &mut Server<'_>) -> Result<bool> {
+        let value = format!("{}run {:x}", self.description, RandomState::new().hash_one(()));
+        target.select(0).await?;
+        match target.ask_about_key(&[b"SET", self.key.as_bytes(), value.as_bytes()]).await? {
+            reply if reply.error_word() == Some("NOPERM") => {}
+            Reply::Error(said) => return Err(Error::Refused(Side::Target, said)),
+            _ => self.written = Some(value),
+        }
+        Ok(self.written.is_some())
+    }
+
+    /// Whether this server has the mark of this run.
+    pub(crate) async fn is_at(&self, server: &mut Server<'_>) -> Result<bool> {
+        Ok(self.written.is_some() && self.read(server).await? == self.written)
+    }
+
+    /// Fails if the target has lost the mark of this run.
+    pub(crate) async fn check(&self, target: &mut Server<'_>) -> Result<()> {
+        if self.written.is_some() && !self.is_at(target).await? {
+            return Err(Error::MarkChanged);
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn remove(&mut self, target: &mut Server<'_>) -> Result<()> {
+        self.check(target).await?;
+        if self.written.take().is_some() {
+            let reply = target.ask_about_key(&[b"DEL", self.key.as_bytes()]).await?;
+            replies::no_error(reply).map_err(|said| Error::Refused(Side::Target, said))?;
+        }
+        Ok(())
+    }
+}

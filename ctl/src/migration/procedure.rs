@@ -1,0 +1,485 @@
+//! The steps of a move, in their order.
+
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
+
+use crate::migration::changes::{Changes, Feed};
+use crate::migration::conditions::Conditions;
+use crate::migration::copier::{Copier, Listing};
+use crate::migration::error::{Error, Result};
+use crate::migration::functions::{Functions, Surplus};
+use crate::migration::ledger::{Key, Task};
+use crate::migration::mark::Mark;
+use crate::migration::plan::{Event, Existing, Operator, Plan, Summary};
+use crate::migration::worker::Worker;
+use crate::migration::{omissions, replies};
+
+/// The pause between two rounds. A key that changes many times in it is copied only once.
+const REST: Duration = Duration::from_millis(100);
+const SHORT_ROUND: Duration = Duration::from_millis(500);
+/// The source must not change for this long after the last round. This finds most programs that still run.
+const QUIET_FOR: Duration = Duration::from_millis(300);
+/// A master refuses writes while it has fewer replicas than this setting says.
+const BLOCKING_SETTING: &str = "min-replicas-to-write";
+const LAG_SETTING: &str = "min-replicas-max-lag";
+const BLOCKING_VALUE: &str = "99";
+
+struct Move<'a> {
+    plan: &'a Plan,
+    operator: &'a dyn Operator,
+    copier: Copier<'a>,
+    /// Whether some keys of the source stay behind.
+    is_partial: bool,
+    /// `None` if the source reports no changes.
+    feed: Option<Feed>,
+    mark: Mark,
+    conditions: Conditions,
+    /// The indexes of the masters of the source that the move has blocked.
+    blocked: Vec<usize>,
+    functions: Functions,
+    summary: Summary,
+}
+
+pub async fn run(plan: &Plan, operator: &dyn Operator) -> Result<Summary> {
+    let mut copier = Copier::connect(plan, operator).await?;
+    let conditions = Conditions::note(plan, copier.sides()).await?;
+    conditions.check(copier.sides()).await?;
+    let has_other_databases = !omissions::other_databases(plan, &mut copier).await?.is_empty();
+    let mut it = Move {
+        plan,
+        operator,
+        conditions,
+        blocked: Vec::new(),
+        copier,
+        is_partial: plan.pattern.is_some() || has_other_databases,
+        feed: None,
+        mark: Mark::of(plan),
+        functions: Functions::default(),
+        summary: Summary::default(),
+    };
+    it.name_omissions().await?;
+    if plan.existing == Existing::Keep {
+        it.add_missing().await?;
+    } else if plan.follows {
+        it.follow_and_switch().await?;
+    } else {
+        it.copy_once().await?;
+    }
+    for (_, seen) in it.copier.ledger.all_seen() {
+        it.summary.keys += 1;
+        it.summary.expiring += usize::from(seen.digest.has_deadlines());
+    }
+    Ok(Summary { libraries: it.functions.copied_count(), ..it.summary })
+}
+
+impl Move<'_> {
+    async fn follow_and_switch(&mut self) -> Result<()> {
+        let source = &mut self.copier.sides().source;
+        self.feed = Some(Feed::open(source).await?);
+        let must_block =
+            !source.facts.is_paxos && self.operator.wants_source_blocked(self.is_partial);
+        self.copy_all().await?;
+        self.rehearse().await?;
+        loop {
+            self.follow_until_programs_stop().await?;
+            if must_block {
+                self.block_source().await?;
+            }
+            match self.last_rounds().await {
+                Err(Error::SourceIsBusy(key)) => {
+                    self.warn(format!("a program still writes to {key}"))
+                }
+                result => break result?,
+            }
+        }
+        self.check_block().await?;
+        self.finish().await?;
+        self.operator.tell(Event::StartPrograms { skipped: self.summary.skipped.count() });
+        // The move is complete, and the operator may already have stopped the source.
+        match self.watch().await {
+            Ok(()) => {}
+            Err(Error::Unfit(_, why)) => {
+                self.warn(format!("cannot look for late writes at the source, because {why}"));
+            }
+            Err(_) => {
+                self.warn("cannot look for late writes, because the source no longer answers")
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy_once(&mut self) -> Result<()> {
+        match Feed::open(&mut self.copier.sides().source).await {
+            Ok(feed) => self.feed = Some(feed),
+            Err(Error::CannotFollow(_)) => {
+                self.warn(
+                    "the source reports no changes, so make sure that no program writes to it",
+                );
+            }
+            Err(other) => return Err(other),
+        }
+        self.copy_all().await?;
+        self.last_rounds().await?;
+        self.finish().await
+    }
+
+    async fn add_missing(&mut self) -> Result<()> {
+        let Listing { source, target } = self.copier.list().await?;
+        for key in source.into_iter().filter(|key| !target.contains(key)) {
+            self.copier.ledger.assign(key, Task::Add);
+        }
+        self.copier.kept = target;
+        self.copier.round(Some("copying")).await?;
+        self.copier.drain().await?;
+        self.summary.skipped = self.copier.ledger.unsupported();
+        self.check().await?;
+        self.refuse_unsupported()?;
+        self.refuse_failure(false)?;
+        self.finish().await
+    }
+
+    /// Warns of all remaining differences between both sides, and removes the mark.
+    async fn finish(&mut self) -> Result<()> {
+        self.name_omissions().await?;
+        if let Some(text) = Surplus::find(self.plan, self.copier.sides()).await?.warning() {
+            self.warn(text);
+        }
+        let Copier { kept, ledger, .. } = &self.copier;
+        let kept = Vec::from_iter(kept.iter().filter(|key| !ledger.contains(key)));
+        self.summary.kept = kept.len();
+        if let (Existing::Refuse | Existing::Delete, Some(key)) = (self.plan.existing, kept.first())
+        {
+            self.warn(format!(
+                "a program has created keys at the target during the move, such as {key}; they stay"
+            ));
+        }
+        self.mark.remove(&mut self.copier.sides().target).await
+    }
+
+    /// Warns of each thing that stays behind, unless an earlier call has named it.
+    async fn name_omissions(&mut self) -> Result<()> {
+        let omissions = omissions::list(self.plan, &mut self.copier).await?;
+        let texts = Vec::from_iter(omissions.into_iter().map(|it| it.text));
+        for text in texts.iter().filter(|text| !self.summary.left_behind.contains(text)) {
+            self.warn(text);
+        }
+        self.summary.left_behind = texts;
+        Ok(())
+    }
+
+    fn warn(&self, text: impl AsRef<str>) {
+        self.operator.tell(Event::Warning(text.as_ref()));
+    }
+
+    /// Copies and compares each key once.
+    async fn copy_all(&mut self) -> Result<()> {
+        let began = Instant::now();
+        let listing = self.copier.list().await?;
+        let target_count = listing.target.len();
+        let only_target = self.assign_all(listing);
+        let listed = began.elapsed();
+        self.claim_target(target_count - only_target.len(), only_target.len()).await?;
+        self.handle_own_keys_of_target(only_target);
+
+        let began = Instant::now();
+        self.summary.first_copy_keys = self.copier.round(Some("copying")).await?;
+        self.summary.first_copy = listed + began.elapsed();
+        self.copy_functions().await?;
+        self.name_omissions().await?;
+        if !self.copier.follow_target().await? && self.plan.follows {
+            self.warn(
+                "the target reports no changes, so the switch compares all keys again, and its \
+                 pause is longer than expected",
+            );
+        }
+        self.collect_changes().await?;
+        self.copier.round(Some("comparing")).await?;
+        Ok(())
+    }
+
+    /// Gives a task to each key of the source. Returns the keys of the target that are no part of the move.
+    fn assign_all(&mut self, Listing { source, mut target }: Listing) -> HashSet<Key> {
+        let ledger = &mut self.copier.ledger;
+        ledger.compare_all();
+        for key in source {
+            let task = if target.contains(&key) { Task::Compare } else { Task::Copy };
+            ledger.assign(key, task);
+        }
+        target.retain(|key| !ledger.contains(key));
+        target
+    }
+
+    fn handle_own_keys_of_target(&mut self, keys: HashSet<Key>) {
+        if self.plan.existing == Existing::Replace {
+            self.copier.kept = keys;
+            return;
+        }
+        // The source lacks these keys, so `Copy` deletes them at the target.
+        for key in keys {
+            self.copier.ledger.assign(key, Task::Copy);
+        }
+    }
+
+    /// Checks that the move may change the keys of the target, and writes the mark. `common` is the
+    /// number of keys that both sides have. `own` is the number of keys that only the target has.
+    async fn claim_target(&mut self, common: usize, own: usize) -> Result<()> {
+        let is_resumed = self.mark.was_left(&mut self.copier.sides().target).await?;
+        let surplus = Surplus::find(self.plan, self.copier.sides()).await?;
+        let libraries = surplus.names_to_delete();
+        match self.plan.existing {
+            _ if common + own + libraries.len() == 0 => {}
+            Existing::Refuse if !is_resumed => return Err(Error::TargetHasKeys(common + own)),
+            Existing::Replace if is_resumed && own > 0 => self.warn(format!(
+                "{own} keys stay that only the target has. Some may be from the interrupted run, and \
+                 deleted at the source since then"
+            )),
+            Existing::Replace => {}
+            _ if self.operator.allows_overwrite(is_resumed, common, own, libraries) => self.functions.claim(libraries),
+            _ => return Err(Error::Declined),
+        }
+        let Worker { source, target } = self.copier.sides();
+        if !self.mark.write(target).await? {
+            self.warn("this user may not mark the target, so an interrupted run needs --delete");
+        } else if self.mark.is_at(source).await? {
+            self.mark.remove(target).await?;
+            return Err(Error::SameServer);
+        }
+        Ok(())
+    }
+
+    async fn take_changes(&mut self) -> Result<Changes> {
+        match &mut self.feed {
+            Some(feed) => feed.take(&mut self.copier.sides().source).await,
+            None => Ok(Changes::default()),
+        }
+    }
+
+    async fn collect_changes(&mut self) -> Result<()> {
+        let changes = self.take_changes().await?;
+        self.assign_changes(changes).await
+    }
+
+    /// Fails if an assumption of the move no longer holds. It runs before each round, and at the
+    /// end.
+    async fn check(&mut self) -> Result<()> {
+        self.copier.note_target_changes(&[]).await?;
+        self.conditions.check(self.copier.sides()).await?;
+        self.mark.check(&mut self.copier.sides().target).await?;
+        match self.copier.ledger.changed_at_target() {
+            Some(key) => Err(Error::TargetIsBusy(key.to_string())),
+            None => Ok(()),
+        }
+    }
+
+    async fn assign_changes(&mut self, changes: Changes) -> Result<()> {
+        self.check().await?;
+        if changes.are_all {
+            self.warn(
+                "any key may have changed, as after a flush or a fail-over; comparing all again",
+            );
+            self.list_again().await?;
+        }
+        self.copier.note_changes(&changes.names).await
+    }
+
+    async fn list_again(&mut self) -> Result<()> {
+        let listing = self.copier.list().await?;
+        let only_target = self.assign_all(listing);
+        // Keep these keys. Programs may have created them during the move, and the operator has not
+        // agreed to delete them.
+        self.copier.kept = only_target;
+        Ok(())
+    }
+
+    /// Runs one round while the programs run. Returns its time.
+    async fn follow_round(&mut self) -> Result<Duration> {
+        let began = Instant::now();
+        self.collect_changes().await?;
+        self.refuse_failure(true)?;
+        self.copier.round(None).await?;
+        Ok(began.elapsed())
+    }
+
+    /// Runs rounds until they are short, or no longer get shorter. Returns the time of the last one.
+    async fn catch_up(&mut self) -> Result<Duration> {
+        let mut former = Duration::MAX;
+        loop {
+            let round = self.follow_round().await?;
+            if round < SHORT_ROUND || round >= former {
+                return Ok(round);
+            }
+            former = round;
+        }
+    }
+
+    /// Does the tasks of the last rounds once in advance, to estimate the pause of the programs.
+    /// Their times from the first copy are inexact, because other keys were copied in parallel.
+    async fn rehearse(&mut self) -> Result<()> {
+        self.catch_up().await?;
+        self.copier.ledger.begin_last_rounds();
+        self.copier.round(Some("measuring")).await?;
+        Ok(())
+    }
+
+    fn expected_pause(&self, round: Duration) -> Duration {
+        // The current round must end first. Then one round copies and one compares, which together
+        // take about as long as a normal round.
+        REST + 2 * round + self.copier.ledger.postponed_time() + QUIET_FOR
+    }
+
+    async fn follow_until_programs_stop(&mut self) -> Result<()> {
+        let mut round = self.catch_up().await?;
+        self.operator.tell(Event::StopPrograms { expected_pause: self.expected_pause(round) });
+        loop {
+            let changed_keys = self.copier.ledger.task_count();
+            let expected_pause = self.expected_pause(round);
+            self.operator.tell(Event::Following { changed_keys, expected_pause });
+            tokio::time::sleep(REST).await;
+            if self.operator.has_stopped_programs().ok_or(Error::Declined)? {
+                return Ok(());
+            }
+            round = self.follow_round().await?;
+        }
+    }
+
+    async fn block_source(&mut self) -> Result<()> {
+        self.blocked.clear();
+        let source = &mut self.copier.sides().source;
+        for (master, address) in source.facts.clone().masters.iter().enumerate() {
+            if source.setting(master, LAG_SETTING).await?.as_deref() == Some("0") {
+                let text = format!(
+                    "cannot block {address}, so it still accepts writes: its setting {LAG_SETTING} \
+                     is 0, which turns {BLOCKING_SETTING} off"
+                );
+                self.operator.tell(Event::Warning(&text));
+                continue;
+            }
+            // An interrupted run may have blocked this master already. Then the former value is
+            // lost, and `undo` sets 0.
+            let former = source.setting(master, BLOCKING_SETTING).await?;
+            let former = former.filter(|value| value != BLOCKING_VALUE);
+            let former: u32 = former.and_then(|value| value.parse().ok()).unwrap_or(0);
+            let undo = format!("CONFIG SET {BLOCKING_SETTING} {former}");
+            let block = ["CONFIG", "SET", BLOCKING_SETTING, BLOCKING_VALUE].map(str::as_bytes);
+            match replies::no_error(source.ask(master, &block).await?) {
+                Ok(_) => {
+                    if let Some(feed) = &mut self.feed {
+                        feed.note_own_setting();
+                    }
+                    self.blocked.push(master);
+                    self.operator.tell(Event::Blocked { address, undo: &undo });
+                }
+                Err(said) => {
+                    let text =
+                        format!("cannot block {address}, so it still accepts writes: {said}");
+                    self.operator.tell(Event::Warning(&text));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Warns if a blocked master accepts writes again.
+    async fn check_block(&mut self) -> Result<()> {
+        for master in self.blocked.clone() {
+            let source = &mut self.copier.sides().source;
+            if source.setting(master, BLOCKING_SETTING).await?.as_deref() != Some(BLOCKING_VALUE)
+                || source.setting(master, LAG_SETTING).await?.as_deref() == Some("0")
+            {
+                let address = source.facts.masters[master].clone();
+                self.warn(format!(
+                    "{address} accepts writes again, because its settings have changed"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes both sides equal. Fails with [`Error::SourceIsBusy`] if a program writes meanwhile.
+    async fn last_rounds(&mut self) -> Result<()> {
+        let began = Instant::now();
+        if self.feed.is_none() {
+            self.list_again().await?;
+        }
+        if !self.copier.follows_target() {
+            self.copier.ledger.doubt_all();
+        }
+        let mut changes = self.take_changes().await?;
+        loop {
+            self.assign_changes(changes).await?;
+            self.copier.ledger.begin_last_rounds();
+            self.copier.drain().await?;
+            self.operator.tell(Event::LastCheck);
+            tokio::time::sleep(QUIET_FOR).await;
+            self.copy_functions().await?;
+            changes = self.take_changes().await?;
+            if changes.are_all {
+                continue;
+            }
+            let written = self.copier.find_write(&changes, self.is_partial).await?;
+            if let Some(key) = written {
+                self.assign_changes(changes).await?;
+                return Err(Error::SourceIsBusy(key.to_string()));
+            }
+            self.check().await?;
+            if self.copier.ledger.task_count() == 0 {
+                break;
+            }
+        }
+        self.refuse_failure(false)?;
+        self.delete_left_out().await?;
+        self.summary.pause = began.elapsed();
+        Ok(())
+    }
+
+    /// Deletes the target's versions of the skipped keys and libraries. Programs would take them for
+    /// the current ones.
+    async fn delete_left_out(&mut self) -> Result<()> {
+        let count = self.copier.delete_left_out().await?
+            + self.functions.delete_left_out(&mut self.copier.sides().target).await?;
+        if count > 0 {
+            self.warn(format!(
+                "deleted the target's old versions of the keys and libraries that are left out: {count}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Copies the libraries of functions. Then fails if libraries or keys cannot be copied, so that
+    /// the operator sees all of them in one error.
+    async fn copy_functions(&mut self) -> Result<()> {
+        self.summary.skipped = self.copier.ledger.unsupported();
+        if self.plan.copies_functions() {
+            self.functions.copy(self.copier.sides(), &mut self.summary.skipped).await?;
+        }
+        self.refuse_unsupported()
+    }
+
+    fn refuse_unsupported(&mut self) -> Result<()> {
+        if self.plan.skips_unsupported || self.summary.skipped.count() == 0 {
+            return Ok(());
+        }
+        Err(Error::Unsupported(std::mem::take(&mut self.summary.skipped)))
+    }
+
+    fn refuse_failure(&self, do_programs_run: bool) -> Result<()> {
+        match self.copier.ledger.failure(do_programs_run) {
+            Some((key, reason)) => {
+                Err(Error::Differs { key: key.to_string(), reason: reason.clone() })
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Watches the source after the move, to find a program that still writes to it.
+    async fn watch(&mut self) -> Result<()> {
+        while self.summary.late_write.is_none() && self.operator.wants_to_watch() {
+            tokio::time::sleep(REST).await;
+            let changes = self.take_changes().await?;
+            let key = self.copier.find_write(&changes, self.is_partial).await?;
+            self.summary.late_write = key.map(|key| key.to_string());
+            self.conditions.check_source(&mut self.copier.sides().source).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,358 @@
+//! One side of a move, with a connection to each of its *masters*. Only a Redis Cluster has several.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use redis_client::resp::Reply;
+use redis_client::{Connection, Lost};
+
+use crate::migration::error::{Error, Result, Side};
+use crate::migration::pipeline::{Pipeline, word};
+use crate::migration::plan::Endpoint;
+use crate::migration::replies::{self, Info, Parsed};
+
+const CONNECT_WITHIN: Duration = Duration::from_secs(10);
+/// The time limit for a reply. It is longer than the time for which a gateway waits for a node.
+const REPLY_WITHIN: Duration = Duration::from_secs(60);
+/// Maximum length of a reply: twice the longest string of Redis.
+const REPLY_BYTES_MAX: usize = 1 << 30;
+/// Maximum bytes of unanswered commands. A server may stop reading while its replies wait, so a longer
+/// pipeline could block both ends.
+const WINDOW_BYTES: usize = 512 << 10;
+/// The default limit of Redis for one word of a command.
+const WORD_BYTES_MAX: usize = 512 << 20;
+/// These errors concern only one key, which may just have changed. Any other error ends the move.
+const ERRORS_OF_KEYS: [&str; 4] = ["ERR", "WRONGTYPE", "NOGROUP", "BUSYGROUP"];
+
+/// The masters and the abilities of one side. The first connection finds them out.
+#[derive(Default)]
+pub(crate) struct Facts {
+    /// The `host:port` of each master.
+    pub(crate) masters: Vec<String>,
+    /// Maps the first hash slot of each range to the index of its master in `masters`.
+    slots: BTreeMap<u16, usize>,
+    pub(crate) is_paxos: bool,
+    /// Whether the server has `PEXPIRETIME`, which came with Redis 7.0.
+    pub(crate) has_expire_time: bool,
+    pub(crate) has_field_expiry: bool,
+    /// Whether the members of sets can expire.
+    pub(crate) has_member_expiry: bool,
+    pub(crate) has_memory_usage: bool,
+    pub(crate) word_bytes_max: usize,
+    /// How far the server's clock is ahead of this machine's clock.
+    pub(crate) clock_ahead_ms: i64,
+}
+
+impl Facts {
+    pub(crate) fn now_ms(&self) -> i64 {
+        local_ms() + self.clock_ahead_ms
+    }
+
+    pub(crate) fn is_redis_cluster(&self) -> bool {
+        !self.slots.is_empty()
+    }
+
+    pub(crate) fn master_of(&self, slot: u16) -> usize {
+        self.slots.range(..=slot).next_back().map_or(0, |(_, master)| *master)
+    }
+
+    /// Reads the reply to `CLUSTER SLOTS` from the node at `address`.
+    fn read_slots(&mut self, reply: Reply, address: &str) -> Parsed<()> {
+        self.masters.clear();
+        let mut slot_count = 0;
+        for range in replies::array(reply)? {
+            let [first, last, master] = replies::first(replies::array(range)?)?;
+            let [host, port] = replies::first(replies::array(master)?)?;
+            let host = match replies::text(host).unwrap_or_default() {
+                // An empty host means the host that was asked. If `address` is a Unix socket, that
+                // is this machine.
+                host if host.is_empty() => {
+                    address.rsplit_once(':').map_or("127.0.0.1", |(host, _)| host).to_owned()
+                }
+                host if host.contains(':') => format!("[{host}]"),
+                host => host,
+            };
+            let master = format!("{host}:{}", replies::integer(port)?);
+            let index = self.masters.iter().position(|it| *it == master).unwrap_or_else(|| {
+                self.masters.push(master);
+                self.masters.len() - 1
+            });
+            let slots = replies::integer(first)? as u16..=replies::integer(last)? as u16;
+            self.slots.insert(*slots.start(), index);
+            slot_count += slots.len();
+        }
+        if slot_count != usize::from(resp::HASH_SLOTS) {
+            return Err(
+                "some hash slots have no master; repair this Redis Cluster first".to_owned()
+            );
+        }
+        Ok(())
+    }
+}
+
+fn local_ms() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
+}
+
+pub(crate) struct Server<'a> {
+    side: Side,
+    endpoint: &'a Endpoint,
+    pub(crate) facts: Rc<Facts>,
+    connections: Vec<Connection>,
+    selected: u32,
+    /// Whether a closed connection may be replaced. False for listening connections, because a new
+    /// one gets only the login and the database.
+    may_reconnect: bool,
+}
+
+impl<'a> Server<'a> {
+    /// Finds the masters behind an endpoint, and what they can do.
+    pub(crate) async fn discover(side: Side, endpoint: &'a Endpoint) -> Result<Server<'a>> {
+        let only_endpoint =
+            || Facts { masters: vec![endpoint.address.clone()], ..Facts::default() };
+        let greeting = async {
+            let mut first = Server::open(side, endpoint, Rc::new(only_endpoint())).await?;
+            Ok((first.info("default").await?, first))
+        };
+        let (info, mut first) = greeting.await.map_err(|error| match error {
+            Error::Lost(_, lost @ (Lost::Closed | Lost::Broken(_) | Lost::Garbled(_))) => {
+                Error::Rejected(side, lost)
+            }
+            other => other,
+        })?;
+        if info.has("redis_mode", "sentinel") || info.has("server_mode", "sentinel") {
+            return Err(Error::Unfit(side, "it is a Sentinel; name the master instead".to_owned()));
+        }
+        let bulk_max = first.setting(0, "proto-max-bulk-len").await?;
+        let memory_usage = first.ask(0, &[b"MEMORY", b"USAGE", b""]).await?;
+        let mut facts = Facts {
+            is_paxos: info.values("paxos_node_version").next().is_some(),
+            has_expire_time: first.knows(b"PEXPIRETIME").await?,
+            has_field_expiry: first.knows(b"HPEXPIRETIME").await?,
+            has_member_expiry: first.knows(b"SPEXPIRETIME").await?,
+            has_memory_usage: !matches!(memory_usage.error_word(), Some("ERR" | "NOPERM")),
+            word_bytes_max: bulk_max.and_then(|it| it.parse().ok()).unwrap_or(WORD_BYTES_MAX),
+            clock_ahead_ms: first.get(0, &[b"TIME"], replies::unix_ms).await? - local_ms(),
+            ..only_endpoint()
+        };
+        if info.has("cluster_enabled", "1") && !facts.is_paxos {
+            let slots = first.ask(0, &[b"CLUSTER", b"SLOTS"]).await?;
+            facts.read_slots(slots, &endpoint.address).map_err(|why| Error::Unfit(side, why))?;
+        }
+        Server::open(side, endpoint, Rc::new(facts)).await
+    }
+
+    async fn open(side: Side, endpoint: &'a Endpoint, facts: Rc<Facts>) -> Result<Server<'a>> {
+        let mut server = Server {
+            side,
+            endpoint,
+            facts,
+            connections: Vec::new(),
+            selected: 0,
+            may_reconnect: true,
+        };
+        for master in 0..server.facts.masters.len() {
+            server.connections.push(server.connect(master).await?);
+        }
+        Ok(server)
+    }
+
+    async fn connect(&self, master: usize) -> Result<Connection> {
+        let lost = |lost| Error::Lost(self.side, lost);
+        let Endpoint { tls, tls_name, login, .. } = self.endpoint;
+        let address = &self.facts.masters[master];
+        // Use a Unix socket only if the operator has named it. A server must not be able to direct
+        // the move to a local socket.
+        let opened = if address.starts_with('/') && *address == self.endpoint.address {
+            Connection::open_unix(address, CONNECT_WITHIN).await
+        } else {
+            let name = tls_name.as_ref().map_or(address.clone(), |name| format!("{name}:0"));
+            Connection::open_through(address, &name, tls.as_ref(), CONNECT_WITHIN).await
+        };
+        let connection = opened.map_err(lost)?.with_patience(REPLY_WITHIN);
+        let mut connection =
+            connection.with_buffer(WINDOW_BYTES).with_replies_up_to(REPLY_BYTES_MAX);
+        let refused = |said| Error::Refused(self.side, said);
+        if !login.is_empty() {
+            let mut words: Vec<&[u8]> = vec![b"AUTH"];
+            words.extend(login.iter().map(Vec::as_slice));
+            let reply = connection.call(&words).await.map_err(lost)?;
+            // A server without a password answers `AUTH` with `ERR`. Ignore this error, as
+            // redis-cli does.
+            if reply.error_word() != Some("ERR") {
+                replies::no_error(reply).map_err(refused)?;
+            }
+        }
+        if self.selected != 0 {
+            let reply = connection.call(&[b"SELECT", &word(self.selected)]).await.map_err(lost)?;
+            replies::no_error(reply).map_err(refused)?;
+        }
+        Ok(connection)
+    }
+
+    /// Reconnects if Redis has closed an idle connection (its setting `timeout`). No reply is
+    /// outstanding here, so no command is sent twice.
+    async fn reconnect_if_closed(&mut self, master: usize) -> Result<()> {
+        if self.may_reconnect && !self.connections[master].is_open() {
+            self.connections[master] = self.connect(master).await?;
+        }
+        Ok(())
+    }
+
+    /// Opens new connections to the same masters.
+    pub(crate) async fn open_another(&self) -> Result<Server<'a>> {
+        Server::open(self.side, self.endpoint, Rc::clone(&self.facts)).await
+    }
+
+    /// Like [`Server::open_another`], for connections that will get invalidations or messages.
+    pub(crate) async fn open_for_listening(&self) -> Result<Server<'a>> {
+        Ok(Server { may_reconnect: false, ..self.open_another().await? })
+    }
+
+    pub(crate) fn lost(&self, lost: Lost) -> Error {
+        Error::Lost(self.side, lost)
+    }
+
+    pub(crate) fn unfit(&self, why: &str) -> Error {
+        Error::Unfit(self.side, why.to_owned())
+    }
+
+    pub(crate) fn into_connections(self) -> Vec<Connection> {
+        self.connections
+    }
+
+    /// Sends one command to one master. The reply may be an error.
+    pub(crate) async fn ask(&mut self, master: usize, words: &[&[u8]]) -> Result<Reply> {
+        self.reconnect_if_closed(master).await?;
+        self.connections[master].call(words).await.map_err(|lost| Error::Lost(self.side, lost))
+    }
+
+    /// Like [`Server::ask`], but fails unless `parse` accepts the reply.
+    pub(crate) async fn get<T>(
+        &mut self,
+        master: usize,
+        words: &[&[u8]],
+        parse: fn(Reply) -> Parsed<T>,
+    ) -> Result<T> {
+        parse(self.ask(master, words).await?).map_err(|said| Error::Refused(self.side, said))
+    }
+
+    /// Like [`Server::ask`], for a command whose first argument is a key.
+    pub(crate) async fn ask_about_key(&mut self, words: &[&[u8]]) -> Result<Reply> {
+        self.ask(self.facts.master_of(resp::hash_slot(words[1])), words).await
+    }
+
+    /// Sends one command to each master. Fails at the first error reply.
+    pub(crate) async fn tell_all(&mut self, words: &[&[u8]]) -> Result<()> {
+        for master in 0..self.connections.len() {
+            self.get(master, words, replies::no_error).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether the server has this command. It calls the command without arguments, because the
+    /// user may lack the right to `COMMAND`.
+    async fn knows(&mut self, command: &[u8]) -> Result<bool> {
+        let reply = self.ask(0, &[command]).await?;
+        Ok(!matches!(reply, Reply::Error(said) if said.starts_with("ERR unknown command")))
+    }
+
+    /// Returns a setting of a master, or `None` if it does not show it. Most providers forbid
+    /// `CONFIG GET`.
+    pub(crate) async fn setting(&mut self, master: usize, name: &str) -> Result<Option<String>> {
+        let pairs = replies::array(self.ask(master, &[b"CONFIG", b"GET", name.as_bytes()]).await?);
+        Ok(pairs.and_then(|pairs| replies::text(replies::field(&pairs, name))).ok())
+    }
+
+    pub(crate) async fn info(&mut self, section: &str) -> Result<Info> {
+        let mut text = String::new();
+        for master in 0..self.connections.len() {
+            text += &self.get(master, &[b"INFO", section.as_bytes()], replies::text).await?;
+        }
+        Ok(Info(text))
+    }
+
+    /// Returns the numbers of all databases that have keys.
+    pub(crate) async fn used_databases(&mut self) -> Result<BTreeSet<u32>> {
+        // A paxos-node may lag. It catches up before a read such as `DBSIZE`, but not before
+        // `INFO`.
+        self.tell_all(&[b"DBSIZE"]).await?;
+        let info = self.info("keyspace").await?;
+        Ok(info.lines("db").filter_map(|(number, _)| number.parse().ok()).collect())
+    }
+
+    /// Selects the database `db`. If the endpoint names a database, selects that one instead.
+    pub(crate) async fn select(&mut self, db: u32) -> Result<()> {
+        let db = self.endpoint.database.unwrap_or(db);
+        if db == self.selected {
+            return Ok(());
+        }
+        self.tell_all(&[b"SELECT", &word(db)]).await.map_err(|error| match error {
+            Error::Refused(side, said) => {
+                let advice = "a URL that ends with /N moves only database N";
+                Error::Unfit(side, format!("it has no database {db} ({said}); {advice}"))
+            }
+            other => other,
+        })?;
+        self.selected = db;
+        Ok(())
+    }
+
+    /// Calls `found` for each key of the selected database, perhaps more than once.
+    pub(crate) async fn scan(&mut self, pattern: &str, found: &mut dyn FnMut(&[u8])) -> Result<()> {
+        for master in 0..self.connections.len() {
+            let mut next = Some(Bytes::from("0"));
+            while let Some(cursor) = next {
+                let words =
+                    [&b"SCAN"[..], &cursor, b"COUNT", b"2000", b"MATCH", pattern.as_bytes()];
+                let (cursor, names) = self.get(master, &words, replies::page).await?;
+                for name in names {
+                    found(&name);
+                }
+                next = cursor;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a reply for each command, in their order. The only errors among them are [`ERRORS_OF_KEYS`].
+    pub(crate) async fn call(&mut self, pipeline: &Pipeline) -> Result<Vec<Reply>> {
+        for master in 0..self.connections.len() {
+            self.reconnect_if_closed(master).await?;
+        }
+        let replies = self.exchange(pipeline).await.map_err(|lost| Error::Lost(self.side, lost))?;
+        let is_fatal =
+            |it: &&Reply| it.error_word().is_some_and(|it| !ERRORS_OF_KEYS.contains(&it));
+        match replies.iter().find(is_fatal) {
+            Some(Reply::Error(said)) => Err(Error::Refused(self.side, said.clone())),
+            _ => Ok(replies),
+        }
+    }
+
+    async fn exchange(&mut self, pipeline: &Pipeline) -> Result<Vec<Reply>, Lost> {
+        let mut replies = Vec::with_capacity(pipeline.len());
+        let mut commands = pipeline.commands().peekable();
+        while commands.peek().is_some() {
+            let mut outputs = vec![Vec::new(); self.connections.len()];
+            let mut masters = Vec::new();
+            let mut bytes = 0;
+            while let Some((slot, command)) =
+                commands.next_if(|(_, it)| bytes == 0 || bytes + it.len() <= WINDOW_BYTES)
+            {
+                let master = self.facts.master_of(slot);
+                outputs[master].extend_from_slice(command);
+                masters.push(master);
+                bytes += command.len();
+            }
+            for (connection, output) in self.connections.iter_mut().zip(outputs) {
+                connection.send(&output).await?;
+            }
+            for master in masters {
+                replies.push(self.connections[master].receive().await?);
+            }
+        }
+        Ok(replies)
+    }
+}

@@ -1,0 +1,186 @@
+//! Does one task for a batch of keys, with its own connections to both sides.
+
+use futures_util::future::try_join;
+use redis_client::resp::Reply;
+
+use crate::migration::digest::Digest;
+use crate::migration::error::Result;
+use crate::migration::ledger::{Difference, Outcome, Seen, Task};
+use crate::migration::memory;
+use crate::migration::pipeline::Pipeline;
+use crate::migration::reading::{self, Reader};
+use crate::migration::replies::{self, Parsed};
+use crate::migration::server::Server;
+use crate::migration::value::{Content, Scanned, Value};
+
+/// A worker holds about this much data at a time, or one larger key.
+const GROUP_BYTES: usize = 4 << 20;
+/// [`Task::Add`] builds a key under a temporary name: the key's name with this suffix. A prefix
+/// could be outside the key patterns that the user may write.
+const UNFINISHED: &[u8] = b":paxosctl:part";
+
+pub(crate) struct Worker<'a> {
+    pub(crate) source: Server<'a>,
+    pub(crate) target: Server<'a>,
+}
+
+/// A value of the source that the target can hold, or the outcome with which the task for this key
+/// ends.
+type Checked = Result<(Value, Option<Seen>), Outcome>;
+
+impl Worker<'_> {
+    /// Returns the outcome for each key.
+    pub(crate) async fn work(
+        &mut self,
+        task: Task,
+        db: u32,
+        keys: &[&[u8]],
+    ) -> Result<Vec<Outcome>> {
+        try_join(self.source.select(db), self.target.select(db)).await?;
+        let mut outcomes = Vec::with_capacity(keys.len());
+        let mut readers = reading::begin(&mut self.source, keys).await?.into_iter().peekable();
+        while readers.peek().is_some() {
+            let mut group = Vec::new();
+            let mut bytes = 0;
+            while let Some(reader) =
+                readers.next_if(|it| bytes == 0 || bytes + it.memory_bytes <= GROUP_BYTES)
+            {
+                bytes += reader.memory_bytes;
+                group.push(reader);
+            }
+            outcomes.extend(self.work_on_group(task, group).await?);
+        }
+        Ok(outcomes)
+    }
+
+    async fn work_on_group(&mut self, task: Task, group: Vec<Reader<'_>>) -> Result<Vec<Outcome>> {
+        let keys: Vec<&[u8]> = group.iter().map(|reader| reader.key).collect();
+        let compared = if task == Task::Compare { &keys[..] } else { &[] };
+        let originals = reading::finish(&mut self.source, group);
+        let (originals, copies) =
+            try_join(originals, reading::read(&mut self.target, compared)).await?;
+        let mut values: Vec<Checked> =
+            keys.iter().zip(originals).map(|(key, value)| self.check(task, key, value)).collect();
+        match task {
+            Task::Copy | Task::CopyIfPresent => self.write(&keys, &mut values).await?,
+            Task::Compare => self.compare(&mut values, copies),
+            Task::Add => self.add(&keys, &mut values).await?,
+            Task::Inspect => {}
+        }
+        let outcomes = values.into_iter().map(|value| match (value, task) {
+            (Ok((_, seen)), Task::Copy | Task::CopyIfPresent) => Outcome::Copied(seen),
+            (Ok((_, seen)), _) => Outcome::Done(seen),
+            (Err(outcome), _) => outcome,
+        });
+        Ok(outcomes.collect())
+    }
+
+    fn check(&self, task: Task, key: &[u8], value: Parsed<Value>) -> Checked {
+        let value = value.map_err(|said| Outcome::Failed(format!("the source answers: {said}")))?;
+        let (size, digest) = (value.size(key), Digest::of(&value));
+        let bytes_max = self.target.facts.word_bytes_max;
+        let reason = match &value.content {
+            Content::Absent if matches!(task, Task::Copy | Task::Compare) => {
+                return Ok((value, None));
+            }
+            Content::Absent => return Err(Outcome::Done(None)),
+            Content::Foreign(name) => format!("the type {name} belongs to a module"),
+            _ if size.element_bytes_max > bytes_max => {
+                format!("the target accepts no string or element above {bytes_max} bytes")
+            }
+            Content::Scanned(Scanned::Set, _) if digest.has_expiring_fields() => {
+                "the target has no expiry of set members".to_owned()
+            }
+            _ if digest.has_expiring_fields() && !self.target.facts.has_field_expiry => {
+                "the target has no expiry of hash fields, which needs Redis 7.4 or Valkey 9"
+                    .to_owned()
+            }
+            _ => {
+                let memory_bytes = match task {
+                    Task::Inspect if self.target.facts.is_paxos => memory::in_cluster(key, &value),
+                    Task::Inspect => memory::in_redis(key, &value),
+                    _ => 0,
+                };
+                let (weight_bytes, is_consistent) = (size.weight_bytes, value.is_consistent());
+                let seen = Seen { weight_bytes, memory_bytes, digest, is_consistent };
+                return Ok((value, Some(seen)));
+            }
+        };
+        Err(Outcome::Unsupported(reason))
+    }
+
+    async fn write(&mut self, keys: &[&[u8]], values: &mut [Checked]) -> Result<()> {
+        let mut pipeline = Pipeline::default();
+        let mut counts = Vec::with_capacity(keys.len());
+        for (key, value) in keys.iter().zip(&*values) {
+            let before = pipeline.len();
+            if let Ok((value, _)) = value {
+                value.write(key, &mut pipeline);
+            }
+            counts.push(pipeline.len() - before);
+        }
+        let mut replies = self.target.call(&pipeline).await?.into_iter();
+        for (value, count) in values.iter_mut().zip(counts) {
+            for reply in replies.by_ref().take(count) {
+                if let (Ok(_), Err(said)) = (&value, replies::no_error(reply)) {
+                    *value = Err(failed_at_target(&said));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the current Unix time by the clock of the source or the target, whichever is later.
+    pub(crate) fn now_ms(&self) -> i64 {
+        self.source.facts.now_ms().max(self.target.facts.now_ms())
+    }
+
+    fn compare(&self, values: &mut [Checked], copies: Vec<Parsed<Value>>) {
+        let now_ms = self.now_ms();
+        let absent = Digest::default();
+        for (value, copy) in values.iter_mut().zip(copies) {
+            let Ok((_, seen)) = value else { continue };
+            let original = seen.as_ref().map_or(&absent, |seen| &seen.digest);
+            match copy.map(|copy| Digest::of(&copy)) {
+                Ok(copy) if original.matches(&copy, now_ms) => {}
+                Ok(copy) => {
+                    let difference = Difference { original: original.clone(), copy, now_ms };
+                    *value = Err(Outcome::Differs(Box::new(difference)));
+                }
+                Err(said) => *value = Err(failed_at_target(&said)),
+            }
+        }
+    }
+
+    /// Writes and compares each value under a temporary name, and then renames it with `RENAMENX`.
+    /// So programs never see an incomplete key, and a key that they create meanwhile stays.
+    async fn add(&mut self, keys: &[&[u8]], values: &mut [Checked]) -> Result<()> {
+        let names: Vec<Vec<u8>> = keys.iter().map(|key| [key, UNFINISHED].concat()).collect();
+        let names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
+        self.write(&names, values).await?;
+        let copies = reading::read(&mut self.target, &names).await?;
+        self.compare(values, copies);
+        let mut pipeline = Pipeline::default();
+        for ((name, key), value) in names.iter().zip(keys).zip(&*values) {
+            if value.is_ok() {
+                pipeline.push(&[b"RENAMENX", name, key]);
+            }
+        }
+        for name in &names {
+            pipeline.push(&[b"UNLINK", name]);
+        }
+        let replies = self.target.call(&pipeline).await?;
+        for (value, reply) in values.iter_mut().filter(|value| value.is_ok()).zip(replies) {
+            match reply {
+                Reply::Integer(1) => {}
+                Reply::Error(said) => *value = Err(failed_at_target(&said)),
+                _ => *value = Err(Outcome::Done(None)),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn failed_at_target(said: &str) -> Outcome {
+    Outcome::Failed(format!("the target answers: {said}"))
+}

@@ -1,0 +1,41 @@
+//! Starts test clients, and shows their progress.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use proof::load::{Load, Spec};
+use redis_client::Target;
+
+use crate::job::Context;
+
+/// Calls `show` at intervals of `every`, until the time `lasts` has passed or the user presses
+/// Ctrl-C.
+pub async fn repeat(
+    mut show: impl AsyncFnMut(),
+    every: Duration,
+    lasts: Option<Duration>,
+    context: &Context,
+) {
+    let end = tokio::time::sleep(lasts.unwrap_or(Duration::MAX));
+    tokio::pin!(end);
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(every) => show().await,
+            () = context.interrupt.requested() => return,
+            () = &mut end => return,
+        }
+    }
+}
+
+pub fn start(name: &str, target: Target, clients: usize) -> Load {
+    Load::start(spec(name, target, clients))
+}
+
+/// Describes test clients. Their keys have a new prefix, so no earlier run has used the same keys.
+pub fn spec(name: &str, target: Target, clients: usize) -> Spec {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Spec {
+        prefix: format!("{name}-{:x}-{}", now.as_micros(), std::process::id()),
+        seed: now.as_nanos() as u64,
+        ..Spec::new(target, clients)
+    }
+}

@@ -1,0 +1,126 @@
+//! Starts the processes beside the nodes: gateways, HAProxy and other servers.
+
+use std::fs::File;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use deploy::poll::Poll;
+use proof::speed::{self, succeeded};
+use redis_client::Connection;
+use serde_json::json;
+
+use ctl::error::{Error, Kind, Result};
+use ctl::error::{file_error, internal};
+use ctl::files;
+use ctl::local::setup::check_ports;
+use ctl::local::{ChildProcess, last_lines, spawn_child};
+
+pub(super) const START_WITHIN: Duration = Duration::from_secs(60);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Prepares a gateway as `paxosctl up` does, and returns its command. Its HTTP port is the one below
+/// `listen`. The settings are written as text, because a baseline of release 0.2.0 must read them too.
+pub(super) fn installed_gateway(
+    node: &Path,
+    listen: SocketAddr,
+    socket: Option<&str>,
+    leader: &str,
+    dir: &Path,
+) -> Result<Command> {
+    let http = SocketAddr::new(listen.ip(), listen.port() - 1);
+    check_ports(&[http])?;
+    let dir = std::path::absolute(dir.join("gateway")).map_err(file_error("find", dir))?;
+    files::create_folder(&dir)?;
+    let mut text = format!(
+        "cluster = 'bench'\nname = 'gateway'\ndata_dir = {}\nhttp = '{http}'\n[companion.gateway]\n\
+         listen = '{listen}'\nhold = {{ secs = 15, nanos = 0 }}\nmemory_bytes = 1073741824\n",
+        json!(dir)
+    );
+    if let Some(socket) = socket {
+        text += &format!("socket = {}\n", json!(socket));
+    }
+    let settings = dir.join("node.toml");
+    files::write_atomically(&settings, text)?;
+    files::write_atomically(&dir.join(config::ACCESS_FILE), format!("seeds = ['{leader}']\n"))?;
+    let command = || {
+        let mut command = Command::new(node);
+        command.arg("--config").arg(&settings);
+        command
+    };
+    let output = command().arg("format").output().map_err(file_error("run", node))?;
+    if !output.status.success() {
+        let error = Error::usage(format!("{} cannot run as a gateway", node.display()));
+        return Err(error.because(String::from_utf8_lossy(&output.stderr)));
+    }
+    Ok(command())
+}
+
+pub(crate) fn paxosctl_gateway(paxosctl: &Path, listen: SocketAddr, leader: &str) -> Command {
+    let mut command = Command::new(paxosctl);
+    command.args(["gateway", leader, "--listen", &listen.to_string()]);
+    command
+}
+
+/// Debian installs it in a folder that only root has in its `PATH`.
+pub(super) fn haproxy() -> PathBuf {
+    let of_debian = PathBuf::from("/usr/sbin/haproxy");
+    if of_debian.exists() { of_debian } else { "haproxy".into() }
+}
+
+pub(super) fn haproxy_for(listen: SocketAddr, leader: &str, dir: &Path) -> Result<Command> {
+    let path = dir.join("haproxy.cfg");
+    let text = format!(
+        "global\n nbthread 1\n maxconn 400\nlisten paxos\n mode tcp\n bind {listen}\n server leader {leader}\n \
+         timeout connect 5s\n timeout client 1m\n timeout server 1m\n"
+    );
+    files::write_atomically(&path, text)?;
+    let mut command = Command::new(haproxy());
+    command.arg("-f").arg(path);
+    Ok(command)
+}
+
+/// Starts a gateway or HAProxy, and waits until it answers at `listen`.
+pub(crate) async fn start_proxy(
+    command: Command,
+    listen: SocketAddr,
+    dir: &Path,
+) -> Result<ChildProcess> {
+    check_ports(&[listen])?;
+    let log = dir.join("proxy.log");
+    let proxy = start_process(command, &log)?;
+    let ping = async || {
+        let mut connection = Connection::open(&listen.to_string(), PATIENCE).await?;
+        succeeded(connection.call(&[b"PING"]).await?)
+    };
+    until_ready("the proxy", &log, ping).await?;
+    Ok(proxy)
+}
+
+pub(super) fn start_process(mut command: Command, log: &Path) -> Result<ChildProcess> {
+    let out = File::create(log).and_then(|out| Ok((out.try_clone()?, out)));
+    let (out, err) = out.map_err(file_error("open the log", log))?;
+    command.stdin(Stdio::null()).stdout(out).stderr(err);
+    let doing = format!("start {}", command.get_program().display());
+    spawn_child(command).map_err(internal(&doing))
+}
+
+pub(super) async fn until_ready<T>(
+    name: &str,
+    log: &Path,
+    ask: impl AsyncFn() -> speed::Result<T>,
+) -> Result<T> {
+    let poll = Poll::within(START_WITHIN, Duration::from_millis(50));
+    loop {
+        match ask().await {
+            Ok(answer) => return Ok(answer),
+            Err(_) if poll.next_try().await => {}
+            Err(cause) => {
+                let doing = format!("{name} is not ready after {START_WITHIN:?}");
+                let error = Error::new(Kind::Unavailable, doing).because(cause);
+                return Err(error.because(last_lines(log, 5)));
+            }
+        }
+    }
+}

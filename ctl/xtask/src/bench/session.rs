@@ -1,0 +1,380 @@
+//! Runs sessions. A *session* starts one server without data, makes some measurements, and removes the server.
+//! So no server runs beside another one, and no server leaves work for the disk to the next one.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use ::bench::queues::{self, Scenario};
+use ::bench::{commands, etcd, jobs};
+use proof::latencies::Latencies;
+use proof::speed::{self, Length, Measured, Wait, Workload};
+use serde::Serialize;
+
+use super::Args;
+use super::servers::{Product, Running, Server};
+use super::usage::{self, Usage};
+use ctl::error::Result;
+use ctl::error::file_error;
+use ctl::job::Context;
+use ctl::local::setup;
+use ctl::ui::Unit;
+
+/// A fill is left out unless each process has this much free memory for each key.
+const FREE_BYTES_PER_KEY: u64 = 400;
+const SNAPSHOT_WITHIN: Duration = Duration::from_secs(600);
+
+pub(super) struct Session {
+    pub(super) server: Server,
+    pub(super) steps: Vec<Step>,
+}
+
+#[derive(Clone)]
+pub(super) struct Step {
+    /// The name of the measurement, for `--only`.
+    pub(super) name: &'static str,
+    pub(super) work: Work,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Traffic {
+    Jobs(jobs::Kind),
+    Full(Workload),
+    /// Random arrivals, at half of the throughput of the first server of the run.
+    Half(Workload),
+}
+
+#[derive(Clone)]
+pub(super) enum Work {
+    /// One of the main loads. Clients of Redis wait with `WAIT`.
+    Main {
+        round: u16,
+        traffic: Traffic,
+        lasts: Duration,
+    },
+    /// Removes all keys, and loads the scripts. etcd ignores this.
+    Reset,
+    /// Writes the keys with these numbers. etcd ignores this, because it would take too long.
+    Fill(Range<u32>),
+    /// Writes each key of this workload once.
+    FillWith(Workload),
+    /// See [`Running::set_distance`].
+    Distance(Duration),
+    Pause(Duration),
+    /// `label` tells apart the loads of one measurement. `x` is the place in a curve.
+    Load {
+        label: &'static str,
+        x: f64,
+        workload: Workload,
+        lasts: Duration,
+    },
+    /// A load from the end of one snapshot to the end of another, for at least this time. So the result
+    /// has the true share of snapshots.
+    Cycles(Workload, Duration),
+    /// A load during the daily scrub of the leader. Its `x` is the size of the leader's files in bytes.
+    Scrubbing {
+        label: &'static str,
+        workload: Workload,
+        lasts: Duration,
+    },
+    /// Measures each command on collections with this number of elements.
+    Commands(usize),
+    Queue(Scenario, Duration),
+    /// Measures the processor time of a process without clients, in percent of a core.
+    Idle(Duration),
+    /// Measures the memory of the leader, in MB.
+    Memory,
+}
+
+/// The result of one [`Work::Load`].
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Load {
+    pub(super) name: &'static str,
+    pub(super) server: &'static str,
+    pub(super) label: &'static str,
+    pub(super) x: f64,
+    /// The command with which the clients have waited for replicas.
+    pub(super) wait: Option<String>,
+    pub(super) per_second: f64,
+    pub(super) each_second: Vec<u64>,
+    pub(super) p50_ms: f64,
+    pub(super) p99_ms: f64,
+    pub(super) p999_ms: f64,
+    /// Only an open loop has these two.
+    pub(super) read_p99_ms: Option<f64>,
+    pub(super) write_p99_ms: Option<f64>,
+    /// Whether the server has answered clearly fewer requests than an open loop has offered.
+    pub(super) is_overloaded: bool,
+    /// Processor time for each request: of all processes of the server, and of its leader.
+    pub(super) processor_us: f64,
+    pub(super) leader_us: f64,
+    pub(super) wakes_per_command: f64,
+    pub(super) commands_per_sync: Option<f64>,
+}
+
+/// The results in the order of the steps. Each tuple begins with the names of a measurement and a server.
+#[derive(Default)]
+pub(super) struct Results {
+    pub(super) loads: Vec<Load>,
+    pub(super) queues: Vec<(&'static str, Server, queues::Measured)>,
+    pub(super) costs: Vec<(&'static str, &'static str, f64)>,
+    /// These tuples have only the name of the server.
+    pub(super) commands: Vec<(&'static str, commands::Measured)>,
+    /// The requests per second of each [`Traffic::Half`], for all servers and rounds.
+    pub(super) rates: BTreeMap<&'static str, f64>,
+    pub(super) failures: Vec<String>,
+}
+
+/// Returns each name once, in the order of first occurrence.
+pub(super) fn distinct(names: impl Iterator<Item = &'static str>) -> Vec<&'static str> {
+    let mut distinct = Vec::new();
+    for name in names {
+        if !distinct.contains(&name) {
+            distinct.push(name);
+        }
+    }
+    distinct
+}
+
+pub(super) async fn run_all(
+    sessions: Vec<Session>,
+    args: &Args,
+    context: &Context,
+) -> Result<Results> {
+    let total: usize = sessions.iter().map(|session| session.steps.len()).sum();
+    let (mut results, mut done) = (Results::default(), 0);
+    for Session { server, steps } in sessions {
+        let first = done;
+        done += steps.len();
+        let dir = setup::folder_of_this_account(&args.dir.join(server.name));
+        let running = match server.start(args, &dir).await {
+            Ok(running) => running,
+            Err(error) if matches!(server.product, Product::Paxos(_)) => return Err(error),
+            // If Redis or etcd does not start, measure the other servers anyway.
+            Err(error) => {
+                context.ui.warn(format!("skipped {}: {error}", server.name));
+                continue;
+            }
+        };
+        let failures_before = results.failures.len();
+        for (number, step) in (first..).zip(steps) {
+            let doing = format!("{}: {}", server.name, step.name);
+            if let Work::Fill(keys) = &step.work
+                && usage::available_bytes()
+                    < keys.len() as u64 * u64::from(server.processes) * FREE_BYTES_PER_KEY
+            {
+                context
+                    .ui
+                    .warn(format!("skipped {doing} from {} keys on: too little memory", keys.end));
+                break;
+            }
+            show_progress(&doing, number, total, context);
+            if let Err(error) = run(step, server, &running, args, &mut results).await {
+                results.failures.push(format!("{doing}: {error}"));
+                break;
+            }
+        }
+        drop(running);
+        // After a failure, the folder stays for its logs, until this server starts again.
+        if results.failures.len() == failures_before {
+            std::fs::remove_dir_all(&dir).map_err(file_error("remove", &dir))?;
+        }
+    }
+    Ok(results)
+}
+
+fn show_progress(doing: &str, done: usize, total: usize, context: &Context) {
+    match context.ui.stderr_is_live {
+        true => {
+            context.ui.bar("bench", &format!("{doing:48}"), done as u64, total as u64, Unit::Steps)
+        }
+        false => context.ui.step(&format!("{}/{total}", done + 1), doing),
+    }
+}
+
+async fn run(
+    step: Step,
+    server: Server,
+    running: &Running,
+    args: &Args,
+    results: &mut Results,
+) -> speed::Result<()> {
+    let (name, clients) = (step.name, server.clients(running));
+    match step.work {
+        Work::Reset | Work::Fill(_) if server.product == Product::Etcd => {}
+        Work::Reset => running.reset().await?,
+        Work::Fill(keys) => {
+            on_own_thread(move || clients.fill(Workload::PIPELINED, keys, &false.into())).await?
+        }
+        Work::FillWith(workload) => {
+            on_own_thread(move || clients.fill(workload, 0..workload.keys, &false.into())).await?
+        }
+        Work::Distance(round_trip) => running.set_distance(round_trip),
+        Work::Pause(time) => tokio::time::sleep(time).await,
+        Work::Load { label, x, workload, lasts } => {
+            let load = measure_best_wait(name, server, running, workload, lasts).await?;
+            results.loads.push(Load { label, x, ..load });
+        }
+        Work::Main { round, traffic, lasts } => {
+            let wait = clients.wait;
+            let plain = |workload| measure(name, server, running, wait, workload, lasts.into());
+            let load = match traffic {
+                Traffic::Jobs(kind) => {
+                    let (owner, scripts) = (running.owner(), args.bullmq_scripts());
+                    let work = move || jobs::measure(kind, &clients, &owner, &scripts, lasts);
+                    observe(name, server, running, wait, work).await?
+                }
+                Traffic::Full(workload) => plain(workload).await?,
+                Traffic::Half(workload) => {
+                    let rate = match results.rates.get(name) {
+                        Some(rate) => *rate,
+                        None => plain(workload).await?.per_second / 2.0,
+                    };
+                    results.rates.insert(name, rate);
+                    plain(Workload { rate: Some(rate), ..workload }).await?
+                }
+            };
+            results.loads.push(Load { x: round.into(), ..load });
+        }
+        Work::Cycles(workload, lasts) => {
+            measure_until_snapshot(name, server, running, workload, Duration::ZERO).await?;
+            let load = measure_until_snapshot(name, server, running, workload, lasts).await?;
+            results.loads.push(Load { x: workload.keys.into(), ..load });
+        }
+        Work::Scrubbing { label, workload, lasts } => {
+            let load = measure(name, server, running, None, workload, lasts.into());
+            let (load, file_bytes) = running.during_scrub(load).await?;
+            results.loads.push(Load { label, x: file_bytes as f64, ..load? });
+        }
+        Work::Commands(size) => {
+            let owner = running.owner();
+            let measured = on_own_thread(move || commands::measure(&owner, size)).await?;
+            results.commands.extend(measured.into_iter().map(|it| (server.name, it)));
+        }
+        Work::Queue(scenario, lasts) => {
+            let address = |index: usize| running.addresses[index % running.addresses.len()].clone();
+            let nodes = std::array::from_fn(address);
+            let measured = on_own_thread(move || queues::measure(&nodes, scenario, lasts)).await?;
+            results.queues.push((name, server, measured));
+        }
+        Work::Idle(time) => {
+            let before = Usage::of(&running.pids);
+            tokio::time::sleep(time).await;
+            let used = Duration::from_nanos(Usage::of(&running.pids).since(before).processor_ns);
+            let percent = 100.0 * used.div_duration_f64(time) / f64::from(server.processes);
+            results.costs.push((name, server.name, percent));
+        }
+        Work::Memory => {
+            results.costs.push((
+                name,
+                server.name,
+                usage::resident_bytes(running.pids[0]) as f64 / 1e6,
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Measures once with each of [`Running::waits`], and returns the best result. Only `WAITAOF` is as
+/// durable as this cluster, but with few clients it often takes a whole second.
+async fn measure_best_wait(
+    name: &'static str,
+    server: Server,
+    running: &Running,
+    workload: Workload,
+    lasts: Duration,
+) -> speed::Result<Load> {
+    let mut waits = running.waits.iter().copied();
+    let mut best = measure(name, server, running, waits.next(), workload, lasts.into()).await?;
+    for wait in waits {
+        let load = measure(name, server, running, Some(wait), workload, lasts.into()).await?;
+        let is_better = match workload.rate {
+            Some(_) => load.p99_ms < best.p99_ms,
+            None => load.per_second > best.per_second,
+        };
+        if is_better {
+            best = load;
+        }
+    }
+    Ok(best)
+}
+
+async fn measure(
+    name: &'static str,
+    server: Server,
+    running: &Running,
+    wait: Option<Wait>,
+    workload: Workload,
+    length: Length,
+) -> speed::Result<Load> {
+    let clients = speed::Server { wait, ..server.clients(running) };
+    let work = move || match server.product {
+        Product::Etcd => etcd::measure(&clients.target.nodes[0], workload, length),
+        _ => clients.measure(workload, length),
+    };
+    let load = observe(name, server, running, wait, work).await?;
+    let is_overloaded = workload.rate.is_some_and(|rate| load.per_second < 0.9 * rate);
+    Ok(Load { is_overloaded, ..load })
+}
+
+/// Runs the clients in `work`, and adds what the server has used meanwhile.
+async fn observe(
+    name: &'static str,
+    server: Server,
+    running: &Running,
+    wait: Option<Wait>,
+    work: impl FnOnce() -> speed::Result<Measured> + Send + 'static,
+) -> speed::Result<Load> {
+    let (before, syncs_before) = (Usage::of(&running.pids), running.sync_count().await);
+    let measured = on_own_thread(work).await?;
+    let used = Usage::of(&running.pids).since(before);
+    let syncs = running.sync_count().await.zip(syncs_before).map(|(now, then)| now - then);
+    let commands = measured.answered.max(1) as f64;
+    let percentile_ms = |percent| measured.latencies.percentile(percent).as_secs_f64() * 1e3;
+    let p99_ms = |of: &Latencies| (of.count() > 0).then(|| of.percentile(99.0).as_secs_f64() * 1e3);
+    Ok(Load {
+        name,
+        server: server.name,
+        label: "",
+        x: 0.0,
+        wait: wait.map(|wait| wait.words().join(" ")),
+        per_second: measured.per_second,
+        p50_ms: percentile_ms(50.0),
+        p99_ms: percentile_ms(99.0),
+        p999_ms: percentile_ms(99.9),
+        read_p99_ms: p99_ms(&measured.read_latencies),
+        write_p99_ms: p99_ms(&measured.write_latencies),
+        is_overloaded: false,
+        processor_us: used.processor_ns as f64 / 1e3 / commands,
+        leader_us: used.leader_ns as f64 / 1e3 / commands,
+        wakes_per_command: used.switches as f64 / commands,
+        commands_per_sync: syncs.filter(|syncs| *syncs > 0.0).map(|syncs| commands / syncs),
+        each_second: measured.each_second,
+    })
+}
+
+/// Measures for the time `lasts`, and then until the end of a snapshot.
+async fn measure_until_snapshot(
+    name: &'static str,
+    server: Server,
+    running: &Running,
+    workload: Workload,
+    lasts: Duration,
+) -> speed::Result<Load> {
+    let length = Length::from(lasts + SNAPSHOT_WITHIN);
+    let mut load = std::pin::pin!(measure(name, server, running, None, workload, length.clone()));
+    let snapshot = async {
+        tokio::time::sleep(lasts).await;
+        running.next_snapshot().await;
+    };
+    tokio::select! {
+        ended = &mut load => return ended.and(Err("the leader has written no snapshot".into())),
+        () = snapshot => length.ends_early.store(true, Relaxed),
+    }
+    load.await
+}
+
+async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    tokio::task::spawn_blocking(work).await.expect("no measurement panics")
+}

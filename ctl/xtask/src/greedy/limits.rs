@@ -1,0 +1,124 @@
+//! Measures how long other clients wait while one request runs into a limit (`cargo xtask greedy --only limits`).
+
+mod cases;
+mod clients;
+
+use std::time::Duration;
+
+use ::bench::groups::confine;
+use rustix::process::Pid;
+use serde_json::{Value, json};
+
+use ctl::error::{Error, Kind, Result};
+use ctl::job::Context;
+use ctl::local::{LocalCluster, Spec};
+use ctl::ui::{Cell, Style};
+
+use super::{Args, MEMBERS, START_WITHIN};
+use cases::{Case, EXCESSES, Nodes, STORE_MIB};
+use clients::{Measured, Servers};
+
+/// The table marks a longer wait of another client.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Measures the lines that have all of these `words`. Fails if a check fails, but not for a long wait.
+pub async fn run(args: &Args, words: &str, context: &Context) -> Result<()> {
+    let mut items = Vec::new();
+    let mut failed_count = 0;
+    for excess in &EXCESSES {
+        let mut cases = excess.cases();
+        cases.retain(|case| case.matches(words));
+        if cases.is_empty() {
+            continue;
+        }
+        let all = measure(excess.nodes, &cases, args, context).await?;
+        for (case, measured) in cases.iter().zip(all) {
+            failed_count += usize::from(!measured.faults.is_empty());
+            items.push(row(case, &measured));
+        }
+    }
+    if items.is_empty() {
+        return Err(Error::usage(format!("`--only {}` matches no line", args.only))
+            .hint("use words of the first three columns, as in `limits steps EVAL direct`"));
+    }
+    context.ui.step("greedy", "done");
+    let head = ["limit", "request", "connection", "request ms", "others wait ms", "checks"];
+    context.print_list("limits", &head, items);
+    if failed_count > 0 {
+        let doing = format!("the checks have failed in {failed_count} of the lines");
+        return Err(Error::new(Kind::Unavailable, doing));
+    }
+    Ok(())
+}
+
+/// Measures the cases one after the other, on a new cluster with a gateway.
+async fn measure(
+    nodes: Nodes,
+    cases: &[Case<'_>],
+    args: &Args,
+    context: &Context,
+) -> Result<Vec<Measured>> {
+    let mut spec = args.prepare_cluster()?;
+    set_limits(&mut spec, nodes);
+    let groups = matches!(nodes, Nodes::Default)
+        .then(|| confine(&spec.dir, &mut spec.binary, MEMBERS, 2_048));
+    if let Some(Err(why)) = &groups {
+        context.ui.warn(format!("the nodes may use more than 2 GiB: {why}"));
+    }
+    let mut cluster = LocalCluster::start(spec)?;
+    let leader = cluster.wait_until_caught_up(START_WITHIN).await?;
+    let seed = cluster.node(leader).listen.client.to_string();
+    let gateway = args.start_gateway(&seed, &cluster.spec.dir).await?;
+    let mut all = Vec::new();
+    for case in cases {
+        context.ui.step("greedy", &case.name());
+        let leader = cluster.wait_until_caught_up(START_WITHIN).await?;
+        let servers = Servers {
+            leader: cluster.node(leader).listen.client,
+            gateway: args.gateway_address(),
+            gateway_http: args.gateway_http(),
+            gateway_pid: Pid::from_child(&gateway.0),
+        };
+        all.push(clients::measure(case, &servers).await.map_err(|error| {
+            Error::new(Kind::Unavailable, format!("cannot measure `{}`", case.name()))
+                .because(error)
+        })?);
+    }
+    Ok(all)
+}
+
+fn set_limits(spec: &mut Spec, nodes: Nodes) {
+    match nodes {
+        Nodes::Default => spec.behaviour.store_bytes_max = STORE_MIB << 20,
+        Nodes::Reduced { store_mib } => {
+            spec.behaviour.store_bytes_max = store_mib << 20;
+            spec.behaviour.command_bytes_max = 8 << 20;
+            // A request still gets the default number of steps before it is postponed.
+            spec.behaviour.steps_max = 100_000_000;
+        }
+    }
+}
+
+fn row(case: &Case<'_>, measured: &Measured) -> (Value, Vec<Cell>) {
+    let Measured { request_time, longest_wait, faults } = measured;
+    let [limit, request, connection] = case.titles();
+    let [request_ms, wait_ms] = [request_time, longest_wait].map(|time| time.as_secs_f64() * 1e3);
+    let json = json!({
+        "limit": limit,
+        "request": request,
+        "connection": connection,
+        "request_ms": request_ms,
+        "others_wait_max_ms": wait_ms,
+        "faults": faults,
+    });
+    let wait_style = if *longest_wait > WAIT_MAX { Style::Bad } else { Style::Plain };
+    let row = vec![
+        limit.into(),
+        request.into(),
+        connection.into(),
+        format!("{request_ms:.0}").into(),
+        Cell::new(format!("{wait_ms:.0}"), wait_style),
+        if faults.is_empty() { "ok".into() } else { Cell::new(faults.join("; "), Style::Bad) },
+    ];
+    (json, row)
+}

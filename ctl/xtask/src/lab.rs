@@ -1,0 +1,137 @@
+use std::path::PathBuf;
+
+use ::lab::{Lab, LabError, LabSettings, Removed, Summary};
+use clap::Subcommand;
+use serde_json::json;
+
+use ctl::error::internal;
+use ctl::error::{Error, Kind, Result};
+use ctl::files::create_folder;
+use ctl::job::Context;
+use ctl::ui::{Cell, Style};
+
+/// Create, list and remove temporary test hosts on this machine. This needs root.
+#[derive(Debug, Subcommand)]
+pub enum Action {
+    /// Create test hosts with their own addresses and ssh servers, and an inventory of them.
+    ///
+    /// If the lab exists already, the command adds missing hosts, and starts hosts that are
+    /// switched off.
+    Up {
+        /// Number of hosts.
+        #[arg(long, value_name = "N", default_value_t = 3)]
+        hosts: usize,
+        /// Run systemd as the first process of each host, as on most servers.
+        #[arg(long)]
+        systemd: bool,
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Remove a lab with all its processes and files.
+    Down {
+        #[command(flatten)]
+        place: Place,
+    },
+    /// Show all labs of this machine.
+    List,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Place {
+    /// Name of the lab. The cluster in its inventory has the same name.
+    #[arg(long, value_name = "NAME", default_value = "lab")]
+    name: String,
+    /// Folder for all labs. Each lab has its own folder in it.
+    #[arg(long, value_name = "DIR", default_value = ".lab")]
+    dir: PathBuf,
+}
+
+pub async fn run(action: Action, context: &Context) -> Result<()> {
+    match action {
+        Action::Up { hosts, systemd, place } => {
+            ::lab::requirements().map_err(of_lab)?;
+            create_folder(&place.dir)?;
+            let settings = LabSettings { name: place.name, dir: place.dir, hosts, systemd };
+            let lab = blocking(move || Lab::up(&settings)).await?;
+            show_up(&lab, context)?;
+        }
+        Action::Down { place } => {
+            let name = place.name.clone();
+            let removed = blocking(move || Lab::down(&place.dir, &place.name)).await?;
+            if context.print_json(json!({ "removed": removed })) {
+                return Ok(());
+            }
+            if removed == Removed::default() {
+                context.ui.say(format!("there is no lab {name}"));
+            } else {
+                context.ui.say(format!(
+                    "removed lab {name}: {} hosts, {} processes ({:.1} s)",
+                    removed.hosts,
+                    removed.processes,
+                    context.began.elapsed().as_secs_f64()
+                ));
+            }
+        }
+        Action::List => list(&blocking(Lab::list).await?, context),
+    }
+    Ok(())
+}
+
+fn show_up(lab: &Lab, context: &Context) -> Result<()> {
+    let (name, inventory, ssh_config) =
+        (lab.name(), shown(lab.inventory()), shown(lab.ssh_config()));
+    let (mut hosts, mut rows) = (Vec::new(), Vec::new());
+    for host in lab.host_names() {
+        let address = lab.address_of(&host).map_err(of_lab)?.to_string();
+        hosts.push(json!({ "name": host, "address": address }));
+        rows.push(vec![host.into(), address.into()]);
+    }
+    if context.print_json(json!({
+        "name": name, "inventory": inventory, "ssh_config": ssh_config, "hosts": hosts,
+    })) {
+        return Ok(());
+    }
+    context.ui.data(context.ui.table(&["HOST", "ADDRESS"], rows));
+    let seconds = context.began.elapsed().as_secs_f64();
+    context
+        .ui
+        .say(format!("created lab {name} in {seconds:.1} s. Log in with `ssh -F {ssh_config} n1`"));
+    context.ui.hint(format!(
+        "`paxosctl -i {inventory} up` or `make ssh_up HOSTS={inventory}` starts a cluster"
+    ));
+    Ok(())
+}
+
+fn list(labs: &[Summary], context: &Context) {
+    if labs.is_empty() && !context.json() {
+        context.ui.say("there is no lab on this machine");
+        return;
+    }
+    let items = labs.iter().map(|lab| {
+        let style = if lab.running == lab.hosts { Style::Good } else { Style::Warn };
+        let up = Cell::new(format!("{}/{}", lab.running, lab.hosts), style);
+        let inventory = shown(lab.dir.join("inventory.toml"));
+        (json!(lab), vec![(&lab.name).into(), up, (&lab.network).into(), inventory.into()])
+    });
+    context.print_list("labs", &["LAB", "UP", "NETWORK", "INVENTORY"], items);
+}
+
+/// Runs `work` on a separate thread, because it would block the async runtime.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, LabError> + Send + 'static,
+) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(internal("work on a lab"))?.map_err(of_lab)
+}
+
+fn of_lab(error: LabError) -> Error {
+    let hints = Vec::from_iter(error.hint.map(Into::into));
+    Error { hints, ..Error::new(Kind::Remote, error.doing) }
+        .because(error.cause.unwrap_or_default())
+}
+
+/// Returns the path relative to the current folder, if possible.
+fn shown(path: PathBuf) -> String {
+    let here = std::env::current_dir().ok();
+    let relative = here.and_then(|here| path.strip_prefix(here).ok().map(PathBuf::from));
+    relative.unwrap_or(path).display().to_string()
+}

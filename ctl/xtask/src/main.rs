@@ -1,0 +1,90 @@
+//! `cargo xtask`: the tools for developers. This binary is not shipped.
+
+#![expect(unreachable_pub, reason = "`pub` marks the functions of a module that others may call")]
+
+mod bench;
+mod compose;
+mod dist;
+mod greedy;
+mod lab;
+mod load;
+mod suites;
+mod workspace;
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use ctl::cli::{self, Global};
+use ctl::job::CtrlC::{AfterStep, AtOnce, ByItself};
+use ctl::job::DryRun::Refused;
+use ctl::job::{self, Context, Job};
+
+/// Options of `paxosctl` that some tools use. The help hides the others.
+const USED_OPTIONS: [&str; 2] = ["output", "color"];
+
+/// Tools for developers: test suites, test hosts, benchmarks and packages.
+#[derive(Debug, Parser)]
+#[command(
+    name = "xtask",
+    bin_name = "cargo xtask",
+    max_term_width = 100,
+    arg_required_else_help = true
+)]
+struct Cli {
+    #[command(flatten)]
+    global: Global,
+    #[command(subcommand)]
+    tool: Tool,
+}
+
+#[derive(Debug, Subcommand)]
+enum Tool {
+    #[command(flatten)]
+    Suite(suites::Suite),
+    #[command(subcommand)]
+    Lab(lab::Action),
+    Bench(bench::Args),
+    Greedy(greedy::Args),
+    Dist(dist::Args),
+    /// Count the lines of Rust code, without comments and tests.
+    Lines {
+        /// Relative to the root of the repository.
+        #[arg(default_value = ".")]
+        dir: String,
+    },
+    // `make gen` calls this.
+    #[command(hide = true)]
+    Compose(compose::Args),
+    // The client containers of `make up` run this.
+    #[command(hide = true)]
+    Load(load::Args),
+}
+
+impl Tool {
+    fn job(self, context: &Context) -> Job<'_> {
+        match self {
+            // Ctrl-C also reaches the child processes, and they exit.
+            Tool::Suite(suite) => Job::new(Refused, ByItself, async { suite.run() }),
+            Tool::Dist(args) => Job::new(Refused, ByItself, async { dist::build(args) }),
+            Tool::Lines { dir } => Job::new(Refused, ByItself, async {
+                workspace::run(workspace::script("lines").arg(dir))
+            }),
+            Tool::Lab(action) => Job::new(Refused, AfterStep, lab::run(action, context)),
+            Tool::Bench(args) => Job::new(Refused, AtOnce, bench::run(args, context)),
+            Tool::Greedy(args) => Job::new(Refused, AtOnce, greedy::run(args, context)),
+            Tool::Compose(args) => Job::new(Refused, AtOnce, compose::run(args, context)),
+            Tool::Load(args) => Job::new(Refused, ByItself, load::run(args, context)),
+        }
+    }
+}
+
+fn main() -> ExitCode {
+    let command = Cli::command().mut_args(|option| {
+        let is_used = USED_OPTIONS.contains(&option.get_id().as_str());
+        option.hide(!is_used)
+    });
+    match command.try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
+        Ok(cli) => job::execute("xtask", cli.global, |context| cli.tool.job(context)),
+        Err(error) => cli::show_parse_error(&error),
+    }
+}

@@ -1,0 +1,60 @@
+//! Recognises binaries that must not leave the machine that built them.
+
+use std::path::Path;
+
+use config::Marker;
+
+use crate::digest;
+use crate::error::{Error, Result};
+
+/// Returns why a binary is unfit for real hosts, containers and packages, as the rest of a sentence
+/// about it. Returns `None` if it is fit.
+pub fn defect(binary: &[u8]) -> Option<&'static str> {
+    if Marker::has_test_hooks(binary) {
+        Some("is a debug build with test hooks")
+    } else if needs_loader(binary) {
+        Some("is not statically linked")
+    } else {
+        None
+    }
+}
+
+/// Returns the digest of a binary for a container image or a package. Fails if it cannot be read, or
+/// has a [`defect`].
+pub fn check(path: &Path) -> Result<String> {
+    let error = |what: String| {
+        Error::usage(what).hint("`make compile PROFILE=release` builds static, optimised binaries")
+    };
+    let binary = std::fs::read(path)
+        .map_err(|cause| error(format!("cannot read {}", path.display())).because(cause))?;
+    match defect(&binary) {
+        Some(defect) => Err(error(format!("{} {defect}", path.display()))),
+        None => Ok(digest::of_bytes(&binary)),
+    }
+}
+
+/// Returns true if a program needs a dynamic loader. A 64-bit ELF program that needs one has a
+/// program header of type 3 (`PT_INTERP`).
+fn needs_loader(elf: &[u8]) -> bool {
+    let number = |at: usize, bytes: usize| -> usize {
+        let field = elf.get(at..at + bytes).unwrap_or_default();
+        field.iter().rev().fold(0, |value, byte| (value << 8) | usize::from(*byte))
+    };
+    let (table, entry_bytes, entries) = (number(32, 8), number(54, 2), number(56, 2));
+    elf.starts_with(b"\x7fELF\x02\x01")
+        && (0..entries).any(|entry| number(table.saturating_add(entry * entry_bytes), 4) == 3)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dynamic_programs_need_a_loader_but_texts_do_not() {
+        let own = std::fs::read(std::env::current_exe().unwrap()).unwrap();
+        let is_static = cfg!(target_feature = "crt-static");
+        assert_eq!(needs_loader(&own), !is_static);
+        assert!(!needs_loader(b"#!/bin/sh\n"));
+        assert!(!needs_loader(&own[..64]));
+    }
+}

@@ -1,0 +1,66 @@
+//! The order in which every command executes its steps.
+
+use super::Step;
+
+/// Defines [`position`] from a list of patterns. The compiler checks that the list has each step once.
+macro_rules! execution_order {
+    ($($step:pat,)+) => {
+        /// Returns the position of a step in the order of execution.
+        pub(super) fn position(step: &Step) -> usize {
+            match step {
+                $($step => {})+
+            }
+            let is_step = [$(matches!(step, $step)),+];
+            is_step.iter().position(|is_step| *is_step).expect("the list is exhaustive")
+        }
+    };
+}
+
+execution_order! {
+    // Prepare the hosts.
+    Step::Claim,
+    Step::Upload { .. },
+    Step::SetAside,
+    Step::Record,
+    // Stop nodes, and work on their data.
+    Step::Stop,
+    Step::StopFormer { .. },
+    Step::SetAsideFormer,
+    Step::CheckNotApplied { .. },
+    Step::SkipRequest { .. },
+    // Install the release and its settings.
+    Step::SetUpSupervisor { .. },
+    Step::Deploy { .. },
+    Step::WriteAlertSecrets,
+    Step::WriteAccess { .. },
+    // New nodes are prepared completely before any of them starts.
+    Step::CopyBackup(_),
+    Step::Format,
+    Step::AddLearner,
+    Step::WriteInitialMembers,
+    Step::WriteCurrentMembers,
+    // Running nodes restart only after the other nodes are up.
+    Step::Start,
+    Step::ChangeAddresses { .. },
+    Step::WaitHealthy,
+    Step::Confirm,
+    Step::Restart { .. },
+    Step::Reboot { .. },
+    // Change the membership and the settings in the log.
+    Step::CatchUp,
+    Step::Promote,
+    Step::ReplaceVoter { .. },
+    Step::RemoveMember,
+    Step::AwaitRemoval,
+    Step::ChangeSettings(_),
+    Step::RaiseStoreVersion { .. },
+    Step::AwaitSnapshots { .. },
+    // Nothing below is needed for a healthy cluster.
+    Step::CopyInventory,
+    Step::TryBackup,
+    Step::SetUpBackups { .. },
+    Step::StopBackups,
+    // Destroy the data.
+    Step::BeginWipe,
+    Step::Wipe { .. },
+}

@@ -1,0 +1,295 @@
+//! Creates test hosts on this machine. A group of such hosts is called a lab. Each host has its own
+//! address, sshd, folders and processes. Tools cannot distinguish a lab from production: the lab
+//! has an inventory, and they connect to its hosts over ssh. Several labs can run at the same time.
+//!
+//! A host is a set of Linux namespaces. Its *net* namespace has a name (`pxl7-n1`) and a virtual
+//! cable (veth) to the lab's switch. Its *mount*, *pid* and *uts* namespaces end with its first
+//! process (`host/boot.sh`, then sshd or systemd). Killing this process is like a power failure. The
+//! disk of the host is a folder, which stays until the lab is removed.
+//!
+//! The switch is a bridge in its own net namespace (`pxl7`). In the main namespace, Docker's
+//! firewall rules would drop its packets. A virtual cable connects the switch to the real machine:
+//! the device `pxl7` with the address 10.231.7.1.
+//!
+//! *No packet for a lab leaves the machine.* The hosts have no default route. On the real machine, a
+//! route refuses the lab's addresses when its device is gone ([`keep_on_this_machine`]). A restart of the
+//! machine removes this route, but also the way to the lab's ssh key, so `paxosctl` refuses the inventory.
+//!
+//! *The kernel is the only record of existing hosts.* The processes of a host are those in its net
+//! namespace. The alias of a network device (a text that the kernel stores) says which lab the
+//! device belongs to. So `down` finds everything that a killed `up` has created, and no unrelated
+//! process is killed because of an old pid file.
+
+mod control_groups;
+mod files;
+mod machine;
+mod network;
+mod tools;
+
+use std::fs;
+use std::io;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::process::Output;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub use network::keep_on_this_machine;
+pub use tools::{LabError, requirements, requirements_of_systemd};
+
+use tools::Attempt;
+
+/// The password that sudo wants from the login `admin`. sshd accepts no passwords.
+pub const SUDO_PASSWORD: &str = "open-sesame";
+
+/// Time limit for the start or stop of a host, which normally takes some tens of milliseconds.
+const TIMEOUT: Duration = Duration::from_secs(60);
+const HOSTS_MAX: usize = 64;
+
+#[derive(Clone, Debug)]
+pub struct LabSettings {
+    pub name: String,
+    /// The parent folder of all labs.
+    pub dir: PathBuf,
+    pub hosts: usize,
+    /// True if the first process of each host is systemd, not sshd.
+    pub systemd: bool,
+}
+
+/// A lab that has been started. The marker file in its folder contains these values.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Lab {
+    name: String,
+    /// The number in the names of the lab's network devices, and in the addresses of its hosts.
+    index: u8,
+    hosts: usize,
+    systemd: bool,
+    #[serde(skip)]
+    dir: PathBuf,
+}
+
+struct Machine {
+    /// The id of the host's node in the inventory.
+    number: usize,
+    name: String,
+    address: Ipv4Addr,
+    folder: PathBuf,
+    namespace: String,
+}
+
+/// A lab in the output of `cargo xtask lab list`.
+#[derive(Clone, Debug, Serialize)]
+pub struct Summary {
+    pub name: String,
+    pub dir: PathBuf,
+    pub network: String,
+    pub hosts: usize,
+    pub running: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Removed {
+    pub hosts: usize,
+    pub processes: usize,
+    pub network: bool,
+    pub folder: bool,
+}
+
+impl Lab {
+    /// Starts a lab. If it exists already, starts the hosts that are off, and adds hosts if
+    /// `settings` asks for more. The disks of the hosts keep their content.
+    ///
+    /// Sets the umask of this process to 022, because sshd and `paxosctl` refuse files on a host that
+    /// a group can write.
+    pub fn up(settings: &LabSettings) -> Result<Lab, LabError> {
+        requirements()?;
+        rustix::process::umask(0o022.into());
+        if settings.systemd {
+            requirements_of_systemd()?;
+        }
+        hosts::cluster_name(&settings.name).map_err(|why| {
+            LabError::new(format!("a lab cannot be called {:?}", settings.name)).hint(why)
+        })?;
+        if !(1..=HOSTS_MAX).contains(&settings.hosts) {
+            let message = format!("a lab has 1 to {HOSTS_MAX} hosts, not {}", settings.hosts);
+            return Err(LabError::new(message));
+        }
+        let _lock = tools::lock()?;
+        let (name, dir) = (&settings.name, folder(&settings.dir, &settings.name)?);
+        let former = files::read_marker(&dir)?;
+        if let Some(Lab { hosts, systemd, .. }) = former {
+            let refused = |message: String| {
+                let hint = format!("`cargo xtask lab down --name {name}` removes the lab");
+                Err(LabError::new(message).hint(hint))
+            };
+            if hosts > settings.hosts {
+                return refused(format!(
+                    "lab {name} already has {hosts} hosts and cannot shrink to {}",
+                    settings.hosts
+                ));
+            }
+            if settings.systemd && !systemd {
+                return refused(format!("the hosts of lab {name} were created without systemd"));
+            }
+        }
+        let systemd = former.as_ref().map_or(settings.systemd, |former| former.systemd);
+        let index = network::claim(name, &dir, former.map(|former| former.index))?;
+        let lab = Lab { name: name.clone(), index, hosts: settings.hosts, systemd, dir };
+        files::write_marker(&lab)?;
+        network::make_switch(index)?;
+        let key = lab.dir.join("key");
+        machine::make_key(&key, &format!("lab {}", lab.name))?;
+        files::show_key(&lab, &key)?;
+        let machines = lab.machines();
+        for machine in &machines {
+            machine.make(&lab)?;
+            network::connect(index, machine)?;
+        }
+        files::write_ssh_files(&lab)?;
+        files::write_inventory(&lab)?;
+        machines.iter().try_for_each(|machine| machine.switch_on(systemd))?;
+        machines.iter().try_for_each(Machine::wait_for_sshd)?;
+        Ok(lab)
+    }
+
+    /// Removes a lab, if it exists. Finds its folder even outside of `dir`, because the alias of
+    /// the lab's network device contains the path.
+    pub fn down(dir: &Path, name: &str) -> Result<Removed, LabError> {
+        requirements()?;
+        let _lock = tools::lock()?;
+        network::remove_orphans()?;
+        let mut removed = Removed::default();
+        // Do not resolve links here, because their owners are checked before the removal.
+        let dir = std::path::absolute(dir).attempt(|| format!("find {}", dir.display()))?;
+        let mut homes = vec![dir.join(name)];
+        for owned in network::labs()?.into_iter().filter(|lab| lab.name == name) {
+            let (hosts, processes) = network::remove(owned.index)?;
+            files::hide_key(owned.index);
+            removed.hosts += hosts;
+            removed.processes += processes;
+            removed.network = true;
+            homes.push(owned.dir);
+        }
+        for home in homes {
+            removed.folder |= files::remove(&home, name)?;
+        }
+        Ok(removed)
+    }
+
+    pub fn list() -> Result<Vec<Summary>, LabError> {
+        let summary = |network::Owned { index, name, dir }| {
+            let (hosts, running) = network::count_hosts(index)?;
+            Ok(Summary { name, dir, network: network::addresses_of(index), hosts, running })
+        };
+        network::labs()?.into_iter().map(summary).collect()
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    pub fn inventory(&self) -> PathBuf {
+        self.dir.join("inventory.toml")
+    }
+
+    /// Returns the path of the private key for all logins on every host: `root`, `ubuntu` (sudo without
+    /// a password), `admin` (sudo with [`SUDO_PASSWORD`]) and `ops` (no root rights).
+    pub fn identity_file(&self) -> PathBuf {
+        self.dir.join("id_ed25519")
+    }
+
+    pub fn known_hosts(&self) -> PathBuf {
+        self.dir.join("known_hosts")
+    }
+
+    /// Returns the path of a configuration file for plain ssh: `ssh -F FILE n1`.
+    pub fn ssh_config(&self) -> PathBuf {
+        self.dir.join("ssh_config")
+    }
+
+    pub fn host_names(&self) -> Vec<String> {
+        self.machines().into_iter().map(|machine| machine.name).collect()
+    }
+
+    pub fn address_of(&self, host: &str) -> Result<Ipv4Addr, LabError> {
+        Ok(self.machine(host)?.address)
+    }
+
+    /// Runs a shell script as root on a test host, without ssh and the network.
+    pub fn run(&self, host: &str, script: &str) -> Result<Output, LabError> {
+        self.machine(host)?.run(script)
+    }
+
+    /// Like [`Lab::run`], but returns the script's stdout. It is an error if the script fails.
+    pub fn output(&self, host: &str, script: &str) -> Result<String, LabError> {
+        let output = self.run(host, script)?;
+        if output.status.success() {
+            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+        }
+        Err(LabError::new(format!("{host}: `{script}` failed: {}", output.status))
+            .because(String::from_utf8_lossy(&output.stderr)))
+    }
+
+    /// Returns the pids on the real machine of all processes with this program name.
+    pub fn processes(&self, host: &str, name: &str) -> Result<Vec<i32>, LabError> {
+        Ok(self.machine(host)?.processes(name))
+    }
+
+    /// Sends SIGKILL to the processes that [`Lab::processes`] returns. Returns their number.
+    pub fn kill_processes(&self, host: &str, name: &str) -> Result<usize, LabError> {
+        let found = self.processes(host, name)?;
+        found.iter().copied().for_each(tools::kill);
+        Ok(found.len())
+    }
+
+    /// Simulates a power failure of a host. The content of its disk is kept.
+    pub fn switch_off(&self, host: &str) -> Result<(), LabError> {
+        network::kill_all(&self.machine(host)?.namespace).map(drop)
+    }
+
+    /// Starts a host, unless it is running already, and waits for its sshd.
+    pub fn switch_on(&self, host: &str) -> Result<(), LabError> {
+        let machine = self.machine(host)?;
+        machine.switch_on(self.systemd)?;
+        machine.wait_for_sshd()
+    }
+
+    fn machine(&self, host: &str) -> Result<Machine, LabError> {
+        self.machines().into_iter().find(|machine| machine.name == host).ok_or_else(|| {
+            let hint = format!("its hosts are {}", self.host_names().join(", "));
+            LabError::new(format!("lab {} has no host {host}", self.name)).hint(hint)
+        })
+    }
+
+    fn machines(&self) -> Vec<Machine> {
+        let machine = |number: usize| {
+            let name = format!("n{number}");
+            let last = u8::try_from(10 + number).expect("a lab has at most 64 hosts");
+            Machine {
+                number,
+                address: Ipv4Addr::new(10, 231, self.index, last),
+                folder: self.dir.join("hosts").join(&name),
+                namespace: format!("{}-{name}", network::switch_of(self.index)),
+                name,
+            }
+        };
+        (1..=self.hosts).map(machine).collect()
+    }
+}
+
+/// Returns the absolute path of a lab's folder, even if the folder does not exist yet.
+fn folder(dir: &Path, name: &str) -> Result<PathBuf, LabError> {
+    let absolute = std::path::absolute(dir).attempt(|| format!("find {}", dir.display()))?;
+    // Resolve symbolic links, so that the folder has the same path in later calls.
+    let absolute = match fs::canonicalize(&absolute) {
+        Ok(canonical) => canonical,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => absolute,
+        Err(error) => return Err(error).attempt(|| format!("find {}", dir.display())),
+    };
+    Ok(absolute.join(name))
+}

@@ -1,0 +1,221 @@
+//! The network of a lab: its switch, and the virtual cables to its hosts.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crate::tools::{Attempt, LabError, call, kill, processes_in};
+use crate::{Machine, TIMEOUT, control_groups};
+
+/// Every lab's network device has an alias, a text that the kernel stores. It consists of these
+/// words, the name of the lab and its folder.
+const ALIAS: &str = "paxos lab";
+
+const NAMESPACES: &str = "/run/netns";
+const DEVICES: &str = "/sys/class/net";
+
+/// The highest metric, so that every other route to the same network has priority.
+const LAST_RESORT: &str = "4294967295";
+
+pub(crate) struct Owned {
+    pub(crate) index: u8,
+    pub(crate) name: String,
+    pub(crate) dir: PathBuf,
+}
+
+/// Reserves a network number (the index) for the lab, by creating the device with this number.
+/// `former` is the index before a restart of the machine. The lab gets it again if it is still
+/// free. The caller must hold the lock.
+pub(crate) fn claim(name: &str, dir: &Path, former: Option<u8>) -> Result<u8, LabError> {
+    remove_orphans()?;
+    if let Some(own) = labs()?.into_iter().find(|lab| lab.name == name) {
+        if own.dir == dir {
+            return Ok(own.index);
+        }
+        let message = format!("a lab {name} exists already, in {}", own.dir.display());
+        return Err(LabError::new(message).hint(format!(
+            "use another --name, or remove it: `cargo xtask lab down --name {name}`"
+        )));
+    }
+    let taken = taken_networks()?;
+    let first = former.unwrap_or(1);
+    let free = (first..=254).chain(1..first).find(|index| !taken.contains(index));
+    let index = free.ok_or_else(|| {
+        LabError::new("every network from 10.231.1.0/24 to 10.231.254.0/24 is taken")
+            .hint("`cargo xtask lab list` shows the labs that use them")
+    })?;
+    let alias = format!("{ALIAS} {name} {}", dir.display());
+    take_index(index, &alias).map(|()| index)
+}
+
+/// Creates the net namespace of the switch, and the cable to the real machine. The alias is set
+/// last, because `remove_orphans` recognizes an incomplete network by its missing alias.
+fn take_index(index: u8, alias: &str) -> Result<(), LabError> {
+    let (namespace, device) = (&switch_of(index), &switch_of(index));
+    call("ip", &["netns", "add", namespace])?;
+    let cable = ["link", "add", device, "type", "veth", "peer", "name", "uplink"];
+    call("ip", &[&cable[..], &["netns", namespace]].concat())?;
+    call("ip", &["link", "set", "dev", device, "alias", alias])?;
+    Ok(())
+}
+
+/// Returns the name of the switch's net namespace, and of its device on the real machine.
+pub(crate) fn switch_of(index: u8) -> String {
+    format!("pxl{index}")
+}
+
+pub(crate) fn addresses_of(index: u8) -> String {
+    format!("10.231.{index}.0/24")
+}
+
+/// Adds a route that refuses all packets for a test network while no device has this network. Otherwise
+/// they would follow the default route, and reach outsiders. The route stays until the machine restarts,
+/// because a program may still poll the addresses long after the test. This needs root.
+pub fn keep_on_this_machine(network: &str) -> Result<(), LabError> {
+    call("ip", &["route", "replace", "unreachable", network, "metric", LAST_RESORT]).map(drop)
+}
+
+fn index_of(switch: &str) -> Option<u8> {
+    switch.strip_prefix("pxl")?.parse().ok()
+}
+
+fn ip_inside(namespace: &str, arguments: &[&str]) -> Result<(), LabError> {
+    call("ip", &[&["-n", namespace], arguments].concat()).map(drop)
+}
+
+/// Creates the bridge and connects it to the real machine, unless this is done already.
+pub(crate) fn make_switch(index: u8) -> Result<(), LabError> {
+    keep_on_this_machine(&addresses_of(index))?;
+    let switch = &switch_of(index);
+    if ip_inside(switch, &["link", "show", "dev", "switch"]).is_err() {
+        ip_inside(switch, &["link", "add", "switch", "type", "bridge"])?;
+    }
+    ip_inside(switch, &["link", "set", "dev", "uplink", "master", "switch", "up"])?;
+    ip_inside(switch, &["link", "set", "dev", "switch", "up"])?;
+    call("ip", &["address", "replace", &format!("10.231.{index}.1/24"), "dev", switch])?;
+    call("ip", &["link", "set", "dev", switch, "up"])?;
+    Ok(())
+}
+
+/// Creates a host's net namespace and its cable to the switch, unless they exist already.
+pub(crate) fn connect(index: u8, host: &Machine) -> Result<(), LabError> {
+    let (switch, namespace) = (&switch_of(index), &host.namespace);
+    if !exists(namespace) {
+        call("ip", &["netns", "add", namespace])?;
+    }
+    if ip_inside(namespace, &["link", "show", "dev", "eth0"]).is_err() {
+        let cable = ["link", "add", "eth0", "type", "veth", "peer", "name", &host.name];
+        ip_inside(namespace, &[&cable[..], &["netns", switch]].concat())?;
+    }
+    ip_inside(switch, &["link", "set", "dev", &host.name, "master", "switch", "up"])?;
+    let address = format!("{}/24", host.address);
+    ip_inside(namespace, &["address", "replace", &address, "dev", "eth0"])?;
+    ip_inside(namespace, &["link", "set", "dev", "eth0", "up"])?;
+    ip_inside(namespace, &["link", "set", "dev", "lo", "up"])
+}
+
+/// Returns all labs on this machine, according to the aliases of its network devices.
+pub(crate) fn labs() -> Result<Vec<Owned>, LabError> {
+    let lab = |device: String| {
+        let index = index_of(&device)?;
+        let alias = fs::read_to_string(format!("{DEVICES}/{device}/ifalias")).ok()?;
+        let (name, dir) = alias.trim_end().strip_prefix(ALIAS)?.trim_start().split_once(' ')?;
+        Some(Owned { index, name: name.to_owned(), dir: PathBuf::from(dir) })
+    };
+    let mut labs: Vec<Owned> = names_in(DEVICES)?.into_iter().filter_map(lab).collect();
+    labs.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(labs)
+}
+
+/// Returns the names of all entries of a folder. A folder that does not exist has none.
+fn names_in(folder: &str) -> Result<Vec<String>, LabError> {
+    if !Path::new(folder).exists() {
+        return Ok(Vec::new());
+    }
+    let entries = fs::read_dir(folder).attempt(|| format!("read {folder}"))?;
+    Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
+}
+
+/// Removes the net namespaces that an interrupted `up` or `down` has left. They have the name of a
+/// lab, but no existing lab owns them. The caller must hold the lock, so that no other `up` is
+/// running.
+pub(crate) fn remove_orphans() -> Result<(), LabError> {
+    let owned: Vec<u8> = labs()?.iter().map(|lab| lab.index).collect();
+    let names = names_in(NAMESPACES)?;
+    let indexes = names.iter().filter_map(|name| index_of(name.split('-').next()?));
+    for index in indexes.filter(|index| !owned.contains(index)).collect::<BTreeSet<u8>>() {
+        remove(index)?;
+    }
+    Ok(())
+}
+
+/// Returns the number of hosts in a lab, and how many of them are running.
+pub(crate) fn count_hosts(index: u8) -> Result<(usize, usize), LabError> {
+    let hosts = host_namespaces(index)?;
+    let running = hosts.iter().filter(|host| !processes_in(host).is_empty()).count();
+    Ok((hosts.len(), running))
+}
+
+/// Removes everything of the lab with this index. Returns the number of hosts and of processes.
+pub(crate) fn remove(index: u8) -> Result<(usize, usize), LabError> {
+    // A tool that manages the network may have deleted the route since `up`.
+    keep_on_this_machine(&addresses_of(index))?;
+    let hosts = host_namespaces(index)?;
+    let mut processes = 0;
+    for host in &hosts {
+        processes += kill_all(host)?;
+        control_groups::remove(host)?;
+        call("ip", &["netns", "delete", host])?;
+    }
+    let switch = switch_of(index);
+    // Delete this device after the hosts: its alias names the lab, so the next `down` can continue
+    // an interrupted removal. Delete it before the namespace of the switch: the kernel would delete
+    // it too, but later, and the next `up` could still find it.
+    if Path::new(DEVICES).join(&switch).exists() {
+        call("ip", &["link", "delete", "dev", &switch])?;
+    }
+    if exists(&switch) {
+        kill_all(&switch)?;
+        call("ip", &["netns", "delete", &switch])?;
+    }
+    Ok((hosts.len(), processes))
+}
+
+/// Kills all processes in a net namespace and waits until they have ended. Returns their number.
+pub(crate) fn kill_all(namespace: &str) -> Result<usize, LabError> {
+    let deadline = Instant::now() + TIMEOUT;
+    let first = processes_in(namespace);
+    let mut alive = first.clone();
+    while !alive.is_empty() {
+        if Instant::now() > deadline {
+            return Err(LabError::new(format!("processes {alive:?} in {namespace} do not end"))
+                .hint("the processes may be waiting for a disk; try again later"));
+        }
+        alive.into_iter().for_each(kill);
+        std::thread::sleep(Duration::from_millis(5));
+        alive = processes_in(namespace);
+    }
+    Ok(first.len())
+}
+
+fn host_namespaces(index: u8) -> Result<Vec<String>, LabError> {
+    let prefix = format!("{}-", switch_of(index));
+    Ok(names_in(NAMESPACES)?.into_iter().filter(|name| name.starts_with(&prefix)).collect())
+}
+
+fn exists(namespace: &str) -> bool {
+    Path::new(NAMESPACES).join(namespace).exists()
+}
+
+/// Returns the x of each network 10.231.x.0 that this machine uses already.
+fn taken_networks() -> Result<Vec<u8>, LabError> {
+    let addresses = call("ip", &["-o", "-4", "address", "show"])?;
+    let routes = call("ip", &["-o", "-4", "route", "show", "table", "all"])?;
+    let routes = routes.lines().filter(|route| !route.contains(LAST_RESORT));
+    let words = addresses.lines().chain(routes).flat_map(str::split_whitespace);
+    let index = |word: &str| word.strip_prefix("10.231.")?.split('.').next()?.parse().ok();
+    let mut taken: Vec<u8> = words.filter_map(index).collect();
+    taken.extend(names_in(DEVICES)?.iter().filter_map(|device| index_of(device)));
+    Ok(taken)
+}

@@ -1,0 +1,253 @@
+//! Runs the load and the checkers against a single `redis-server`, which is a correct server. The
+//! verdict must be *holds*. If the test itself changes data after the load, the verdict must be a
+//! violation.
+
+#![expect(clippy::print_stderr, reason = "a skipped test says so")]
+
+use std::io::{Read, Write};
+use std::net::Ipv4Addr;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use proof::check::{Limits, Verdict, linearizable};
+use proof::commands;
+use proof::delivery::{Actors, Effect};
+use proof::encodings::{COUNTERS, REGISTERS};
+use proof::history::{Action, History, Operation, Outcome};
+use proof::load::{Load, Mix, Spec};
+use proof::routes::Routes;
+use proof::stats::Stats;
+use proof::transactions;
+use proof::verify::{Proof, read_back};
+use redis_client::resp::Reply;
+use redis_client::{Client, CommandResult, Target};
+
+struct Redis {
+    child: Child,
+    target: Target,
+}
+
+impl Drop for Redis {
+    fn drop(&mut self) {
+        drop(self.child.kill());
+        drop(self.child.wait());
+    }
+}
+
+/// Starts a server without persistence, at a loopback address that no other test uses.
+async fn redis_server() -> Option<Redis> {
+    static COUNT: AtomicU8 = AtomicU8::new(0);
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let count = COUNT.fetch_add(1, Ordering::Relaxed);
+    let address = Ipv4Addr::new(127, 64 + count, high, low.clamp(1, 254)).to_string();
+    let program =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/servers/redis-8.0/bin/redis-server");
+    let started = Command::new(program)
+        .args(["--port", "6379", "--bind", &address, "--save", ""])
+        .stdout(Stdio::null())
+        .spawn();
+    let Ok(child) = started else {
+        eprintln!("skipped: no redis-8.0; run `ctl/xtask/scripts/servers redis-8.0`");
+        return None;
+    };
+    let redis = Redis { child, target: Target::open(vec![format!("{address}:6379")]) };
+    let mut client = Client::new(redis.target.clone(), 0);
+    for _ in 0..2_000 {
+        if client.call(&[b"PING"]).await == CommandResult::Done(Reply::Simple("PONG".into())) {
+            return Some(redis);
+        }
+        tokio::time::sleep(Duration::from_millis(25)).await;
+    }
+    panic!("redis-server did not answer at {address}");
+}
+
+/// Runs a test workload until enough writes have succeeded, and stops it. Then runs the commands in
+/// `meddle`, which may change the data. Returns the verdict of the checkers.
+async fn prove(redis: &Redis, pipeline: usize, meddle: &[&[&[u8]]]) -> Proof {
+    let mut spec = Spec::new(redis.target.clone(), 4);
+    spec.mix = Mix { append: 20, ..Mix::default() };
+    spec.pipeline = pipeline;
+    spec.history_max = 3_000;
+    let load = Load::start(spec);
+    let mut side = Client::new(redis.target.clone(), 0);
+    // Wait until the load has written the keys that `meddle` changes.
+    while load.stats().total().writes_ok < 3_000 {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let mut finished = load.stop().await;
+    for words in meddle {
+        let result = side.call(words).await;
+        assert!(matches!(result, CommandResult::Done(_)), "{words:?}: {result:?}");
+    }
+    finished.verify(&redis.target, Duration::from_secs(120), Limits::default()).await
+}
+
+#[tokio::test]
+async fn an_honest_server_passes() {
+    let Some(redis) = redis_server().await else { return };
+    for pipeline in [1, 16] {
+        let proof = prove(&redis, pipeline, &[&[b"PING"]]).await;
+        assert_eq!(proof.verdict, Verdict::Holds, "pipeline {pipeline}: {:?}", proof.audit);
+        assert!(proof.audit.writes_acknowledged >= 2_000);
+        assert!(proof.recorded > 500, "{}", proof.recorded);
+        Client::new(redis.target.clone(), 0).call(&[b"FLUSHALL"]).await;
+    }
+}
+
+/// PITFALLS 53: each command in `lies` changes the data after the load has stopped. The checkers
+/// must report a violation each time.
+#[tokio::test]
+async fn every_lie_is_found() {
+    let lies: &[&[&[u8]]] = &[
+        &[b"DEL", b"load:u:0:1"],
+        &[b"DEL", b"load:a:0:0"],
+        &[b"APPEND", b"load:a:1:0", b"0;"],
+        &[b"INCR", b"load:c:0"],
+        &[b"DECR", b"load:c:1"],
+        &[b"SET", b"load:r:2", b"nobody wrote this"],
+    ];
+    let Some(redis) = redis_server().await else { return };
+    for lie in lies {
+        let proof = prove(&redis, 1, &[lie]).await;
+        let told = String::from_utf8_lossy(&lie.join(&b' ')).into_owned();
+        assert!(matches!(proof.verdict, Verdict::Violated(_)), "{told}: {}", proof.verdict);
+        Client::new(redis.target.clone(), 0).call(&[b"FLUSHALL"]).await;
+    }
+}
+
+/// The server is killed during the load. The checkers cannot read the data, so the verdict must be
+/// *unknown*. Each client has at most one operation with an unknown outcome.
+#[tokio::test]
+async fn a_server_that_dies_leaves_unknown_fates() {
+    let Some(mut redis) = redis_server().await else { return };
+    let load = Load::start(Spec::new(redis.target.clone(), 4));
+    while load.stats().total().writes_ok < 200 {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    redis.child.kill().unwrap();
+    redis.child.wait().unwrap();
+    while load.stats().total().failed < 8 {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    let mut finished = load.stop().await;
+    let counts = finished.stats.total();
+    assert!(counts.words.contains_key("CONNECT"), "{:?}", counts.words);
+    assert!(counts.unknown <= 4, "each client loses one operation at most: {:?}", counts.words);
+    let proof = finished.verify(&redis.target, Duration::from_millis(200), Limits::default()).await;
+    assert!(matches!(proof.verdict, Verdict::Unknown(_)), "{}", proof.verdict);
+}
+
+/// Each encoding must behave like a counter or a register. If one write is not in the history, the
+/// checker must notice it.
+#[tokio::test]
+async fn encodings_behave_like_the_model_and_show_a_doubled_or_late_write() {
+    let Some(redis) = redis_server().await else { return };
+    let mut client = Client::new(redis.target.clone(), 0);
+    let set = |value: &'static str| Action::Set(value.into());
+    let swap = |old: &'static str, new: &'static str| Action::SetIfEq(old.into(), new.into());
+    let (get, incr) = (Action::Get, Action::Incr);
+    let counting = vec![get.clone(), incr.clone(), incr.clone(), get.clone(), incr];
+    let mut setting = vec![get.clone(), swap("a", "b"), set("a"), swap("x", "y"), get.clone()];
+    setting.extend([swap("a", "b"), get, Action::Del, Action::Del, set("c")]);
+    let cases = [(COUNTERS, counting, Action::Incr), (REGISTERS, setting, set("a"))];
+    for (encodings, actions, unrecorded) in cases {
+        for encoding in encodings {
+            let key = Bytes::from(format!("key{}", encoding.suffix));
+            let mut history = History::default();
+            for (time, action) in (0..).zip(&actions) {
+                let result = client.run(&[commands::command(&key, action)]).await.remove(0);
+                let CommandResult::Done(reply) = result else { panic!("{key:?}: {result:?}") };
+                let answer = commands::answer(&key, action, &reply).expect("a possible reply");
+                history.operations.push(Operation {
+                    client: 0,
+                    key: key.clone(),
+                    action: action.clone(),
+                    invoked_ns: 2 * time,
+                    returned_ns: 2 * time + 1,
+                    outcome: Outcome::Ok(answer),
+                });
+            }
+            assert_eq!(final_verdict(&redis, history.clone()).await, Verdict::Holds, "{key:?}");
+            client.run(&[commands::command(&key, &unrecorded)]).await;
+            let verdict = final_verdict(&redis, history).await;
+            assert!(matches!(verdict, Verdict::Violated(_)), "{key:?}: {verdict}");
+        }
+    }
+}
+
+/// Redis must pass with all kinds of waiters and subscribers. It must fail if the test deletes the
+/// elements that are left.
+#[tokio::test]
+async fn waiters_and_subscribers_pass_and_deleted_elements_are_missed() {
+    for deletes in [false, true] {
+        let Some(redis) = redis_server().await else { return };
+        // The same server stands for two nodes.
+        let target = Target::open([&redis.target.nodes[..]; 2].concat());
+        let routes = Routes::new(target.clone(), target.clone(), Stats::new(0));
+        let actors = Actors::start(&tokio::runtime::Handle::current(), &routes, 1);
+        let missing = || -> Vec<Effect> {
+            let effects = actors.record().effects().into_iter();
+            effects.filter(|(_, count)| *count == 0).map(|(effect, _)| effect).collect()
+        };
+        for _ in 0..600 {
+            if missing().is_empty() {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert_eq!(missing(), []);
+        if deletes {
+            Client::new(target, 0).call(&[b"FLUSHALL"]).await;
+        }
+        let patience = Duration::from_secs(if deletes { 1 } else { 60 });
+        let (verdict, _) = actors.finish(patience).await;
+        assert_eq!(matches!(verdict, Verdict::Violated(_)), deletes, "{verdict}");
+        assert_eq!(verdict == Verdict::Holds, !deletes, "{verdict}");
+    }
+}
+
+/// Reads the keys of a short history once more, and checks it.
+async fn final_verdict(redis: &Redis, mut history: History) -> Verdict {
+    let patience = Duration::from_secs(60);
+    read_back(&mut history, Default::default(), &redis.target, patience, || 1_000).await;
+    linearizable(&history, Limits { ok_min: 1, ..Limits::default() })
+}
+
+/// A transaction of the client must execute all its commands or none of them.
+#[tokio::test]
+async fn a_transaction_is_done_as_a_whole_or_not_at_all() {
+    let Some(redis) = redis_server().await else { return };
+    let mut client = Client::new(redis.target.clone(), 0);
+    let words = |words: &[&'static str]| words.iter().map(|word| Bytes::from(*word)).collect();
+    let both = [words(&["SET", "x", "1"]), words(&["INCR", "n"])];
+    let replies = vec![Reply::Simple("OK".into()), Reply::Integer(1)];
+    assert_eq!(
+        transactions::run(&mut client, &both).await,
+        CommandResult::Done(Reply::Array(replies))
+    );
+    let spoilt = [words(&["SET", "x", "2"]), words(&["INCR", "n", "too", "many"])];
+    assert_eq!(transactions::run(&mut client, &spoilt).await, CommandResult::Refused("ERR".into()));
+    assert_eq!(client.call(&[b"GET", b"x"]).await, CommandResult::Done(Reply::Bulk("1".into())));
+
+    let key = Bytes::from("x");
+    let (seen, result) =
+        transactions::guarded(&mut client, Some(&key), |_| vec![words(&["SET", "x", "2"])]).await;
+    assert_eq!(seen, Some("1".into()));
+    assert_eq!(result, CommandResult::Done(Reply::Array(vec![Reply::Simple("OK".into())])));
+    // Another client changes the watched key between the read and `EXEC`, so this transaction must
+    // be aborted.
+    let target = redis.target.clone();
+    let meddle = |_| {
+        let mut stream = std::net::TcpStream::connect(&target.nodes[0]).unwrap();
+        stream.write_all(b"SET x 3\r\n").unwrap();
+        stream.read_exact(&mut [0; 5]).unwrap();
+        vec![words(&["SET", "x", "4"])]
+    };
+    assert_eq!(
+        transactions::guarded(&mut client, Some(&key), meddle).await,
+        (Some("2".into()), CommandResult::Done(Reply::Nil))
+    );
+    assert_eq!(client.call(&[b"GET", b"x"]).await, CommandResult::Done(Reply::Bulk("3".into())));
+}
