@@ -26,7 +26,8 @@ else
 BIN   := $(TARGET_DIR)/$(ARCH)-unknown-linux-gnu/$(PROFILE)
 # `--target` keeps the flag away from procedural macros. The packages keep the features of tests out.
 BUILD := RUSTFLAGS='-C target-feature=+crt-static' $(CARGO) build --locked --profile '$(PROFILE)' \
-         --target $(ARCH)-unknown-linux-gnu -p node -p ctl -p paxos-host -p xtask
+         --target $(ARCH)-unknown-linux-gnu -p node -p ctl -p paxos-host -p xtask \
+         $(addprefix --bin ,paxosctl paxos-node paxos-host $(EXTRA_BINARIES))
 endif
 CTL := '$(BIN)/paxosctl'
 # option NAME, VALUE: an option of a command, unless the value is empty.
@@ -42,7 +43,7 @@ help: ## list the targets
 
 compile: ## build paxosctl, paxos-node and paxos-host into target/debug; PROFILE=release builds static binaries for real hosts
 	@.ci/setup build
-	$(BUILD) $(addprefix --bin ,paxosctl paxos-node paxos-host $(EXTRA_BINARIES))
+	$(BUILD)
 	$(if $(filter compile,$(MAKECMDGOALS)),@echo 'the binaries are in $(BIN)' >&2)
 
 # A cluster can outlive the `.run` of its checkout.
@@ -102,8 +103,7 @@ ssh_clean: compile ## delete the cluster on this machine with its data; never th
 
 test: ## run `cargo test` and the quick end-to-end tests
 	@.ci/setup test
-	$(CARGO) test --locked --quiet --no-fail-fast
-	$(CARGO) test --locked --quiet --workspace --test quick
+	$(CARGO) test --locked --quiet --no-fail-fast --workspace --exclude e2e
 	@echo 'ok: all quick tests have passed'
 
 test-full: ## run all tests except the long runs, or those with TESTS=text in their name (needs root, installs about 35 packages)

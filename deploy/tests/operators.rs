@@ -244,6 +244,7 @@ fn history_of_a_hostile_host_is_limited_and_hides_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn history_forgets_old_changes() {
     let mut world = World::running();
     for round in 0..60 {

@@ -35,6 +35,7 @@ fn containers_are_nodes_like_any_other() {
 }
 
 #[test]
+#[ignore = "needs Docker Compose"]
 fn docker_compose_understands_the_project() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("docker-compose.yml");

@@ -177,6 +177,7 @@ fn carry_out_some(plan: &Plan, mut count: usize, is_reversed: bool, world: &mut 
 
 /// `recover` may be interrupted after any step. The same command must then finish the work.
 #[test]
+#[ignore = "slow"]
 fn interrupted_recover_is_finished_by_the_next_one() {
     let (first, second) = ("1".repeat(32), "2".repeat(32));
     for is_reversed in [false, true] {

@@ -214,6 +214,7 @@ async fn removal_is_a_risk_if_any_node_has_connections() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn node_that_is_not_counted_does_not_pass_for_unused() {
     let expected = Some("may lock out programs that use user app at n3".to_owned());
     for fault in [

@@ -105,11 +105,13 @@ fn survives(original: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_toml_is_survived() {
     survives(include_str!("../inventories/example.toml"));
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_json_is_survived() {
     let toml: toml::Table = include_str!("../inventories/example.toml").parse().unwrap();
     survives(&serde_json::to_string_pretty(&toml).unwrap());

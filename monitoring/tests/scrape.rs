@@ -78,6 +78,7 @@ fn closed() -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn dead_and_silent_nodes_delay_no_other_answer() {
     let (_listener, silent) = silent();
     let targets = [
@@ -117,6 +118,7 @@ async fn dead_and_silent_nodes_delay_no_other_answer() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn only_nodes_without_an_http_answer_are_read_through_ssh() {
     let (_listener, silent) = silent();
     let asked = Arc::new(AtomicUsize::new(0));

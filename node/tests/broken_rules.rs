@@ -3,7 +3,7 @@
 //! `paxos/tests/mutants.rs` does the same for the rules of the protocol.
 //!
 //! This command prints a table of the rules and the failed tests: `cargo test -p node
-//! --test node mutant -- --nocapture`
+//! --test node mutant -- --ignored --nocapture`
 
 #[cfg(debug_assertions)]
 #[macro_use]
@@ -263,6 +263,7 @@ const GATEWAY_CAUGHT_BY: &[caught::Case<GatewayRule>] = caught_by!(GatewayRule {
 
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "slow"]
 fn every_mutant_is_caught_and_tests_pass_without_mutants() {
     caught::assert_all_caught(&Rule::ALL, CAUGHT_BY, break_rules);
     caught::assert_all_caught(&StoreRule::ALL, STORE_CAUGHT_BY, store::break_rules);
@@ -270,6 +271,7 @@ fn every_mutant_is_caught_and_tests_pass_without_mutants() {
 
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "slow"]
 fn every_mutant_of_the_gateway_is_caught() {
     caught::assert_all_caught(&GatewayRule::ALL, GATEWAY_CAUGHT_BY, gateway_core::break_rules);
 }

@@ -44,6 +44,7 @@ fn assert_fenced(process: Process) {
 
 /// Only n2 knows of the newest writes. n1 and n3 would be a quorum without them.
 #[test]
+#[ignore = "slow"]
 fn only_witness_fences_an_older_copy_for_good() {
     let site = Site::format();
     let [one, two, three] = [1, 2, 3].map(|id| site.start(id, &[]));
@@ -78,6 +79,7 @@ fn kill_all<const N: usize>(processes: [Process; N]) {
 /// copied node has accepted since the copy was made. After the restart, the peers must recognize
 /// the older copy from their journals.
 #[test]
+#[ignore = "slow"]
 fn older_copy_is_refused_after_all_nodes_were_killed() {
     let site = Site::format();
     let running = [1, 2, 3].map(|id| site.start(id, &[]));
@@ -103,6 +105,7 @@ fn older_copy_is_refused_after_all_nodes_were_killed() {
 /// the newer data, and n2 is down. So n1 and n3 choose other values for some slots. When n2 comes
 /// back, it fences n1. Its history differs from that of n3, so an operator must choose one.
 #[test]
+#[ignore = "slow"]
 fn a_node_with_another_history_stops() {
     let site = Site::format();
     let [one, two, three] = [1, 2, 3].map(|id| site.start(id, &[]));
@@ -139,6 +142,7 @@ mod alone_on_machine {
     /// n3 reach each other. The copy must be refused, because it could become a second leader with its
     /// own vote and the vote of n3.
     #[test]
+    #[ignore = "needs an idle machine"]
     fn copy_of_a_running_node_is_refused() {
         let site = Site::format();
         let [one, three] = [0, 2].map(|place| site.configs[place].listen.peer);

@@ -22,6 +22,7 @@ fn skip(site: &Site, id: u32, position: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn killed_request_is_left_out_also_by_a_node_that_joins_later() {
     let mut site = Site::format();
     for id in 1..=3 {
@@ -97,6 +98,7 @@ fn ask_on_link(site: &Site, request: &Request, command: &str) -> Option<u8> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn crash_in_a_chunk_names_its_command_and_no_gateway_repeats_it_after_the_skip() {
     let site = Site::format();
     let start = |id| site.start(id, &[("PAXOS_CRASH", "APPEND panic")]);
@@ -129,6 +131,7 @@ fn crash_in_a_chunk_names_its_command_and_no_gateway_repeats_it_after_the_skip()
 }
 
 #[test]
+#[ignore = "slow"]
 fn crashes_in_a_replay_name_their_cause_but_allow_no_skip() {
     let site = Site::format();
     let [first, _second] = [1, 2].map(|id| site.start(id, &[]));

@@ -11,6 +11,7 @@ use test_support::wait::blocking::eventually;
 use crate::processes::Site;
 
 #[test]
+#[ignore = "slow"]
 fn each_broken_data_directory_has_its_reason() {
     type Accident = fn(&Site);
     let accidents: [(Reason, Accident); 9] = [
@@ -46,6 +47,7 @@ fn each_broken_data_directory_has_its_reason() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn error_of_the_last_process_is_reported_until_a_start_succeeds() {
     let mut site = Site::format();
     let own_address = site.configs[0].listen.client;

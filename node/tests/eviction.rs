@@ -74,6 +74,7 @@ fn overwrite(follower: &mut Follower, keys: u64) -> (u64, f64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn journal_and_snapshots_write_at_most_three_times_the_values_at_any_size() {
     for keys in [10, 60, 360] {
         let (count, ratio) = overwrite(&mut Follower::new(), keys);
@@ -165,6 +166,7 @@ fn damaged_journal_is_replaced_by_a_new_snapshot_for_the_peer() {
 
 /// The newest snapshot is damaged, so the node applies 8 MB of its journal.
 #[test]
+#[ignore = "slow"]
 fn restart_replays_a_long_journal_in_little_memory() {
     let mut follower = Follower::new();
     follower.learn(1..3);

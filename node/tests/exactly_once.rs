@@ -70,6 +70,7 @@ pub(crate) fn request_behind_a_queued_select_uses_the_new_database() {
 
 /// `FLUSHALL` costs a script many steps, but little time.
 #[test]
+#[ignore = "slow"]
 pub(crate) fn long_write_behind_endless_scripts_is_stopped() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     let script = "EVAL redis.call('sadd','s',1)redis.call('srandmember','s',ARGV[1]) 0";

@@ -332,6 +332,7 @@ impl Run {
 }
 
 #[test]
+#[ignore = "slow"]
 fn reads_at_followers_are_linearizable_through_changes_of_the_leader() {
     let (mut followed, mut changes) = (0, 0);
     for seed in 0..12 {
@@ -348,6 +349,7 @@ fn reads_at_followers_are_linearizable_through_changes_of_the_leader() {
 /// Followers return old data on purpose. The linearizability checker must report an error. If it
 /// did not, its success in the other tests would prove nothing.
 #[test]
+#[ignore = "slow"]
 fn checker_detects_stale_reads() {
     let caught = (0..4).filter(|seed| {
         matches!(Run { is_stale: true, ..Run::new(*seed) }.go(), Verdict::Violated(_))

@@ -77,6 +77,7 @@ fn damaged_requests_of_clients_cause_no_panic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_frames_of_peers_cause_no_panic() {
     enter_with_fuzz_input("wire");
 }
@@ -92,6 +93,7 @@ fn damaged_batches_cause_no_panic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_journals_cause_no_panic() {
     enter_with_fuzz_input("journal");
 }
@@ -102,16 +104,19 @@ fn damaged_snapshot_files_cause_no_panic() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_parts_of_a_snapshot_cause_no_panic() {
     enter_with_fuzz_input("part");
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_configurations_of_nodes_cause_no_panic() {
     enter_with_fuzz_input("node_toml");
 }
 
 #[test]
+#[ignore = "slow"]
 fn damaged_lists_of_members_cause_no_panic() {
     enter_with_fuzz_input("members_toml");
 }

@@ -188,6 +188,7 @@ fn write_snapshot(folder: &Path, below: Slot, value: &str) -> usize {
 /// store while it installs a snapshot, the kernel would kill it. The received file is still
 /// complete after the restart, so the node would install it again, and be killed again.
 #[test]
+#[ignore = "slow"]
 fn two_stores_are_never_in_memory_at_once() {
     let folder = tempfile::tempdir().expect("a folder");
     let folders = ["ahead", "behind"].map(|name| folder.path().join(name));

@@ -29,6 +29,7 @@ const FORMER_MEMBER: NodeId = NodeId(9);
 /// Simulates a node whose memory had a wrong byte when the node wrote its log. The files of this
 /// node are valid, but its state differs from the state of the two other nodes.
 #[test]
+#[ignore = "slow"]
 fn outvoted_node_stops_and_does_not_start_again() {
     let site = Site::format();
     for config in &site.configs {
@@ -84,6 +85,7 @@ fn skip_first_write(config: &NodeConfig, node: NodeId) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn another_release_does_not_load_the_wrong_snapshot_of_an_outvoted_node() {
     let site = Site::format();
     for config in &site.configs {
@@ -111,6 +113,7 @@ mod alone_on_machine {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn write_just_before_a_stop_of_all_nodes_is_checked_by_each_replay() {
         let site = Site::format();
         let nodes = [1, 2, 3].map(|id| site.start(id, &[]));
@@ -133,6 +136,7 @@ mod alone_on_machine {
 /// The log holds a write from another process of n3, which had the same number of starts as the
 /// process that starts now. So the data directory of n3 is a copy.
 #[test]
+#[ignore = "slow"]
 fn node_that_finds_writes_of_its_clone_stops() {
     let site = Site::format();
     for config in &site.configs[..2] {

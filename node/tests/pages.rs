@@ -84,6 +84,7 @@ fn get(address: SocketAddr, path: &str) -> (String, String) {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn promtool_accepts_the_metrics_page() {
     let (address, latest_status) = start(HEADER_TIMEOUT);
     latest_status.store(status());
@@ -182,6 +183,7 @@ fn cluster_page_shows_a_node_that_is_alone() {
 /// PITFALLS 50, 87: when the event loop stops, `/healthz` and `/readyz` must report an error in
 /// time.
 #[test]
+#[ignore = "slow"]
 fn pages_report_an_error_when_the_event_loop_stops() {
     let (address, latest_status) = start(HEADER_TIMEOUT);
     // Publish the status before each request. On a slow machine, the last request may have taken so
@@ -197,6 +199,7 @@ fn pages_report_an_error_when_the_event_loop_stops() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn malformed_requests_are_closed_and_valid_ones_are_served() {
     let (address, latest_status) = start(HEADER_TIMEOUT);
     latest_status.store(status());
@@ -220,6 +223,7 @@ fn malformed_requests_are_closed_and_valid_ones_are_served() {
 /// An attacker opens more idle connections than the node keeps open. A load balancer must still get
 /// its answer at once.
 #[test]
+#[ignore = "slow"]
 fn idle_connections_do_not_block_the_health_pages() {
     let (address, latest_status) = start(Duration::from_secs(3_600));
     latest_status.store(status());

@@ -139,11 +139,13 @@ fn random_rounds(
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn valid_commands_get_the_replies_of_redis() {
     random_rounds(12, 1_500, Generator::data_command);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn malformed_commands_get_the_replies_of_redis() {
     random_rounds(8, 1_500, Generator::malformed_command);
 }
@@ -151,6 +153,7 @@ fn malformed_commands_get_the_replies_of_redis() {
 /// Each block begins with `WATCH` and some commands. Then it has `MULTI`, valid and invalid
 /// commands, and `EXEC` or `DISCARD`.
 #[test]
+#[ignore = "needs Redis"]
 fn transactions_get_the_replies_of_redis() {
     let Some(real) = Real::start() else { return };
     let mut executed = [0; 2];
@@ -172,16 +175,19 @@ fn transactions_get_the_replies_of_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn float_commands_get_the_replies_of_redis() {
     random_rounds(4, 2_000, Generator::float_command);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn patterns_match_the_same_keys_as_in_redis() {
     random_rounds(4, 1_000, Generator::pattern_command);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn lcs_commands_get_the_replies_of_redis() {
     random_rounds(3, 400, Generator::subsequence_command);
 }
@@ -197,6 +203,7 @@ fn lcs_of_the_longest_values_takes_little_memory() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn command_sequences_get_the_replies_of_redis() {
     let Some(real) = Real::start() else { return };
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
@@ -443,6 +450,7 @@ const YOUNGER: &[&str] = &["delex", "delifeq", "msetex", "setnext", "xackdel", "
 /// `COMMAND INFO` must reply with the same information as Redis, because client libraries use it to
 /// route commands.
 #[test]
+#[ignore = "needs Redis"]
 fn command_table_equals_that_of_redis() {
     let Some(real) = Real::start() else { return };
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
@@ -459,6 +467,7 @@ fn command_table_equals_that_of_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn invalid_requests_get_the_errors_of_redis() {
     let Some(real) = Real::start() else { return };
     let big = |byte: &str| byte.repeat(70_000).into_bytes();

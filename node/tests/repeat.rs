@@ -18,7 +18,10 @@ impl Drop for RepeatHint {
         // The thread of a test has the name of this test, unless all tests run on the main thread.
         let thread = std::thread::current();
         let test = thread.name().filter(|name| *name != "main").unwrap_or_default();
-        let command = format!("{} cargo test -p {package} --test {program} {test}", self.variables);
+        let command = format!(
+            "{} cargo test -p {package} --test {program} -- --include-ignored {test}",
+            self.variables
+        );
         eprintln!("to repeat this run: {}", command.trim());
     }
 }

@@ -52,6 +52,7 @@ pub(crate) fn damaged_newest_snapshot_loses_no_slot() {
 /// A power cut can lose any part of the unsynced data. After each power cut, the node must start
 /// with the state that it had before, or with the state of the installed snapshot.
 #[test]
+#[ignore = "slow"]
 pub(crate) fn state_is_complete_after_a_crash_at_any_step_of_a_snapshot() {
     let disk = FaultyDisk::new(1);
     drop(Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).expect("create"));

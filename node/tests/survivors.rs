@@ -27,6 +27,7 @@ fn append(config: &config::NodeConfig, records: impl IntoIterator<Item = Record>
 
 /// One disk has 12 MB of the log, and another one has 24 MB. The last slot is not known to be chosen.
 #[test]
+#[ignore = "slow"]
 fn long_journals_are_combined_in_little_memory() {
     let site = Site::format();
     let (base, other) = (&site.configs[0], &site.configs[1]);

@@ -1,6 +1,6 @@
 //! Support for the end-to-end tests, which run the real binaries.
 //!
-//! - `tests/quick` is part of `make test`. It needs only sshd.
+//! - The package in `quick` is part of `make test`. It needs only sshd.
 //! - `tests/full` is part of `make test-full`. Tests that need root or run long are `#[ignore]`d.
 
 pub mod binaries;

@@ -32,7 +32,8 @@ execution_order! {
     Step::SetUpSupervisor { .. },
     Step::Deploy { .. },
     Step::WriteAlertSecrets,
-    Step::WriteAccess { .. },
+    Step::WriteAccess { reloads: false },
+    Step::WriteAccess { reloads: true },
     // New nodes are prepared completely before any of them starts.
     Step::CopyBackup(_),
     Step::Format,

@@ -105,6 +105,7 @@ fn traces(lab: &Lab) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn hosts_of_a_lab_are_machines_of_their_own() {
     let Some(Throwaway { lab, .. }) = &Throwaway::up("own", 3) else { return };
     let inventory = hosts::load(lab.inventory()).unwrap_or_else(|problems| panic!("{problems}"));
@@ -136,6 +137,7 @@ fn hosts_of_a_lab_are_machines_of_their_own() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_host_key_that_changed_is_refused_pitfall_93() {
     let Some(Throwaway { lab, .. }) = &Throwaway::up("key", 1) else { return };
     assert!(ssh(lab, "n1", "true").status.success());
@@ -160,6 +162,7 @@ fn a_host_key_that_changed_is_refused_pitfall_93() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_host_that_lost_power_keeps_its_disk_and_nothing_else() {
     let Some(Throwaway { lab, .. }) = &Throwaway::up("power", 2) else { return };
     ssh_output(lab, "n1", "mkdir -p /var/lib/paxos && echo kept > /var/lib/paxos/file");
@@ -178,6 +181,7 @@ fn a_host_that_lost_power_keeps_its_disk_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn orphans_of_a_host_are_reaped() {
     let Some(Throwaway { lab, .. }) = &Throwaway::up("orphan", 1) else { return };
     ssh_output(lab, "n1", "setsid sh -c 'sleep 600; true' > /dev/null 2>&1 < /dev/null & echo ok");
@@ -188,6 +192,7 @@ fn orphans_of_a_host_are_reaped() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn up_may_be_repeated_and_add_hosts_and_down_leaves_nothing() {
     let Some(throwaway) = Throwaway::up("again", 1) else { return };
     let (lab, dir) = (&throwaway.lab, throwaway.dir.path());
@@ -226,6 +231,7 @@ fn up_may_be_repeated_and_add_hosts_and_down_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn labs_with_different_names_live_side_by_side() {
     let Some(one) = Throwaway::up("one", 1) else { return };
     let Some(other) = Throwaway::up("other", 1) else { return };
@@ -235,6 +241,7 @@ fn labs_with_different_names_live_side_by_side() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn concurrent_commands_on_one_lab_wait_for_each_other() {
     let Some(throwaway) = Throwaway::up("turns", 1) else { return };
     let dir = throwaway.dir.path();
@@ -252,6 +259,7 @@ fn concurrent_commands_on_one_lab_wait_for_each_other() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_lab_without_its_folder_is_still_taken_down() {
     let Some(throwaway) = Throwaway::up("lost", 1) else { return };
     std::fs::remove_dir_all(throwaway.lab.dir()).unwrap();
@@ -267,6 +275,7 @@ const OWN_MACHINE: &str = "mount -t tmpfs -o mode=755 run /run; mount -t sysfs s
     LAB_TEST_OWN_MACHINE=1 exec \"$@\"";
 
 #[test]
+#[ignore = "needs root"]
 fn packets_for_a_lab_never_follow_the_default_route() {
     if let Err(missing) = requirements() {
         return eprintln!("skipped: {missing}");
@@ -275,7 +284,7 @@ fn packets_for_a_lab_never_follow_the_default_route() {
         let mut again = Command::new("unshare");
         again.args(["--net", "--mount", "sh", "-ec", OWN_MACHINE, "sh"]);
         again.arg(std::env::current_exe().unwrap());
-        again.args(["--exact", "packets_for_a_lab_never_follow_the_default_route"]);
+        again.args(["--ignored", "--exact", "packets_for_a_lab_never_follow_the_default_route"]);
         return assert!(again.status().unwrap().success());
     }
     let run = |script: &str| {
@@ -325,6 +334,7 @@ fn up_that_will_be_killed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pitfall_90_an_up_that_was_killed_at_any_moment_can_be_undone_and_repeated() {
     if let Err(missing) = requirements() {
         eprintln!("skipped: {missing}");
@@ -367,6 +377,7 @@ fn pitfall_90_an_up_that_was_killed_at_any_moment_can_be_undone_and_repeated() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_lab_is_refused_before_anything_is_created() {
     if let Err(missing) = requirements() {
         eprintln!("skipped: {missing}");
@@ -384,6 +395,7 @@ fn invalid_lab_is_refused_before_anything_is_created() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn logins_have_sudo_without_a_password_with_one_or_not_at_all() {
     if !Path::new("/usr/bin/sudo").exists() {
         return eprintln!("skipped: no sudo (Debian: sudo)");

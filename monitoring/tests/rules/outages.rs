@@ -287,6 +287,7 @@ fn run(interval: i32, cases: Vec<(Fault, Vec<Value>)>) {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn each_outage_fires_one_critical_alert_until_its_repair() {
     // A real Prometheus needs up to one more interval for each of scrape, recording and alert.
     for (interval, deadline) in [(5, 60), (30, 90)] {
@@ -304,6 +305,7 @@ fn each_outage_fires_one_critical_alert_until_its_repair() {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn harmless_events_fire_no_critical_alert() {
     for interval in [5, 30] {
         let cases =
@@ -319,6 +321,7 @@ fn only_the_alerts_of_outages_are_critical() {
 }
 
 #[test]
+#[ignore = "needs promtool"]
 fn overview_shows_the_harm() {
     let shows = |title: &str, condition: &str| {
         let (_, query) = panels::queries().into_iter().find(|it| it.0 == title).expect(title);

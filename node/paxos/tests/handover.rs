@@ -220,6 +220,7 @@ fn messages(plan: Plan) -> Vec<Place> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cluster_recovers_if_one_transfer_message_is_lost_late_or_duplicated() {
     let mut plays = 0;
     let failures: Vec<(Plan, String)> =
@@ -262,6 +263,7 @@ fn failure((plan, result): (Plan, Result<(), String>)) -> Option<(Plan, String)>
 /// late or duplicated message must fail.
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "slow"]
 fn broken_transfer_rules_are_detected() {
     use paxos::{Rule, break_rules};
     for rule in [Rule::ReleaseEndsBallot, Rule::LeaseEndsWithBallot, Rule::WorkingLeaderIsKept] {

@@ -213,6 +213,7 @@ enum Rule {
 const HASTE: usize = 2;
 
 #[test]
+#[ignore = "slow"]
 fn cluster_has_one_stable_leader_during_each_lasting_fault() {
     let mut wrong = Vec::new();
     for trouble in TROUBLES {
@@ -252,6 +253,7 @@ fn nodes_start_no_ballots_if_no_node_can_lead() {
 /// During a rolling change of the preset, only some nodes use the strategy highest-id (PITFALLS 88).
 /// Each node crashes once and returns, and then the leadership must be stable.
 #[test]
+#[ignore = "slow"]
 fn nodes_with_different_strategies_keep_one_leader() {
     let mut wrong = Vec::new();
     for highest_id in ["1", "2", "3", "1,2", "1,3", "2,3"] {

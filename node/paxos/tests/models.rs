@@ -43,16 +43,19 @@ fn row(bounds: &Bounds, report: &Report) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn paxos_models_have_no_violation() {
     hold(PAXOS);
 }
 
 #[test]
+#[ignore = "slow"]
 fn membership_models_have_no_violation() {
     hold(MEMBERSHIP);
 }
 
 #[test]
+#[ignore = "slow"]
 fn lease_models_have_no_violation() {
     hold(LEASES);
 }
@@ -61,6 +64,7 @@ fn lease_models_have_no_violation() {
 /// absolute time of clocks. This test compares it with a search that ignores nothing. Both must
 /// find the same states, as far as clients and other nodes can see them.
 #[test]
+#[ignore = "slow"]
 fn reduced_search_finds_the_same_states_as_full_search() {
     for bounds in COMPARED {
         let full = Bounds { reduced: false, ..bounds.clone() };

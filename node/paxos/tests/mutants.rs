@@ -18,7 +18,7 @@
 //!
 //! A `Rule` is a line of the replica's code that can be broken (in a debug build). `Foul` is a
 //! mistake in the code around the replica. `cargo test -p paxos --test simulator
-//! every_mutant -- --nocapture` prints the table.
+//! every_mutant -- --ignored --nocapture` prints the table.
 
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -158,6 +158,7 @@ fn with_broken_rules<T>(rules: &[Rule], act: impl FnOnce() -> T) -> T {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_mutant_is_caught() {
     let only = std::env::var("ONLY").unwrap_or_default();
     let all = Rule::ALL.map(Broken::Core).into_iter().chain(Foul::ALL.map(Broken::Shell));
@@ -204,6 +205,7 @@ fn every_rule_of_the_stop_sign_has_a_model() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn paired_rules_do_harm_only_if_both_are_broken() {
     for Pair { rules, why } in EITHER_IS_ENOUGH {
         for rule in rules {
@@ -239,6 +241,7 @@ fn every_schedule_has_another_output_without_its_rule() {
 /// If no rule is broken, the simulator must find no violation, and all scripts must have their
 /// recorded output.
 #[test]
+#[ignore = "slow"]
 fn runs_and_scripts_report_no_harm_without_a_mutant() {
     break_rules(&[]);
     for seed in 0..50 {
@@ -263,6 +266,7 @@ fn invariants_detect_a_lease_that_outlives_its_ballot() {
 /// The models in `model/broken.rs` show the harm of broken rules. If no rule is broken, they must
 /// find no violation.
 #[test]
+#[ignore = "slow"]
 fn models_report_no_violation_without_a_mutant() {
     break_rules(&[]);
     let states_max = if wants_all_proofs() { STATES_MAX / 4 } else { STATES_MAX / 40 };

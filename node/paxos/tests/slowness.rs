@@ -37,6 +37,7 @@ fn writes(seconds: usize) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sick_leader_is_left_within_ten_seconds_and_does_not_return() {
     simulate(|chance, _| {
         sickness(chance, 1)
@@ -46,11 +47,13 @@ fn sick_leader_is_left_within_ten_seconds_and_does_not_return() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sick_follower_causes_no_change() {
     simulate(|chance, _| sickness(chance, 2) + &writes(12) + "expect ballots 1");
 }
 
 #[test]
+#[ignore = "slow"]
 fn slowness_that_all_nodes_share_causes_no_change() {
     simulate(|chance, nodes| {
         let mut script = String::new();
@@ -66,6 +69,7 @@ fn slowness_that_all_nodes_share_causes_no_change() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_that_are_sick_in_turn_lead_at_most_once() {
     simulate(|chance, nodes| {
         let mut script = String::new();

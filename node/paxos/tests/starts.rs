@@ -51,6 +51,7 @@ enum History {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pitfall_63_cluster_soon_has_a_leader_from_any_initial_state() {
     let mut starts = Vec::new();
     for history in [History::Commands, History::Change, History::Changed] {
@@ -237,13 +238,14 @@ const SEEDS_QUICK: u64 = 100;
 const SEEDS_MAX: u64 = 1_000;
 
 #[test]
+#[ignore = "slow"]
 fn pitfall_21_nodes_that_act_at_the_same_moments_elect_a_leader() {
     let seeds = number("SEEDS").map_or(SEEDS_QUICK, |seeds| seeds.min(SEEDS_MAX));
     let from = number("FROM").unwrap_or(0);
     for seed in from..from + seeds {
         assert!(
             panic_of(|| elect_twice(seed)).is_none(),
-            "seed {seed} failed:\n  FROM={seed} SEEDS=1 cargo test -p paxos pitfall_21"
+            "seed {seed} failed:\n  FROM={seed} SEEDS=1 cargo test -p paxos -- --include-ignored pitfall_21"
         );
     }
 }

@@ -124,6 +124,7 @@ struct LogRange {
 /// some slot, and has trimmed some part of it. In every combination, one of them can bring the
 /// other up to date, either as the leader or in its answer to a Prepare.
 #[test]
+#[ignore = "slow"]
 fn node_that_is_behind_catches_up_from_any_trimmed_log() {
     let log_ranges = |known| (1..=known).map(move |kept| LogRange { known, kept });
     let (mut met, mut had) = (0, BTreeSet::new());

@@ -85,6 +85,7 @@ async fn prove(redis: &Redis, pipeline: usize, meddle: &[&[&[u8]]]) -> Proof {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn an_honest_server_passes() {
     let Some(redis) = redis_server().await else { return };
     for pipeline in [1, 16] {
@@ -99,6 +100,7 @@ async fn an_honest_server_passes() {
 /// PITFALLS 53: each command in `lies` changes the data after the load has stopped. The checkers
 /// must report a violation each time.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn every_lie_is_found() {
     let lies: &[&[&[u8]]] = &[
         &[b"DEL", b"load:u:0:1"],
@@ -120,6 +122,7 @@ async fn every_lie_is_found() {
 /// The server is killed during the load. The checkers cannot read the data, so the verdict must be
 /// *unknown*. Each client has at most one operation with an unknown outcome.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_server_that_dies_leaves_unknown_fates() {
     let Some(mut redis) = redis_server().await else { return };
     let load = Load::start(Spec::new(redis.target.clone(), 4));
@@ -142,6 +145,7 @@ async fn a_server_that_dies_leaves_unknown_fates() {
 /// Each encoding must behave like a counter or a register. If one write is not in the history, the
 /// checker must notice it.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn encodings_behave_like_the_model_and_show_a_doubled_or_late_write() {
     let Some(redis) = redis_server().await else { return };
     let mut client = Client::new(redis.target.clone(), 0);
@@ -180,6 +184,7 @@ async fn encodings_behave_like_the_model_and_show_a_doubled_or_late_write() {
 /// Redis must pass with all kinds of waiters and subscribers. It must fail if the test deletes the
 /// elements that are left.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn waiters_and_subscribers_pass_and_deleted_elements_are_missed() {
     for deletes in [false, true] {
         let Some(redis) = redis_server().await else { return };
@@ -217,6 +222,7 @@ async fn final_verdict(redis: &Redis, mut history: History) -> Verdict {
 
 /// A transaction of the client must execute all its commands or none of them.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_transaction_is_done_as_a_whole_or_not_at_all() {
     let Some(redis) = redis_server().await else { return };
     let mut client = Client::new(redis.target.clone(), 0);

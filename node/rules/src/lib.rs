@@ -5,6 +5,8 @@
 //! ```
 //! use rules::{required, rule};
 //!
+//! # rules::names! { PromiseNeverGoesBack, OnlyVotersCount, LeaseCountsFromSending }
+//! # fn main() {
 //! # let (ballot, promised, now_ms, sent_ms, is_voter) = (7, 5, 20, 10, true);
 //! // `rule!`: if the rule is broken, the condition is false, so the protection never runs.
 //! if rule!(PromiseNeverGoesBack, ballot < promised) {
@@ -15,6 +17,7 @@
 //! // `instead_of`: if the rule is broken, this plausible but wrong value is used.
 //! let begin_ms = rule!(LeaseCountsFromSending, sent_ms, instead_of = now_ms);
 //! # assert_eq!((votes, begin_ms), (1, 10));
+//! # }
 //! ```
 //!
 //! # Broken rules

@@ -28,6 +28,7 @@ fn pipeline_of_50_transactions_takes_one_trip_and_one_entry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn pipeline_of_200_blocks_takes_few_entries_and_gets_the_replies_of_a_direct_client() {
     for block in [
         "MULTI; INCR n; EXEC",
@@ -49,6 +50,7 @@ fn pipeline_of_200_blocks_takes_few_entries_and_gets_the_replies_of_a_direct_cli
 }
 
 #[test]
+#[ignore = "slow"]
 fn blocks_are_executed_once_whenever_the_leader_is_lost() {
     let lines = "MULTI; INCR n; EXEC; SELECT 1; MULTI; INCRBY n 5; EXEC; INCR n";
     let expected = "+OK +QUEUED *1 :1 +OK +OK +QUEUED *1 :5 :6";
@@ -94,6 +96,7 @@ pub(crate) fn select_in_a_chunk_holds_for_its_rest_and_for_its_link() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn chunk_ends_before_the_multi_of_an_unusual_transaction() {
     let (mut cluster, leader, link) = linked();
     let endings = [

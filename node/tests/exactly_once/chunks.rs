@@ -92,6 +92,7 @@ pub(crate) fn node_with_a_snapshot_knows_the_session_but_not_its_replies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replies_outlast_an_outage_but_not_a_minute_of_service() {
     let (mut cluster, leader, link) = linked();
     link.ask_chunk(&mut cluster, 1, "INCR n");

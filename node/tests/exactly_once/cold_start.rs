@@ -117,6 +117,7 @@ fn pxat_is_exact_at_once_after_a_restart_with_corrected_clocks() {
 
 /// Each node leads in turn, so each one also gets the time samples of its peers.
 #[test]
+#[ignore = "slow"]
 fn keys_survive_any_wrong_clocks_at_a_cold_start_and_later_elections() {
     let (ahead, behind) = (YEAR_MS, -10 * YEAR_MS);
     for clocks in [

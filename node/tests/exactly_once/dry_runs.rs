@@ -81,6 +81,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn each_limit_refuses_a_postponed_write_without_a_log_entry() {
     for (code, error) in [
         (ENDLESS, "it ran too long"),
@@ -118,6 +119,7 @@ fn held_count(rig: &Rig) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn transaction_of_many_short_scripts_needs_no_dry_run() {
     let script = eval("for i=1,5e4 do end return redis.call('INCR','n')");
     for ask in [Rig::tell, Rig::ask] {
@@ -143,6 +145,7 @@ pub(crate) fn requests_of_a_direct_client_wait_behind_its_postponed_script() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn postponed_write_in_parts_survives_a_new_leader_and_a_snapshot() {
     let mut scene = Scene::with(Behaviour { store_bytes_max: 0, ..behaviour() });
     let script = eval("for i=1,1e7 do end return redis.call('INCR','n')");
@@ -172,6 +175,7 @@ pub(crate) fn write_that_turns_endless_after_its_dry_run_gets_busy() {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn script_of_a_client_that_has_left_never_overwrites_a_newer_write() {
     type Leave = fn(&mut Data, ClientId);
     let reset: Leave = Data::close;

@@ -61,6 +61,7 @@ fn flags_survive_a_restart_and_a_snapshot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn write_with_too_many_events_succeeds_and_subscribers_are_closed() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let subscriber = subscribed(&mut cluster, follower, "PSUBSCRIBE *");

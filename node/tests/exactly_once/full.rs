@@ -41,6 +41,7 @@ fn write_in_flight_does_not_block_the_log_when_all_disks_become_full() {
 /// PITFALLS 59: the cluster keeps a leader while all disks are full. The leader does not transfer
 /// its leadership, because the other nodes have no space either.
 #[test]
+#[ignore = "slow"]
 fn cluster_keeps_a_leader_while_all_disks_are_full() {
     const STEPS_A_SECOND: usize = 200;
     let mut cluster = Cluster::new(3);

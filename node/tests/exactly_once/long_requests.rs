@@ -31,6 +31,7 @@ fn stop_count(cluster: &mut Cluster, leader: usize) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn endless_write_behind_a_gateway_never_gets_all_steps_in_the_log() {
     let mut rig = rig();
     let members = String::from_iter((0..2_000).map(|number| format!(" m{number}")));
@@ -72,6 +73,7 @@ pub(crate) fn postponed_write_is_executed_once_and_in_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn postponed_write_is_executed_once_whenever_its_node_fails() {
     for step_count in 0..6 {
         let mut rig = rig();
@@ -88,6 +90,7 @@ fn postponed_write_is_executed_once_whenever_its_node_fails() {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn write_behind_a_postponed_one_gets_fewer_steps_in_their_entry() {
     let is_postponed = |loops_before: &str, loops: u32| {
         let mut rig = rig();
@@ -105,6 +108,7 @@ pub(crate) fn write_behind_a_postponed_one_gets_fewer_steps_in_their_entry() {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn long_branch_of_a_script_keeps_its_chance() {
     let mut rig = rig();
     let script =

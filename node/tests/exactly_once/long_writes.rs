@@ -64,6 +64,7 @@ fn short_write_passes_a_long_one_and_sees_nothing_of_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_write_is_whole_or_absent_after_the_death_of_the_leader() {
     for (place, chosen_count, is_whole) in
         [(0, 1, false), (0, 40, false), (0, 64, true), (1, 1, true), (1, 40, true), (1, 64, true)]

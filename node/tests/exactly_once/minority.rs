@@ -10,6 +10,7 @@ use super::cluster::Cluster;
 /// the write. Otherwise no later read may see it. The test also sends `SET … IFEQ` with a false
 /// condition, which must not change the value.
 #[test]
+#[ignore = "slow"]
 fn half_accepted_write_is_seen_by_all_later_quorums_or_by_none() {
     for is_seen in [true, false] {
         let (mut cluster, old, client) = Cluster::with_client(3);
@@ -45,6 +46,7 @@ fn half_accepted_write_is_seen_by_all_later_quorums_or_by_none() {
 /// leader's log may hold only `window_slots` entries that are not chosen. When the links are back,
 /// the node must catch up soon.
 #[test]
+#[ignore = "slow"]
 fn log_of_an_isolated_leader_stays_within_the_window() {
     // The window is smaller than the limit of four batches in flight for each node.
     const WINDOW: u64 = 3;

@@ -114,21 +114,25 @@ fn break_after_every_byte(conversation: &[Line]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writer_gets_the_same_bytes_wherever_its_link_breaks() {
     break_after_every_byte(WRITES);
 }
 
 #[test]
+#[ignore = "slow"]
 fn pipeline_of_transactions_gets_the_same_bytes_wherever_its_link_breaks() {
     break_after_every_byte(BLOCKS);
 }
 
 #[test]
+#[ignore = "slow"]
 fn waiter_gets_the_same_bytes_wherever_its_link_breaks() {
     break_after_every_byte(WAITS);
 }
 
 #[test]
+#[ignore = "slow"]
 fn subscriber_gets_the_same_bytes_wherever_its_link_breaks() {
     break_after_every_byte(MESSAGES);
 }
@@ -287,6 +291,7 @@ fn sharing() -> Rig {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn shared_writes_are_executed_once_wherever_their_link_breaks() {
     for after_bytes in 0..=2 * NUMBER_FRAME_BYTES {
         let mut rig = sharing();
@@ -347,6 +352,7 @@ pub(crate) fn write_is_not_executed_if_its_client_gives_up_while_all_stores_are_
 
 /// The sizes are a sixteenth of jobs of 2 MB at nodes of 256 MiB.
 #[test]
+#[ignore = "slow"]
 pub(crate) fn no_large_job_is_lost_if_workers_pop_a_full_store_at_once() {
     const JOB_COUNT: usize = 28;
     let job = "j".repeat(125_000);

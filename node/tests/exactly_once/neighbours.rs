@@ -23,6 +23,7 @@ pub(super) fn sharing(behaviour: Behaviour) -> Rig {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn neighbour_of_a_postponed_write_is_executed_once_and_settles_nothing() {
     for (first, second) in [(LONG, "INCR m"), ("INCR m", LONG)] {
         let mut rig = sharing(few_steps());
@@ -77,6 +78,7 @@ pub(crate) fn reply_that_no_node_keeps_costs_its_neighbour_nothing() {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn postponed_write_is_void_if_its_client_has_given_up() {
     let pipeline = vec![format!("SET n {}", "7".repeat(100_000)); 12].join("; ");
     for behind in ["", "QUIT", &pipeline] {

@@ -97,6 +97,7 @@ fn fill_small_rings(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn subscriber_gets_the_messages_for_which_nobody_was_counted() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     tell(&mut cluster, leader, "PUBLISH news 0; CONFIG SET notify-keyspace-events K$");
@@ -189,6 +190,7 @@ pub(crate) fn journal_fills_the_ring_but_a_snapshot_does_not() {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn subscriber_cannot_resume_before_lost_events() {
     for is_counted in [false, true] {
         let (mut cluster, leader, follower) = Cluster::with_follower();

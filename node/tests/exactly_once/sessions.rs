@@ -21,6 +21,7 @@ fn take_all_sessions(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn user_with_all_sessions_is_refused_and_others_still_write() {
     let (mut cluster, leader, follower) = with_user("-@all");
     take_all_sessions(&mut cluster);
@@ -36,6 +37,7 @@ pub(crate) fn user_with_all_sessions_is_refused_and_others_still_write() {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn waiting_worker_keeps_its_session_while_another_user_takes_all() {
     let (mut cluster, leader, _) = with_user("-@all");
     Link::with_session(&mut cluster, leader).ask_chunk(&mut cluster, 1, "BLPOP jobs 0");

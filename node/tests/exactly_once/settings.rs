@@ -43,6 +43,7 @@ fn assert_shown_before_and_after_a_move(rig: &mut Rig, field: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn loss_of_a_right_has_the_same_result_with_a_move() {
     for (commands, field, needs_right) in SETTINGS {
         let mut rig = rig_with_user(ALL);
@@ -58,6 +59,7 @@ pub(crate) fn loss_of_a_right_has_the_same_result_with_a_move() {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn login_without_a_right_has_the_same_result_with_a_move() {
     for (commands, field, needs_right) in SETTINGS {
         let mut rig = rig_with_user(ONLY_INFO);
@@ -87,6 +89,7 @@ fn direct_client_keeps_its_database_without_the_right_to_select() {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn read_before_hello_3_is_tracked_beside_a_neighbour() {
     for (options, caching) in
         [("ON", None), ("ON OPTOUT", None), ("ON OPTIN", Some("CLIENT CACHING YES"))]

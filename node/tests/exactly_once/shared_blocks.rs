@@ -17,6 +17,7 @@ fn breaks(answer_bytes: usize) -> impl Iterator<Item = (Way, usize)> {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn shared_pipelines_are_executed_once_wherever_their_link_breaks() {
     let one = ("MULTI; INCR a; INCR a; EXEC; GET a", "+OK +QUEUED +QUEUED *2 :1 :2 $2");
     let other = ("INCRBY b 4; MULTI; INCR b; EXEC", ":4 +OK +QUEUED *1 :5");
@@ -75,6 +76,7 @@ impl Setting {
 }
 
 #[test]
+#[ignore = "slow"]
 fn unusual_transaction_and_its_neighbour_get_the_replies_of_direct_clients() {
     const USUAL: &str = "MULTI; INCR n; EXEC";
     const NEIGHBOUR: &str = "LPOP q; LLEN q";
@@ -134,6 +136,7 @@ fn popping() -> Rig {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shared_pops_take_one_element_each_wherever_their_link_breaks() {
     for (way, bytes) in breaks(46) {
         let mut rig = popping();

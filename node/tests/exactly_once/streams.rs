@@ -24,6 +24,7 @@ fn reader_of_the_last_entry_waits_only_for_an_empty_stream() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_entry_wakes_a_consumer_at_any_node_with_one_log_entry() {
     for place in 0..3 {
         let (mut cluster, leader, _) = Cluster::with_follower();
@@ -65,6 +66,7 @@ fn claim_that_waits_survives_a_change_of_the_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_or_deleted_entry_causes_no_polling() {
     for (removal, entry_count) in [("XACK s g 1", 0), ("XDEL s 1", 1)] {
         let (mut cluster, leader, follower) = Cluster::with_follower();

@@ -13,6 +13,7 @@ const YEAR_AND_DAY_MS: [i64; 2] = [YEAR_MS, 24 * HOUR_MS];
 /// PITFALLS 107: the clocks of some nodes are wrong by a year, and the leader changes again and
 /// again. Each key must still live exactly as long as asked.
 #[test]
+#[ignore = "slow"]
 fn keys_live_as_long_as_asked_with_clocks_a_year_apart() {
     for clocks in [[YEAR_MS, 0, 0], [-YEAR_MS, 0, 0], [0, YEAR_MS, 0], [-YEAR_MS, YEAR_MS, 0]] {
         let mut cluster = Cluster::with_clocks(&clocks);
@@ -149,6 +150,7 @@ pub(crate) fn lock_survives_a_jump_of_the_clocks_during_an_election() {
 /// A restarted node must not conclude from its clock that the cluster had no write for a year.
 /// Otherwise the lock would expire.
 #[test]
+#[ignore = "slow"]
 pub(crate) fn lock_survives_restarts_while_log_time_is_a_year_behind() {
     let first = Cluster::new(3).leader();
     let next = (first + 1) % 3;
@@ -180,6 +182,7 @@ pub(crate) fn lock_survives_restarts_while_log_time_is_a_year_behind() {
 /// time has passed since the last write. The next leader must still subtract this time from a
 /// lock's TTL, even if this node was isolated until shortly before.
 #[test]
+#[ignore = "slow"]
 fn time_without_writes_counts_for_a_lock_if_log_time_is_ahead() {
     for was_away in [false, true] {
         let mut cluster = Cluster::with_clocks(&[YEAR_MS; 3]);
@@ -207,6 +210,7 @@ fn time_without_writes_counts_for_a_lock_if_log_time_is_ahead() {
 /// All nodes restart after a long time without writes. This time must count for the lifetime of keys,
 /// because there was a leader.
 #[test]
+#[ignore = "slow"]
 fn idle_time_counts_after_a_restart_of_all_nodes() {
     let (mut cluster, leader, client) = Cluster::with_client(3);
     cluster.ask(leader, client, "SET k v PX 600000");
@@ -314,6 +318,7 @@ pub(crate) fn an_idle_cluster_expires_its_keys() {
 /// reached its time, not when the first clock has. A period without a leader does not delay the
 /// expiry.
 #[test]
+#[ignore = "slow"]
 fn expireat_follows_the_clocks_of_a_quorum() {
     /// Time that a reply may take in this test.
     const SOON_MS: u64 = 50;
@@ -371,6 +376,7 @@ fn expireat_is_exact_after_an_election_with_slow_promises() {
 /// After a time without a leader, a new key must live as long as asked, and `PTTL` must show the
 /// right time.
 #[test]
+#[ignore = "slow"]
 pub(crate) fn key_set_after_a_time_without_a_leader_lives_as_long_as_asked() {
     for gap_ms in [0, 3_000, 70_000] {
         let mut cluster = Cluster::new(3);

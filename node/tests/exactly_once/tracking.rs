@@ -94,6 +94,7 @@ fn old_value_of_a_long_read_is_invalidated_behind_its_reply() {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn noloop_hides_only_own_writes_and_keeps_the_key() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let client = tracker(&mut cluster, follower, "CLIENT TRACKING ON NOLOOP");
@@ -226,6 +227,7 @@ fn tracker_of_an_isolated_node_gets_the_reply_to_its_write_before_it_is_closed()
 }
 
 #[test]
+#[ignore = "slow"]
 fn lost_keyspace_events_close_no_tracker() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let subscriber = super::waiting::subscribed(&mut cluster, follower, "PSUBSCRIBE *");

@@ -162,6 +162,7 @@ fn job_counts(load: Load) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_with_idle_workers_get_equal_shares() {
     for load in [
         RARE_JOBS,
@@ -312,6 +313,7 @@ fn blocking_command_with_endless_options_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn isolated_node_sends_its_waiters_and_subscribers_away() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let worker = blocked(&mut cluster, follower, "BLPOP jobs 0");
@@ -330,6 +332,7 @@ fn isolated_node_sends_its_waiters_and_subscribers_away() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn publish_counts_the_subscribers_of_all_nodes_and_an_undone_script_publishes_nothing() {
     let (mut cluster, leader, follower) = Cluster::with_follower();
     let here = subscribed(&mut cluster, leader, "SUBSCRIBE news sport");
@@ -428,6 +431,7 @@ fn reader_of_an_emptied_stream_waits() {
 
 /// Entries arrive in bursts at all nodes, also in the moment of a timeout.
 #[test]
+#[ignore = "slow"]
 fn consumers_under_load_get_one_reply_for_each_request_and_each_entry_once() {
     let (mut cluster, ..) = Cluster::with_follower();
     let mut random = SmallRng::seed_from_u64(1);
@@ -461,6 +465,7 @@ fn consumers_under_load_get_one_reply_for_each_request_and_each_entry_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn message_that_matches_many_patterns_arrives_once_for_each() {
     const COUNT: usize = 10_000;
     let (mut cluster, leader, follower) = Cluster::with_follower();

@@ -76,11 +76,13 @@ async fn exchange(security: PeerSecurity) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_nodes_receive_all_frames_in_order_with_tls() {
     run(exchange(PeerSecurity::Tls));
 }
 
 #[test]
+#[ignore = "slow"]
 fn three_nodes_receive_all_frames_in_order_without_tls() {
     run(exchange(PeerSecurity::Plain));
 }
@@ -152,6 +154,7 @@ fn restarted_node_learns_the_log_time_from_its_peer() {
 /// stay bounded, and another peer must still get every message. In the end the connection to the
 /// silent peer is closed.
 #[test]
+#[ignore = "slow"]
 fn buffer_for_a_peer_that_never_reads_stays_bounded() {
     run(async {
         let ([one, two, three], listed) = format_cluster();
@@ -244,6 +247,7 @@ fn heartbeats_do_not_queue_behind_bulk() {
 /// If the event loop of a node does not take messages, the node slows its peers down instead of
 /// filling its memory. When the event loop continues, the queued messages arrive in order.
 #[test]
+#[ignore = "slow"]
 fn busy_node_slows_its_peers_down() {
     run(async {
         let ([one, two], listed) = format_cluster();

@@ -32,6 +32,7 @@ fn end_and_return_of_a_peer_are_noticed_at_once() {
 /// A process that was itself paused must not disconnect its peers. It reads everything that arrived
 /// meanwhile before it decides that a peer is silent.
 #[test]
+#[ignore = "slow"]
 fn paused_node_keeps_its_connections() {
     run(async {
         let ([one, two], listed) = format_cluster();
@@ -57,6 +58,7 @@ fn paused_node_keeps_its_connections() {
 /// A removed member is disconnected immediately and not accepted again. An added member is
 /// connected.
 #[test]
+#[ignore = "slow"]
 fn removed_member_is_disconnected_and_added_one_is_connected() {
     run(async {
         let disks = format_all::<3>();
@@ -96,6 +98,7 @@ fn removed_member_is_disconnected_and_added_one_is_connected() {
 /// nodes must notice this, even if they have no messages to send. Afterwards they must connect
 /// again.
 #[test]
+#[ignore = "needs root"]
 fn a_half_open_link_is_noticed() {
     if std::env::var_os("IN_OWN_NETWORK").is_some() {
         return run(half_open_links());
@@ -110,7 +113,7 @@ fn a_half_open_link_is_noticed() {
     let output = std::process::Command::new("unshare")
         .args(["--net", "--"])
         .arg(test)
-        .args(["--exact", "peers::loss::a_half_open_link_is_noticed"])
+        .args(["--ignored", "--exact", "peers::loss::a_half_open_link_is_noticed"])
         .env("IN_OWN_NETWORK", "1")
         .output();
     let said = String::from_utf8(output.expect("unshare runs").stdout).expect("text");

@@ -351,6 +351,7 @@ fn node_reports_its_durable_state_to_its_peers() {
 /// A node that opens a connection also checks the identity of the node that answers. The rules are
 /// the same as for incoming connections.
 #[test]
+#[ignore = "slow"]
 fn answering_node_is_checked_too() {
     run(async {
         type Lie = fn(&mut Hello);
@@ -379,6 +380,7 @@ fn answering_node_is_checked_too() {
 
 /// A refused node keeps the reason for `status`, and does not connect again too often.
 #[test]
+#[ignore = "slow"]
 fn refused_node_waits_before_it_connects_again() {
     run(async {
         let ([one, two], listed) = format_cluster();

@@ -56,6 +56,7 @@ fn older_copy_is_refused_after_all_other_nodes_restarted() {
 /// copy lacks this data. n1 keeps the reports of n2 in its journal. So it refuses the copy even
 /// after its own restart.
 #[test]
+#[ignore = "slow"]
 fn copy_that_lacks_reported_data_is_refused_after_a_restart() {
     run(async {
         let ballot = |round| Ballot { round, node: NodeId(1), ..Ballot::ZERO };

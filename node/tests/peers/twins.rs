@@ -31,6 +31,7 @@ async fn while_beating(links: &[(&End, u32)], course: impl Future<Output = ()>) 
 /// A machine was cloned while it ran. Its memory was cloned too, so both machines run the same
 /// process. A single peer cannot distinguish them.
 #[test]
+#[ignore = "slow"]
 fn both_copies_of_a_machine_that_was_cloned_while_it_ran_are_refused() {
     run(async {
         let [one, two, three] = format_all::<3>();
@@ -86,6 +87,7 @@ mod alone_on_machine {
     /// A copy of n1 connects to n3, which was never connected to the original n1. n3 must refuse the
     /// copy, because it hears from n2 that the original still runs.
     #[test]
+    #[ignore = "needs an idle machine"]
     fn a_copy_is_refused_while_another_peer_hears_the_original() {
         run(async {
             let [one, two, three] = format_all::<3>();

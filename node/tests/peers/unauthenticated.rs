@@ -6,6 +6,7 @@ use super::*;
 /// An unauthenticated client sends random bytes, nothing, or half a hello. Its connection is closed,
 /// and no member is affected.
 #[test]
+#[ignore = "slow"]
 fn connections_of_unauthenticated_clients_are_closed() {
     run(async {
         for security in [PeerSecurity::Tls, PeerSecurity::Plain] {
@@ -147,6 +148,7 @@ fn unauthenticated_clients_do_not_take_the_places_of_members() {
 /// client. The node must use the address at which the peer has reached it. If that fails, it must try
 /// the other one.
 #[test]
+#[ignore = "slow"]
 fn member_connects_from_the_address_that_its_peer_knows() {
     run(async {
         let ([one, two], listed) = format_cluster();
@@ -175,6 +177,7 @@ pub(super) async fn is_closed(stream: &mut TcpStream) {
 /// A member sends something that is not a frame, or only a part of a frame. This connection is
 /// closed. The frames before it are still handled, and the next connection is accepted.
 #[test]
+#[ignore = "slow"]
 fn connection_with_an_invalid_frame_is_closed() {
     run(async {
         let ([one, two], listed) = format_cluster();

@@ -12,6 +12,7 @@ const NEXT: Versions =
 /// An upgraded node and an old node can read each other's messages. Two upgraded nodes use the new
 /// version. The old node refuses a node that is two releases newer.
 #[test]
+#[ignore = "slow"]
 fn newer_node_uses_the_version_of_an_older_peer() {
     run(async {
         let (disks, configuration) = format_cluster::<3>();

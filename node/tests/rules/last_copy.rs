@@ -122,6 +122,7 @@ pub(crate) fn saved_state_has_accepted_writes_that_are_not_known_to_be_chosen() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn power_cut_at_any_step_keeps_the_state_or_its_saved_copy() {
     let snapshot = snapshot_at(30);
     for changes in 0.. {

@@ -67,6 +67,7 @@ pub(crate) fn foreign_segment_of_the_former_release_is_refused() {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn no_flipped_bit_changes_the_first_members() {
     let site = Site::format();
     let (dir, owner) =

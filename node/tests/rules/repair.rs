@@ -252,6 +252,7 @@ pub(crate) fn restored_node_that_loses_its_snapshot_does_not_vote_in_its_slots()
 }
 
 #[test]
+#[ignore = "slow"]
 fn crash_at_any_step_of_a_repair_leaves_a_disk_that_is_repaired_again() {
     let disk = FaultyDisk::new(1);
     drop(Journal::create(Arc::new(disk.clone()), OPTIONS, &[]).unwrap());

@@ -60,6 +60,7 @@ impl Log {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn changes_of_many_keys_abort_only_watches_in_their_database() {
     for (busy, other) in [(1, 0), (0, 1), (15, 14)] {
         let mut filled = Log::new(STORE_VERSION_NEWEST);

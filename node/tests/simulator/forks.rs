@@ -222,6 +222,7 @@ fn run_fork(seed: u64, course: Return) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn witness_of_a_fork_saves_all_acknowledged_writes() {
     use Return::*;
     for course in [Plain, PowerCutAfterRejection, SnapshotBeforeHandshake, WithoutSpace] {

@@ -94,6 +94,7 @@ fn seeds() {
 
 /// Each of these seeds has failed in a long run. A change of the simulator may give it another course.
 #[test]
+#[ignore = "slow"]
 fn rare_runs_pass() {
     for (seed, course) in [
         (179_877_006_803_517, "a follower forwards a long backlog of batches"),
@@ -110,6 +111,7 @@ fn rare_runs_pass() {
 
 /// A few seeds are enough to execute every command of all types, and every script.
 #[test]
+#[ignore = "slow"]
 fn every_command_has_an_effect() {
     let mut seeds = (0..SEEDS_MAX).filter(|seed| plan::types_of(*seed).is_some());
     let mut missing = missing_commands(seeds.next().expect("some runs use all types"));
@@ -142,6 +144,7 @@ fn runs_with_actors() -> impl Iterator<Item = (u64, Outcome)> {
 
 /// A few seeds are enough to reach all events of blocked clients and subscribers.
 #[test]
+#[ignore = "slow"]
 fn waiters_and_subscribers_have_an_effect() {
     expect_events(runs_with_actors(), &OF_ACTORS);
 }
@@ -163,12 +166,14 @@ fn runs_with_single_faults() -> impl Iterator<Item = (u64, Outcome)> {
 
 /// A few seeds are enough to reach the rare cases of a move.
 #[test]
+#[ignore = "slow"]
 fn clients_of_gateways_notice_no_single_fault() {
     expect_events(runs_with_single_faults(), &OF_GATEWAYS);
 }
 
 /// A few seeds are enough to reach each kind of repair.
 #[test]
+#[ignore = "slow"]
 fn damaged_disks_are_repaired() {
     let less = Less::parse("without=experiment,gateways,actors,types").expect("it is valid");
     let life = |seed| (seed, run(Run { seed, less: less.clone(), ..Run::default() }));
@@ -183,12 +188,14 @@ fn runs_with_forgetful_nodes() -> impl Iterator<Item = (u64, Outcome)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_witness_fences_a_forgetful_node() {
     expect_events(runs_with_forgetful_nodes(), &OF_FENCING);
 }
 
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "slow"]
 fn mutants_of_fencing_are_detected() {
     use node::Rule::*;
     for (rule, harm) in [
@@ -227,6 +234,7 @@ fn replay() {
 /// so new keys expire too early. The simulator must detect this.
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "slow"]
 fn log_time_mutant_is_detected() {
     node::break_rules(&[node::Rule::LogTimeNeverCatchesUp]);
     let found = std::iter::once(SEED_OF_LOG_TIME).chain(0..SEEDS_MAX).find_map(|seed| {
@@ -243,6 +251,7 @@ fn log_time_mutant_is_detected() {
 /// The seeds only save time.
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "slow"]
 fn every_mutant_of_forwarding_is_detected() {
     use node::Rule::*;
     let less = Less::parse("without=experiment,gateways").expect("it is valid");
@@ -268,6 +277,7 @@ fn every_mutant_of_forwarding_is_detected() {
 /// seeds show each harm. `broken_rules.rs` has a scenario for each of these rules, and for rarer ones.
 #[cfg(debug_assertions)]
 #[test]
+#[ignore = "slow"]
 fn mutants_of_waiters_and_subscribers_are_detected() {
     use node::Rule::*;
     for (rule, harm) in [
@@ -287,6 +297,7 @@ fn mutants_of_waiters_and_subscribers_are_detected() {
 /// Breaks rules of the gateway. The simulator must detect the expected harm. `broken_rules.rs` has a
 /// scenario for each rule.
 #[test]
+#[ignore = "slow"]
 fn every_mutant_of_moves_is_detected() {
     use gateway_core::Rule::*;
     for (rule, harm) in [
@@ -304,6 +315,7 @@ fn every_mutant_of_moves_is_detected() {
 
 /// Proves that the checks can fail: they find every defect that is built in on purpose.
 #[test]
+#[ignore = "slow"]
 fn every_mutant_of_nodes_disks_and_clients_is_detected() {
     let missed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {

@@ -7,6 +7,7 @@ use crate::processes::Site;
 use test_support::wait::blocking::until;
 
 #[test]
+#[ignore = "slow"]
 fn monitor_at_a_follower_shows_all_writes_and_its_own_reads_but_no_password() {
     let cluster = Cluster::start(Site::format());
     let follower = cluster.client_address(cluster.follower());
@@ -30,6 +31,7 @@ fn monitor_at_a_follower_shows_all_writes_and_its_own_reads_but_no_password() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn monitor_that_does_not_read_is_closed() {
     let cluster = Cluster::start(Site::format());
     let leader = cluster.leader_address();
@@ -45,6 +47,7 @@ fn monitor_that_does_not_read_is_closed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn info_and_slowlog_count_what_the_node_has_executed() {
     let cluster = Cluster::start(Site::format());
     let leader = cluster.leader_address();
@@ -73,6 +76,7 @@ fn info_and_slowlog_count_what_the_node_has_executed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn read_whose_reply_exceeds_the_memory_for_all_clients_gets_an_error() {
     let mut site = Site::format();
     site.configs.iter_mut().for_each(|config| config.behaviour.clients_bytes_max = 4 << 20);
@@ -83,6 +87,7 @@ fn read_whose_reply_exceeds_the_memory_for_all_clients_gets_an_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn client_reply_leaves_out_replies_and_client_kill_closes_connections() {
     let cluster = Cluster::start(Site::format());
     let follower = cluster.client_address(cluster.follower());
@@ -103,6 +108,7 @@ fn client_reply_leaves_out_replies_and_client_kill_closes_connections() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn client_list_shows_watched_keys_and_maxage_closes_only_old_connections() {
     let cluster = Cluster::start(Site::format());
     let follower = cluster.client_address(cluster.follower());
@@ -121,6 +127,7 @@ fn client_list_shows_watched_keys_and_maxage_closes_only_old_connections() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn all_nodes_name_the_same_shard() {
     let cluster = Cluster::start(Site::format());
     let shard = text(cluster.leader_address(), "CLUSTER MYSHARDID");

@@ -24,6 +24,7 @@ fn exchange(client: &mut TcpStream, command: &[u8]) -> String {
 /// Far more clients connect than the nodes may have open connections. The first clients must notice
 /// nothing, the others must get an error, and the nodes must be able to open new journal files.
 #[test]
+#[ignore = "slow"]
 fn too_many_clients_are_refused_and_the_others_are_served() {
     let mut cluster =
         Cluster::start_with(Site::format(), |site, id| site.start_with_files(id, FILES));
@@ -65,6 +66,7 @@ fn too_many_clients_are_refused_and_the_others_are_served() {
 /// The reserve of 384 files is enough for 8 peers. Otherwise clients could take the files that the
 /// connections to many learners need.
 #[test]
+#[ignore = "slow"]
 fn each_further_member_takes_places_from_the_clients() {
     let cluster = Cluster::start_with(Site::format(), |site, id| site.start_with_files(id, FILES));
     for id in 4..=11 {

@@ -14,6 +14,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn half_closed_client_gets_the_replies_of_redis() {
     let cluster = Cluster::start(Site::format());
     for count in 1..=50 {
@@ -50,6 +51,7 @@ fn half_closed_client_gets_the_replies_of_redis() {
 /// The replies are much larger than the buffer of the socket. So the node must continue to send
 /// them after the client has closed its sending side.
 #[test]
+#[ignore = "slow"]
 fn half_closed_client_gets_long_replies_completely() {
     let cluster = Cluster::start(Site::format());
     let value = "v".repeat(900_000);
@@ -62,6 +64,7 @@ fn half_closed_client_gets_long_replies_completely() {
 /// A half-closed connection must not stay open for ever if the client does not read, or if no node
 /// can execute its request.
 #[test]
+#[ignore = "slow"]
 fn half_closed_connection_does_not_stay_open() {
     let mut cluster = Cluster::start(Site::format());
     let (address, follower) = (cluster.leader_address(), cluster.follower());

@@ -6,6 +6,7 @@ use crate::processes::Site;
 /// The client sends everything before it reads, like redis-py. The node stops executing its requests at
 /// 8 MiB of unread replies, and the sockets cannot hold the other ones.
 #[test]
+#[ignore = "slow"]
 fn long_pipeline_is_read_although_its_replies_wait() {
     let mut site = Site::format();
     for config in &mut site.configs {
@@ -21,6 +22,7 @@ mod alone_on_machine {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn error_names_the_exceeded_limit_and_its_setting() {
         let cluster = Cluster::start(Site::format());
         let most = cluster.site.configs[0].behaviour.command_bytes_max as usize;

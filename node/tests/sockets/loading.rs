@@ -9,6 +9,7 @@ use crate::processes::{Site, hold_loading};
 use test_support::wait::blocking::until;
 
 #[test]
+#[ignore = "slow"]
 fn port_in_use_stops_the_start_before_the_disk_is_read() {
     let site = Site::format();
     hold_loading(&site.configs[0]);

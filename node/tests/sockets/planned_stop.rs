@@ -54,6 +54,7 @@ mod alone_on_machine {
     use super::*;
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn stopping_leader_leaves_no_write_in_doubt() {
         let cluster = Cluster::start(Site::format());
         let leader = cluster.leader;
@@ -61,6 +62,7 @@ mod alone_on_machine {
     }
 
     #[test]
+    #[ignore = "needs an idle machine"]
     fn stopping_follower_leaves_no_write_in_doubt() {
         let cluster = Cluster::start(Site::format());
         let follower = cluster.follower();

@@ -16,6 +16,7 @@ fn free_addresses() -> Option<Vec<SocketAddr>> {
 
 /// Libraries load a script once, call it in transactions, and ask for a replica after they take a lock.
 #[test]
+#[ignore = "slow"]
 fn script_is_known_at_every_node_after_the_loss_of_the_leader_and_wait_finds_a_replica() {
     let mut cluster = Cluster::start(Site::format());
     let loaded = text(cluster.leader_address(), "SCRIPT LOAD \"return redis.call('incr', 'n')\"");
@@ -32,6 +33,7 @@ fn script_is_known_at_every_node_after_the_loss_of_the_leader_and_wait_finds_a_r
 /// A node was restarted with other ports in `node.toml`, so the other nodes cannot reach it. The
 /// node logs a warning, and `member move` tells the others the new ports.
 #[test]
+#[ignore = "slow"]
 fn node_with_new_ports_logs_a_warning_until_it_is_moved() {
     let mut cluster = Cluster::start(Site::format());
     let moved = cluster.leader;
@@ -83,6 +85,7 @@ mod alone_on_machine {
     /// Each node must look like a master to plain clients and Sentinel clients, and must name the
     /// leader to cluster clients and Sentinel clients.
     #[test]
+    #[ignore = "needs an idle machine"]
     fn follower_serves_plain_cluster_and_sentinel_clients_at_one_port() {
         let mut cluster = Cluster::start(Site::format());
         let (leader, follower) =
@@ -121,6 +124,7 @@ mod alone_on_machine {
     /// redirection, Redis writes IPv6 addresses without brackets, such as `MOVED 12182 ::1:6379`.
     /// Clients split the address at the last colon.
     #[test]
+    #[ignore = "needs an idle machine"]
     fn ipv6_addresses_have_no_brackets_in_redirections() {
         let Some(addresses) = free_addresses() else {
             return eprintln!("skipped: this machine has no IPv6");

@@ -53,6 +53,7 @@ fn publish(cluster: &Cluster, payload: &str, readers: &mut [TcpStream]) -> Strin
 }
 
 #[test]
+#[ignore = "slow"]
 fn pipeline_gets_earlier_replies_at_once_and_continues_after_its_pop() {
     let cluster = Cluster::start(Site::format());
     let follower = cluster.client_address(cluster.follower());
@@ -67,6 +68,7 @@ fn pipeline_gets_earlier_replies_at_once_and_continues_after_its_pop() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_element_is_taken_for_a_client_that_has_left() {
     let cluster = Cluster::start(Site::format());
     let follower = cluster.client_address(cluster.follower());
@@ -82,6 +84,7 @@ fn no_element_is_taken_for_a_client_that_has_left() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn subscriber_that_does_not_read_is_closed_and_another_gets_every_message() {
     let cluster = cluster_with_little_memory();
     let follower = cluster.client_address(cluster.follower());
@@ -100,6 +103,7 @@ fn subscriber_that_does_not_read_is_closed_and_another_gets_every_message() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_message_reaches_more_subscribers_than_its_copies_would_fit_into_memory() {
     let cluster = cluster_with_little_memory();
     let mut subscribers = [0; 100].map(|_| subscribe(cluster.client_address(cluster.follower())));
@@ -149,6 +153,7 @@ fn connect_in_resp3(address: SocketAddr) -> TcpStream {
 }
 
 #[test]
+#[ignore = "slow"]
 fn subscriber_can_ping_and_resp3_has_pushes_and_maps() {
     let cluster = Cluster::start(Site::format());
     let follower = cluster.client_address(cluster.follower());
@@ -171,6 +176,7 @@ fn subscriber_can_ping_and_resp3_has_pushes_and_maps() {
 
 /// Spring Data reads the flags, sets them if they are empty, and then waits for expired keys.
 #[test]
+#[ignore = "slow"]
 fn application_switches_events_on_at_a_follower_and_learns_of_an_expired_key() {
     let cluster = Cluster::start(Site::format());
     let mut client = connect(cluster.client_address(cluster.follower()));
@@ -191,6 +197,7 @@ fn application_switches_events_on_at_a_follower_and_learns_of_an_expired_key() {
 
 /// ioredis closes only its sending side, and then waits until the server closes the connection.
 #[test]
+#[ignore = "slow"]
 fn connection_of_a_blocked_client_ends_when_it_closes_its_sending_side() {
     let cluster = Cluster::start(Site::format());
     let follower = cluster.client_address(cluster.follower());
@@ -206,6 +213,7 @@ fn connection_of_a_blocked_client_ends_when_it_closes_its_sending_side() {
 
 /// An error instead of the end of the connection would end the workers of Celery and RQ.
 #[test]
+#[ignore = "slow"]
 fn stopping_leader_closes_its_blocked_client_and_a_client_of_another_node_gets_the_element() {
     let mut cluster = Cluster::start(Site::format());
     let follower = cluster.client_address(cluster.follower());

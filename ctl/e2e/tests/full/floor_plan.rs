@@ -9,7 +9,7 @@ use crate::make_target::checkout;
 use crate::sources::{Package, Source};
 
 /// The folder and the name of each crate, and the crates that it may use outside of its tests.
-const CRATES: [(&str, &str, &[&str]); 26] = [
+const CRATES: [(&str, &str, &[&str]); 27] = [
     (
         "ctl",
         "ctl",
@@ -33,6 +33,7 @@ const CRATES: [(&str, &str, &[&str]); 26] = [
         "e2e",
         &["api", "config", "ctl", "deploy", "hosts", "proof", "redis-client", "test-support"],
     ),
+    ("ctl/e2e/quick", "e2e-quick", &[]),
     ("node/proof", "proof", &["redis-client"]),
     (
         "ctl/xtask",

@@ -80,12 +80,15 @@ fn taken(ports: impl IntoIterator<Item = u16>) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::OpenOptionsExt;
+
     use super::*;
 
     #[test]
     fn all_ports_follow_the_base_port_and_the_monitor_can_be_enabled_later() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("user_key"), "").unwrap();
+        let key = dir.path().join("user_key");
+        std::fs::File::options().create_new(true).write(true).mode(0o600).open(key).unwrap();
         for base in [*BASE_PORTS.start() as u16, DEFAULT_BASE_PORT, *BASE_PORTS.end() as u16] {
             let text = render(dir.path(), base).unwrap();
             assert!(parse(&text).unwrap().monitor_host().is_none());

@@ -50,6 +50,7 @@ fn request_is_finished_under_the_lock_after_the_end_of_the_connection() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn silent_holder_loses_the_lock() {
     let host = Host::plain();
     let (_silent, mut bob) = (host.locked(), host.connect());

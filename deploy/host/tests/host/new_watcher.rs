@@ -40,6 +40,7 @@ fn await_confirmed(host: &Host, deployment: &Deployment) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn new_watcher_is_installed_by_its_confirmation_and_taken_back_by_a_rollback() {
     let (host, mut serve, first, trial) = prepared();
     let pid = serve.ask(on_trial(&trial, 600)).pid;
@@ -58,6 +59,7 @@ fn new_watcher_is_installed_by_its_confirmation_and_taken_back_by_a_rollback() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn host_returns_without_paxosctl_from_a_watcher_that_crashes_hangs_or_is_not_confirmed() {
     let (host, mut serve, first, trial) = prepared();
     for (fault, seconds, says) in [
@@ -79,6 +81,7 @@ fn host_returns_without_paxosctl_from_a_watcher_that_crashes_hangs_or_is_not_con
 }
 
 #[test]
+#[ignore = "slow"]
 fn watcher_that_never_answers_is_killed() {
     let (host, mut serve, first, trial) = prepared();
     let Deployment { watcher, setup, .. } = &trial.deployment;
@@ -95,6 +98,7 @@ fn watcher_that_never_answers_is_killed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn undo_stop_and_power_cut_end_the_trial_of_a_watcher() {
     let (host, mut serve, first, trial) = prepared();
     serve.ask(on_trial(&trial, 600));

@@ -40,6 +40,7 @@ fn has_retired(host: &Host, process: &Process) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn retired_process_keeps_its_release_and_outlives_its_successors() {
     let host = Host::plain();
     let (mut serve, old) = gateway(&host);
@@ -55,6 +56,7 @@ fn retired_process_keeps_its_release_and_outlives_its_successors() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn failed_trials_leave_the_confirmed_process_alone() {
     let host = Host::plain();
     let (mut serve, old) = gateway(&host);

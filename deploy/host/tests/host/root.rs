@@ -59,6 +59,7 @@ fn pose_as_watcher(host: &Host, uid: u32, report: Value) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn node_owns_only_its_data_and_inherits_nothing_from_root() {
     let Some(host) = Host::with_root() else { return };
     host.up().0.ask(Stop);
@@ -86,6 +87,7 @@ fn node_owns_only_its_data_and_inherits_nothing_from_root() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn links_in_the_data_folder_gain_the_node_nothing() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, _) = host.up();
@@ -117,6 +119,7 @@ fn links_in_the_data_folder_gain_the_node_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn forged_report_of_the_watcher_reaches_no_process_of_root() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, first) = host.up();
@@ -133,6 +136,7 @@ fn forged_report_of_the_watcher_reaches_no_process_of_root() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn forged_report_of_the_watcher_names_no_other_file() {
     let Some(host) = Host::with_root() else { return };
     let deployment = json!({ "release": "0123456789ab", "settings": "/../../../secret" });
@@ -145,6 +149,7 @@ fn forged_report_of_the_watcher_names_no_other_file() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn trial_that_the_node_has_ordered_is_never_confirmed() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, first) = host.up();
@@ -166,6 +171,7 @@ fn trial_that_the_node_has_ordered_is_never_confirmed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn root_still_reads_and_stops_below_an_open_folder_but_uses_no_foreign_files() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, _) = host.up();
@@ -184,6 +190,7 @@ fn root_still_reads_and_stops_below_an_open_folder_but_uses_no_foreign_files() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn login_runs_no_program_in_the_folder_of_another_account() {
     let Some(host) = Host::with_root() else { return };
     host.sh("mkdir -m 777 disk/deploy; chown outsider disk/deploy");
@@ -194,6 +201,7 @@ fn login_runs_no_program_in_the_folder_of_another_account() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn missing_folder_is_not_one_of_root() {
     let Some(host) = Host::with_root() else { return };
     host.sh("chmod 1777 disk");
@@ -201,6 +209,7 @@ fn missing_folder_is_not_one_of_root() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn another_account_can_neither_give_orders_nor_pose_as_the_watcher() {
     let Some(host) = Host::with_root() else { return };
     let (mut serve, _) = host.up();
@@ -220,6 +229,7 @@ fn another_account_can_neither_give_orders_nor_pose_as_the_watcher() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn root_uses_no_deploy_folder_that_another_account_can_replace() {
     for (prepare, place, cause) in [
         ("chmod 777 disk", "disk", Cause::Open),
@@ -259,6 +269,7 @@ fn root_uses_no_deploy_folder_that_another_account_can_replace() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn root_gives_no_data_folder_away_that_is_in_use_or_can_be_replaced() {
     for (prepare, cause) in [
         ("mkdir -p other/data; touch other/data/file", Cause::DataOfOtherAccount),
@@ -289,6 +300,7 @@ fn bootstrap(host: &Host, account: &str) -> Result<(), Failure> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn root_gives_up_its_rights_in_the_folders_that_bootstrap_has_given_away() {
     let Some(host) = Host::with_root() else { return };
     for _ in 0..2 {
@@ -304,6 +316,7 @@ fn root_gives_up_its_rights_in_the_folders_that_bootstrap_has_given_away() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn bootstrap_for_the_wrong_account_changes_nothing() {
     for prepare in [
         "mkdir disk/data; chown outsider disk/data",
@@ -326,6 +339,7 @@ fn bootstrap_for_the_wrong_account_changes_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn bootstrap_follows_no_link_of_the_account() {
     for prepare in [
         "ln -s ../vault ops/.ssh",
@@ -342,6 +356,7 @@ fn bootstrap_follows_no_link_of_the_account() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn data_folder_below_a_closed_folder_is_a_trouble_unless_the_node_may_enter() {
     let Some(mut host) = Host::with_root() else { return };
     host.sh("mkdir -p srv/inner && chmod 750 srv && ln -s ../srv/inner disk/link");

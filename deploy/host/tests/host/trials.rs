@@ -42,6 +42,7 @@ fn crash_on_trial_returns_to_the_confirmed_deployment_and_keeps_the_way_back() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn trial_ends_at_its_deadline_without_paxosctl() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
@@ -67,6 +68,7 @@ fn frozen_node_on_trial_is_undone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_on_trial_that_ignores_sigterm_is_killed() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
@@ -202,6 +204,7 @@ fn refused_reload_restores_the_access_file() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn trial_is_undone_and_the_node_is_stopped_on_a_full_disk() {
     let Some(mut host) = Host::with_root() else { return };
     host.mount("-t tmpfs -o size=64m,mode=755 disk", host.path("disk"));

@@ -28,6 +28,7 @@ fn crashed_node_is_started_again_and_a_running_one_is_left_alone() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn watcher_ends_after_a_final_exit_code_and_after_the_removal_of_its_node() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
@@ -96,6 +97,7 @@ fn stopped_node_stays_stopped_after_a_reboot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_starts_only_after_its_disk_was_mounted() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
@@ -130,6 +132,7 @@ fn damaged_state_is_named_in_the_log_after_a_reboot() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_is_found_and_replaced_after_the_loss_of_the_deploy_folder() {
     let host = Host::plain();
     let (mut serve, first) = host.up();
@@ -166,6 +169,7 @@ fn changed_program_and_changed_watcher_are_noticed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_clusters_of_one_account_change_the_crontab_at_once() {
     let mut host = Host::plain();
     // The process ends with its input.
@@ -194,6 +198,7 @@ fn two_clusters_of_one_account_change_the_crontab_at_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn node_of_another_deploy_folder_does_not_count_as_stopped() {
     let mut host = Host::plain();
     let (mut serve, first) = host.up();

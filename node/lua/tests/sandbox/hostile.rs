@@ -3,6 +3,7 @@
 use crate::support::{run, run_in_two_processes};
 
 #[test]
+#[ignore = "slow"]
 fn hostile_scripts_stop_at_the_same_step_in_two_processes() {
     let lines = include_str!("hostile.txt")
         .lines()

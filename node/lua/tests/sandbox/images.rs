@@ -62,6 +62,7 @@ fn steps(result: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn result_is_equal_when_cold_warm_evicted_and_on_another_thread() {
     let too_large = format!("local s = '{}'", "x".repeat(1 << 20));
     for [body, work, expected] in CASES.iter().chain([&[&too_large, "return #s", ":1048576"]]) {
@@ -82,6 +83,7 @@ fn result_is_equal_when_cold_warm_evicted_and_on_another_thread() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn budget_of_the_first_call_does_not_affect_the_image() {
     for kind in [Kind::Script, Kind::Library] {
         let fresh = || compile(kind, "local t = {('x'):rep(2000)}", "return #t[1]");

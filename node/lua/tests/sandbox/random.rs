@@ -182,11 +182,13 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_scripts_give_equal_results_in_two_processes() {
     check("random::random_scripts_give_equal_results_in_two_processes", "", 1000, 500_000);
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_scripts_survive_a_collection_after_each_allocation() {
     let test = "random::random_scripts_survive_a_collection_after_each_allocation";
     check(test, COLLECT_ALWAYS, 100, 10_000_000);

@@ -105,7 +105,11 @@ pub(crate) fn run_in_two_processes(test: &str, scripts: &[Vec<u8>], steps: u64) 
     if let Some(other) = env::var_os("LUA_OTHER_BUILD") {
         child = Command::new(other);
     }
-    let output = child.args(["--exact", test, "--nocapture"]).env(IS_CHILD, "1").output().unwrap();
+    let output = child
+        .args(["--include-ignored", "--exact", test, "--nocapture"])
+        .env(IS_CHILD, "1")
+        .output()
+        .unwrap();
     assert!(
         output.status.success(),
         "{}: {}",

@@ -22,6 +22,7 @@ fn make_full(node: &mut Node, working_bytes: u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn transaction_moves_400_of_200_000_jobs_or_none() {
     let mut node = Node::new(SMALL_NODE);
     node.ask(&format!("RPUSH from {}", numbered("#", 200_000)));
@@ -74,6 +75,7 @@ fn data_stays_if_its_client_cannot_get_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn undo_does_not_keep_a_chunk_for_each_push() {
     for call in ["'RPUSH', 'k', i", "'XADD', 'k', '*', 'f', i", "'HINCRBY', 'k', i % 100, 1"] {
         let mut node =
@@ -83,6 +85,7 @@ fn undo_does_not_keep_a_chunk_for_each_push() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn undo_stays_small_while_a_transaction_writes_to_many_keys_in_turn() {
     let write = |number| command(&format!("HSET h{} {number} {number:030}", number % 1_000));
     Node::new(SMALL_NODE).run(&transaction((0..100_000).map(write)));
@@ -101,6 +104,7 @@ fn full_store_renames_and_empties_a_large_key_but_does_not_copy_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn workers_drain_a_full_store_while_producers_are_refused() {
     let add = script(
         "local id = redis.call('INCR', 'id') redis.call('HSET', id, 'data', ('x'):rep(500))
@@ -138,6 +142,7 @@ fn workers_drain_a_full_store_while_producers_are_refused() {
 
 /// Laravel's queue moves its due jobs in this way.
 #[test]
+#[ignore = "slow"]
 fn script_moves_20_000_due_jobs_of_1_kb() {
     let mut node = Node::new(SMALL_NODE);
     let job = format!("# {0}#{0}", "x".repeat(500));

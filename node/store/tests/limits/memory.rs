@@ -123,6 +123,7 @@ fn each_command_on_data_has_a_case() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn real_memory_stays_within_a_factor_of_the_counted_memory() {
     let mut faults = Vec::new();
     for case in cases() {

@@ -134,6 +134,7 @@ fn any_limits(random: &mut SmallRng, data_bytes: u64, cost: Cost) -> Limits {
 }
 
 #[test]
+#[ignore = "slow"]
 fn request_under_tiny_limits_has_its_whole_effect_or_none() {
     let first: u64 = std::env::var("PROPTEST_RNG_SEED").map_or(0, |it| it.parse().unwrap());
     let state = |node: &Node| {

@@ -146,6 +146,7 @@ fn denial(reply: &[u8]) -> Option<&str> {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn random_commands_and_scripts_are_refused_as_by_redis() {
     let Some(real) = Real::start() else { return };
     let (mut allowed_count, mut denied_count) = (0, 0);
@@ -196,6 +197,7 @@ fn dry_run(spec: &'static Spec, random: &mut SmallRng) -> Vec<&'static str> {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn dry_run_of_each_command_is_answered_as_by_redis() {
     let Some(real) = Real::start() else { return };
     let mut differences = BTreeMap::new();
@@ -218,6 +220,7 @@ fn dry_run_of_each_command_is_answered_as_by_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn users_are_shown_as_by_redis_but_without_digests() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp3);

@@ -53,11 +53,13 @@ pub(crate) const BITMAPS: Grammar = Grammar {
 };
 
 #[test]
+#[ignore = "needs Redis"]
 fn bitmaps_behave_as_in_redis() {
     compare(&BITMAPS);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn bitmap_search_crosses_long_runs_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);

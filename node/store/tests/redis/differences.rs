@@ -30,6 +30,7 @@ fn matches(pattern: &str, text: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn replies_that_libraries_rely_on_are_those_of_redis() {
     let Some(real) = Real::start() else { return };
     for block in include_str!("differences.txt").split("\n\n") {

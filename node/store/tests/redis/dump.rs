@@ -122,6 +122,7 @@ fn check_both_payloads(pair: &mut Pair, key: &str) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn values_of_all_types_move_in_both_directions() {
     let Some(real) = Real::start() else { return };
     let mut pair = strict_pair(&real);
@@ -138,6 +139,7 @@ fn values_of_all_types_move_in_both_directions() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn values_move_between_the_store_and_later_releases() {
     for name in ["redis-8.8", "valkey-9"] {
         let Some(real) = Real::start_named(name) else { continue };
@@ -152,6 +154,7 @@ fn values_move_between_the_store_and_later_releases() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn deadlines_of_fields_move_in_both_directions() {
     for name in ["redis-8.0", "valkey-9"] {
         let (Some(source), Some(real)) = (Real::start_named(name), Real::start()) else { return };
@@ -177,6 +180,7 @@ fn deadlines_of_fields_move_in_both_directions() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn options_and_errors_of_restore_are_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = strict_pair(&real);
@@ -201,6 +205,7 @@ fn options_and_errors_of_restore_are_as_in_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn invalid_value_is_refused_and_keeps_the_old_one() {
     let Some(real) = Real::start() else { return };
     let mut pair = strict_pair(&real);
@@ -225,6 +230,7 @@ fn invalid_value_is_refused_and_keeps_the_old_one() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn mutated_payload_is_refused_or_gives_a_value_that_redis_accepts() {
     let Some(real) = Real::start() else { return };
     let (mut pair, mut random) = (strict_pair(&real), SmallRng::seed_from_u64(1));
@@ -286,6 +292,7 @@ fn samples() -> Vec<Sample> {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn values_of_older_and_newer_releases_are_restored() {
     let Some(real) = Real::start() else { return };
     for Sample { title, commands, payload } in samples() {

@@ -62,11 +62,13 @@ pub(crate) const KEYS_AND_STRINGS: Grammar = Grammar {
 };
 
 #[test]
+#[ignore = "needs Redis"]
 fn keys_and_strings_have_the_events_of_redis() {
     compare(&KEYS_AND_STRINGS);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn deadlines_blocking_pops_and_restore_have_the_events_of_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::with_events(&real, Protocol::Resp2, "KEAn");
@@ -97,6 +99,7 @@ fn deadlines_blocking_pops_and_restore_have_the_events_of_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn flags_are_checked_and_shown_as_in_redis() {
     let Some(real) = Real::start() else { return };
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
@@ -179,6 +182,7 @@ fn each_key_expires_once_whether_a_write_or_the_sweep_finds_it() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn large_writes_have_all_their_events_even_without_free_memory() {
     const COUNT: usize = 50_000;
     let mut store = subscribed("KEA", ["*"]);
@@ -196,6 +200,7 @@ fn large_writes_have_all_their_events_even_without_free_memory() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn write_succeeds_and_events_are_lost_if_patterns_take_too_long() {
     let patterns = (0..64).map(|number| format!("{}{number}", "x".repeat(1 << 20)));
     let mut store = subscribed("KEA", patterns);
@@ -206,6 +211,7 @@ fn write_succeeds_and_events_are_lost_if_patterns_take_too_long() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn undone_command_has_no_events() {
     let mut store = subscribed("KEA", ["*"]);
     let greedy = "EVAL redis.call('set','k',1)string.rep('x',1e9) 0";

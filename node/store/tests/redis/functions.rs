@@ -20,6 +20,7 @@ fn load(store: &mut Store, body: &str) -> Reply {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn libraries_reply_as_in_redis() {
     let Some(real) = Real::start() else { return };
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
@@ -36,6 +37,7 @@ fn libraries_reply_as_in_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn function_commands_reply_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp3);
@@ -105,6 +107,7 @@ fn payload(reply: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn payloads_move_between_the_store_and_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -142,6 +145,7 @@ fn payloads_move_between_the_store_and_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn payloads_move_between_the_store_and_later_releases() {
     for name in ["redis-8.8", "valkey-9"] {
         let Some(real) = Real::start_named(name) else { continue };
@@ -193,6 +197,7 @@ fn text_of_a_library_is_no_script() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn library_or_function_that_exceeds_a_limit_changes_nothing() {
     let mut store = Store::new();
     let endless = "function() redis.call('set', 'a', 1) while true do end end";

@@ -72,6 +72,7 @@ fn distances(mut reply: Reply) -> Reply {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn geo_commands_behave_as_in_redis() {
     compare(&POSITIONS);
 }

@@ -94,6 +94,7 @@ fn each_item(reply: Reply, change: fn(Reply) -> Reply) -> Reply {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn hashes_behave_as_in_redis() {
     compare(&HASHES);
 }

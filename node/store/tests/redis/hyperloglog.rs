@@ -25,11 +25,13 @@ pub(crate) const HYPERLOGLOGS: Grammar = Grammar {
 };
 
 #[test]
+#[ignore = "needs Redis"]
 fn hyperloglogs_behave_as_in_redis() {
     compare(&HYPERLOGLOGS);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn growing_hyperloglog_has_the_bytes_and_counts_of_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -52,6 +54,7 @@ fn set(pair: &mut Pair, value: &[u8]) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn imported_and_corrupt_hyperloglogs_get_the_replies_of_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -81,6 +84,7 @@ fn imported_and_corrupt_hyperloglogs_get_the_replies_of_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn hyperloglog_with_only_impossible_ranks_has_the_highest_count() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -90,6 +94,7 @@ fn hyperloglog_with_only_impossible_ranks_has_the_highest_count() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn single_additions_give_the_bytes_of_redis_in_both_encodings() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);

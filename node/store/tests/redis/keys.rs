@@ -4,6 +4,7 @@ use crate::compare::Pair;
 use crate::real::Real;
 
 #[test]
+#[ignore = "needs Redis"]
 fn small_and_large_collections_have_the_encodings_of_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -19,6 +20,7 @@ fn small_and_large_collections_have_the_encodings_of_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn cursors_are_checked_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);

@@ -60,11 +60,13 @@ pub(crate) const LISTS: Grammar = Grammar {
 };
 
 #[test]
+#[ignore = "needs Redis"]
 fn lists_behave_as_in_redis() {
     compare(&LISTS);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn list_items_of_any_length_survive_changes_in_the_middle() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -82,6 +84,7 @@ fn list_items_of_any_length_survive_changes_in_the_middle() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn list_takes_any_number_of_insertions_at_one_place() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -94,6 +97,7 @@ fn list_takes_any_number_of_insertions_at_one_place() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn long_list_takes_less_than_one_and_a_half_times_the_memory_of_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);

@@ -27,6 +27,7 @@ pub(crate) fn check(pair: &mut Pair, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn scripts_reply_as_in_redis() {
     let Some(real) = Real::start() else { return };
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
@@ -40,6 +41,7 @@ fn scripts_reply_as_in_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn json_arrays_keep_their_type_as_in_redis() {
     let Some(real) = Real::start_named("redis-8.8") else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -65,6 +67,7 @@ fn json_arrays_keep_their_type_as_in_redis() {
 }
 
 #[test]
+#[ignore = "needs Valkey"]
 fn scripts_and_libraries_know_the_name_server_as_in_valkey() {
     let Some(real) = Real::start_named("valkey-9") else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -76,6 +79,7 @@ fn scripts_and_libraries_know_the_name_server_as_in_valkey() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn script_commands_reply_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp3);

@@ -51,11 +51,13 @@ fn comparable(words: &[String], reply: Reply) -> Reply {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn sets_behave_as_in_redis() {
     compare(&SETS);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn small_set_of_integers_is_listed_in_ascending_order() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -65,6 +67,7 @@ fn small_set_of_integers_is_listed_in_ascending_order() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn object_refcount_is_one_for_a_set_and_null_for_a_missing_key() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -74,6 +77,7 @@ fn object_refcount_is_one_for_a_set_and_null_for_a_missing_key() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn spop_removes_exactly_the_members_of_its_reply() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);

@@ -33,11 +33,13 @@ pub(crate) const SORTS: Grammar = Grammar {
 };
 
 #[test]
+#[ignore = "needs Redis"]
 fn sort_behaves_as_in_redis() {
     compare(&SORTS);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn sort_handles_texts_constant_patterns_and_bad_numbers_as_redis_does() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);

@@ -132,16 +132,19 @@ fn without_negative_zero(reply: Reply) -> Reply {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn sorted_sets_behave_as_in_redis() {
     compare(&BY_SCORE);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn sorted_sets_with_equal_scores_behave_as_in_redis() {
     compare(&BY_NAME);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn sorted_set_commands_give_members_of_plain_sets_the_score_one() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp3);
@@ -160,6 +163,7 @@ fn sorted_set_commands_give_members_of_plain_sets_the_score_one() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn range_with_a_negative_offset_is_empty() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -169,6 +173,7 @@ fn range_with_a_negative_offset_is_empty() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn random_scores_have_the_text_of_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);

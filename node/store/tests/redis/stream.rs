@@ -116,11 +116,13 @@ fn without_times_and_tree(reply: Reply) -> Reply {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn streams_behave_as_in_redis() {
     compare(&STREAMS);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn streams_with_extreme_counters_or_block_behave_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp3);
@@ -144,6 +146,7 @@ fn streams_with_extreme_counters_or_block_behave_as_in_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn streams_beyond_the_packed_form_behave_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -225,6 +228,7 @@ fn consumer_is_seen_at_each_attempt_and_active_only_with_a_new_pending_entry() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn short_entries_are_trimmed_in_the_same_blocks_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -249,6 +253,7 @@ fn short_entries_are_trimmed_in_the_same_blocks_as_in_redis() {
 
 /// The blocks have from one to dozens of entries. Deletions empty some of them, also the last one.
 #[test]
+#[ignore = "needs Redis"]
 fn entries_of_all_lengths_behave_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let (mut pair, mut random) = (Pair::new(&real, Protocol::Resp2), SmallRng::seed_from_u64(1));
@@ -276,6 +281,7 @@ fn entries_of_all_lengths_behave_as_in_redis() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn long_stream_takes_about_as_much_memory_as_in_redis() {
     let Some(real) = Real::start() else { return };
     let many_names: String = (0..50).map(|it| format!("temperature_of_room_{it} 7 ")).collect();
@@ -306,6 +312,7 @@ fn full_store() -> Store {
 }
 
 #[test]
+#[ignore = "slow"]
 fn consumer_can_empty_a_full_store() {
     let store = &mut full_store();
     for first in (0..20_000).step_by(50) {
@@ -318,6 +325,7 @@ fn consumer_can_empty_a_full_store() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn consumers_that_never_acknowledge_stop_at_the_reserve() {
     for line in [
         "XREADGROUP GROUP g c COUNT 1 STREAMS s >",
@@ -345,6 +353,7 @@ fn consumers_that_never_acknowledge_stop_at_the_reserve() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn refused_read_of_a_group_stops_its_whole_transaction() {
     let store = &mut full_store();
     apply(store, 1, "XREADGROUP GROUP g c COUNT 1 STREAMS s >");

@@ -77,12 +77,14 @@ fn round_idle_times(reply: &mut Reply) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn claims_and_deletions_behave_as_in_redis_8_8() {
     let Some(real) = Real::start_named("redis-8.8") else { return };
     compare_with(&real, &QUEUES);
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn trims_across_blocks_treat_references_as_in_redis_8_8() {
     let Some(real) = Real::start_named("redis-8.8") else { return };
     let mut pair = Pair::new(&real, Protocol::Resp2);
@@ -119,6 +121,7 @@ fn trims_across_blocks_treat_references_as_in_redis_8_8() {
 
 /// The counters have most of their special cases in very short streams.
 #[test]
+#[ignore = "needs Redis"]
 fn lag_after_deletions_and_trims_is_as_in_redis_8_8() {
     const CHANGES: &[&str] = &[
         "XADD s 0-* a 1",

@@ -29,6 +29,7 @@ const MSETEX: Grammar = Grammar {
 };
 
 #[test]
+#[ignore = "needs Redis"]
 fn msetex_behaves_as_in_redis() {
     let Some(real) = Real::start_named("redis-8.8") else { return };
     let mut pair = Pair::with_events(&real, Protocol::Resp3, "KEg$lxn");

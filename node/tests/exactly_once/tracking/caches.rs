@@ -256,6 +256,7 @@ fn is_far_behind(cluster: &Cluster, place: usize, leader: usize) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 pub(crate) fn caches_equal_the_store_when_writes_and_faults_have_ended() {
     let (mut checked_count, mut closed_count) = (0, 0);
     for seed in 0..3 {
