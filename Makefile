@@ -103,7 +103,7 @@ ssh_clean: compile ## delete the cluster on this machine with its data; never th
 
 test: ## run `cargo test` and the quick end-to-end tests
 	@.ci/setup test
-	$(CARGO) test --locked --quiet --no-fail-fast --workspace --exclude e2e
+	$(CARGO) test --locked --no-fail-fast --workspace --exclude e2e -- --quiet
 	@echo 'ok: all quick tests have passed'
 
 test-full: ## run all tests except the long runs, or those with TESTS=text in their name (needs root, installs about 35 packages)
