@@ -221,9 +221,17 @@ fn prepare_nodes(all: &mut AllFacts, operation: Operation<'_>) {
 fn development_build_is_uploaded_only_to_this_machine_for_each_role() {
     for &(_, role) in Role::WORDS {
         let mut case = Case::new(role);
-        let local_only = LocalOnly { defect: "is not static", boot_id: "own".to_owned() };
+        let local_only =
+            LocalOnly { defect: "is not static".to_owned(), boot_id: "own".to_owned() };
         case.world.releases.get_mut("x86_64").unwrap().local_only = Some(local_only);
         assert!(case.plan(UP).unwrap().is_ok(), "a {role} has this release already");
+        for facts in case.world.facts.values_mut() {
+            facts.supervisor.is_outdated = true;
+        }
+        assert!(case.plan(UP).unwrap().is_err(), "a {role} would get this paxos-host");
+        for facts in case.world.facts.values_mut() {
+            facts.supervisor.is_outdated = false;
+        }
         use_release(&mut case.world, "b");
         assert!(case.plan(Operation::Reload).unwrap().is_ok(), "a reload uploads nothing");
         let error = case.plan(UP).unwrap().unwrap_err().to_string();

@@ -2,6 +2,7 @@
 //! file, so that an unsuitable program is found before it is copied to a host.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -28,17 +29,25 @@ pub struct Release {
     pub bytes: u64,
     /// `None` if the program has no [`config::Marker`].
     pub store_versions: Option<StoreVersions>,
-    /// `None` if any host may run the binary.
+    /// `None` if any host may run this binary, and the `paxos-host` that is installed with it.
     pub local_only: Option<LocalOnly>,
 }
 
 /// Restricts a development build to hosts on the operator's machine: loopback hosts and labs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalOnly {
-    /// See [`portable::defect`].
-    pub defect: &'static str,
+    /// Names the binary and its [`portable::defect`].
+    pub defect: String,
     /// The boot id of the operator's machine. Its namespaces and containers report the same one.
     pub boot_id: String,
+}
+
+impl LocalOnly {
+    /// Returns `None` if any host may run the binary.
+    fn of(name: impl Display, binary: &[u8]) -> Option<LocalOnly> {
+        let defect = format!("{name} {}", portable::defect(binary)?);
+        Some(LocalOnly { defect, boot_id: Machine::own().boot_id })
+    }
 }
 
 impl Release {
@@ -69,6 +78,19 @@ pub fn default_program() -> Result<PathBuf> {
 
 /// Returns the node programs that the inventory names, by architecture.
 pub fn find(binary: &hosts::Binary) -> Result<BTreeMap<String, Release>> {
+    let mut releases = find_nodes(binary)?;
+    for (arch, release) in &mut releases {
+        // The first connection to a host reports a missing `paxos-host`.
+        if release.local_only.is_none()
+            && let Ok(program) = host_program(binary, arch)
+        {
+            release.local_only = LocalOnly::of("the paxos-host of this paxosctl", &program.bytes);
+        }
+    }
+    Ok(releases)
+}
+
+fn find_nodes(binary: &hosts::Binary) -> Result<BTreeMap<String, Release>> {
     if let hosts::Binary::File(path) = binary {
         return Ok(BTreeMap::from([read(path, NAMED)?]));
     }
@@ -125,8 +147,7 @@ fn read(path: &Path, hint: &str) -> Result<(String, Release)> {
     let digest = digest::of_program_for(&arch, &file).map_err(unreadable)?;
     let binary = std::fs::read(path).map_err(unreadable)?;
     let store_versions = StoreVersions::of_program(&binary);
-    let local_only = portable::defect(&binary)
-        .map(|defect| LocalOnly { defect, boot_id: Machine::own().boot_id });
+    let local_only = LocalOnly::of(path.display(), &binary);
     Ok((arch, Release { path: path.to_owned(), digest, bytes, store_versions, local_only }))
 }
 
