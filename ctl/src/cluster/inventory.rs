@@ -6,7 +6,7 @@ use api::format::counted;
 use deploy::reach::ssh::quote_path;
 use hosts::{Inventory, SshAddress};
 
-use crate::cli::{Global, Source};
+use crate::cli::{DEFAULT_INVENTORY, Global, Source};
 use crate::error::{Error, Kind, Result, file_error};
 use crate::files::{check_owner, check_utf8};
 use crate::job::Context;
@@ -54,6 +54,12 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
             .because("an attacker who controls this host would control all other hosts")
             .hint("save it with `paxosctl init --from HOST HOST > mine.toml`, and read the file"));
     }
+    // The printed commands name the default inventory with -i, while PAXOS_INVENTORY is set.
+    if path == Path::new(DEFAULT_INVENTORY) && loopback::state() == State::Copied {
+        return Err(Error::usage("cannot use the cluster of this directory")
+            .because("its inventory was copied from another checkout, which owns that cluster")
+            .hint("`make ssh_up` creates a cluster for this checkout"));
+    }
     if context.global.source == Source::Default {
         check_default_inventory(context, path)?;
     }
@@ -71,19 +77,10 @@ pub fn load_inventory_quietly(context: &Context) -> Result<Inventory> {
 fn check_default_inventory(context: &Context, path: &Path) -> Result<()> {
     let path = std::path::absolute(path).map_err(file_error("find", path))?;
     check_owner(&path)?;
-    let unusable = |kind| Error::new(kind, "cannot use the cluster of this directory");
-    match loopback::state() {
-        State::Stopped => {
-            return Err(unusable(Kind::Unavailable).because("its private sshd is stopped").hint(
-                "`make ssh_up` starts the sshd and the cluster; -i selects another cluster",
-            ));
-        }
-        State::Copied => {
-            return Err(unusable(Kind::Usage)
-                .because("its inventory was copied from another checkout, which owns that cluster")
-                .hint("`make ssh_up` creates a cluster for this checkout; -i selects any other"));
-        }
-        State::Absent | State::Running => {}
+    if loopback::state() == State::Stopped {
+        return Err(Error::new(Kind::Unavailable, "cannot use the cluster of this directory")
+            .because("its private sshd is stopped")
+            .hint("`make ssh_up` starts the sshd and the cluster; -i selects another cluster"));
     }
     context.ui.say(format!("inventory: {} ({})", quote_path(&path), Source::Default));
     Ok(())

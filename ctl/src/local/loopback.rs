@@ -11,12 +11,14 @@ pub mod inventory;
 mod processes;
 pub mod sshd;
 
-use std::ffi::OsString;
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::iter::once;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use rustix::process::{Signal, geteuid};
 
@@ -29,7 +31,8 @@ const NAME_PREFIX: &str = "paxos-ssh-";
 const STATE_DIR: &str = ".run/ssh";
 /// In the checkout: a symbolic link to [`Loopback::dir`].
 const LINK: &str = ".run/ssh/machine";
-/// In [`Loopback::dir`]: the path of the checkout that owns the cluster.
+/// In [`Loopback::dir`]: the checkout that owns the cluster. One line has its [`identity`], and the next
+/// its path.
 const OWNER_FILE: &str = "checkout";
 /// The conventional id of the account `nobody`.
 const NOBODY: u32 = 65_534;
@@ -58,7 +61,7 @@ impl Loopback {
                 Error::usage(format!("{LINK} does not lead to a cluster of `make ssh_up`"))
                     .hint("remove this link")
             })?;
-            let is_ours = match recorded_owner(&linked) {
+            let is_ours = match owner(&linked, &checkout) {
                 // The cluster follows a checkout that was moved.
                 Some(owner) => is_same_dir(&owner, &checkout) || has_vanished(&owner),
                 // Release 0.3 has recorded no owner.
@@ -73,7 +76,7 @@ impl Loopback {
         let uid = geteuid().as_raw();
         let mut candidates = (0..).map(|index| derived_dir(parent, &checkout, uid, index));
         let dir = candidates
-            .find(|dir| recorded_owner(dir).is_none_or(|owner| is_same_dir(&owner, &checkout)))
+            .find(|dir| owner(dir, &checkout).is_none_or(|owner| is_same_dir(&owner, &checkout)))
             .expect("only finitely many directories exist");
         Loopback { checkout, dir, copied_from }.check_account(uid)
     }
@@ -124,7 +127,9 @@ impl Loopback {
         if self.dir.symlink_metadata().is_ok_and(|dir| dir.uid() != user.as_raw()) {
             return Err(file_error("use", &self.dir)("another account has just created it"));
         }
-        write_atomically(&self.dir.join(OWNER_FILE), self.checkout.as_os_str().as_bytes())?;
+        let identity = identity(&self.checkout).unwrap_or_default();
+        let record = [identity.as_bytes(), self.checkout.as_os_str().as_bytes()].join(&b'\n');
+        write_atomically(&self.dir.join(OWNER_FILE), record)?;
         let hosts = self.hosts_dir();
         create_dir(&hosts, 0o700).map_err(file_error("create", &hosts))?;
         if user.is_root() {
@@ -203,13 +208,30 @@ fn uid_in_name(parent: &Path, dir: &Path) -> Option<u32> {
     uid.parse().ok().filter(|_| is_digest)
 }
 
-fn recorded_owner(dir: &Path) -> Option<PathBuf> {
-    Some(OsString::from_vec(fs::read(dir.join(OWNER_FILE)).ok()?).into())
+/// Returns the checkout that owns the cluster in `dir`, or `None` if none is recorded.
+///
+/// A moved checkout is found by its [`identity`], if it is the `current` one or was only renamed. So a new
+/// clone at its previous path does not take its cluster.
+fn owner(dir: &Path, current: &Path) -> Option<PathBuf> {
+    let record = fs::read(dir.join(OWNER_FILE)).ok()?;
+    let (id, path) = record.split_at(record.iter().position(|byte| *byte == b'\n')?);
+    let path = Path::new(OsStr::from_bytes(&path[1..]));
+    let siblings = path.parent().and_then(|parent| parent.read_dir().ok()).into_iter().flatten();
+    let mut candidates = once(current.to_owned()).chain(siblings.flatten().map(|it| it.path()));
+    let moved = candidates.find(|checkout| {
+        identity(checkout).is_some_and(|found| found.as_bytes() == id)
+            && fs::read_link(checkout.join(LINK)).is_ok_and(|linked| linked == dir)
+    });
+    Some(moved.unwrap_or_else(|| path.to_owned()))
+}
+
+/// Returns the device and the inode of a directory. `mv` keeps them, but a copy gets others.
+fn identity(dir: &Path) -> Option<String> {
+    dir.metadata().ok().map(|dir| format!("{}:{}", dir.dev(), dir.ino()))
 }
 
 fn is_same_dir(one: &Path, other: &Path) -> bool {
-    let id = |path: &Path| path.metadata().ok().map(|dir| (dir.dev(), dir.ino()));
-    id(one).is_some() && id(one) == id(other)
+    identity(one).is_some() && identity(one) == identity(other)
 }
 
 /// A checkout that this account cannot look at may still exist.
@@ -221,13 +243,19 @@ fn create_dir(dir: &Path, mode: u32) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(mode).create(dir)
 }
 
+/// Unlike [`fs::remove_dir_all`], this spares a volume that is mounted inside.
 fn remove_dir(dir: &Path) -> Result<()> {
-    match fs::remove_dir_all(dir) {
-        Err(cause) if cause.kind() != io::ErrorKind::NotFound => {
-            Err(file_error("delete", dir)(cause))
-        }
-        _ => Ok(()),
+    output(Command::new("rm").args(["-rf", "--one-file-system", "--"]).arg(dir)).map(drop)
+}
+
+/// Runs a command that must succeed, and returns its output.
+fn output(command: &mut Command) -> Result<String> {
+    let program = Path::new(command.get_program()).to_owned();
+    let output = command.stdin(Stdio::null()).output().map_err(file_error("run", &program))?;
+    if !output.status.success() {
+        return Err(file_error("run", &program)(String::from_utf8_lossy(&output.stderr)));
     }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 #[cfg(test)]

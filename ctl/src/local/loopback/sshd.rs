@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use procfs::process::Process;
 use rustix::process::{Signal, geteuid};
 
-use super::processes;
+use super::{output, processes};
 use crate::cli::DEFAULT_INVENTORY;
 use crate::error::{Error, Result, file_error};
 use crate::files::write_atomically;
@@ -122,14 +122,4 @@ SetEnv PATH={HOST_PATH}
 /// Returns the name of the current account.
 pub(super) fn account() -> Result<String> {
     output(Command::new("id").arg("-un"))
-}
-
-/// Runs a command that must succeed, and returns its output.
-fn output(command: &mut Command) -> Result<String> {
-    let program = Path::new(command.get_program()).to_owned();
-    let output = command.stdin(Stdio::null()).output().map_err(file_error("run", &program))?;
-    if !output.status.success() {
-        return Err(file_error("run", &program)(String::from_utf8_lossy(&output.stderr)));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

@@ -1,5 +1,3 @@
-use std::process::Command;
-
 use super::*;
 
 /// A directory that stands for `/var/tmp`, and also holds the checkouts.
@@ -47,13 +45,25 @@ fn copy_of_a_checkout_leaves_the_cluster_of_the_original_alone() {
 
 #[test]
 fn moved_checkout_keeps_its_cluster_and_a_new_clone_gets_another() {
+    // Outside of its previous parent, a checkout is known only after its next `make ssh_up`.
+    for (moved, is_started) in [("renamed", false), ("renamed", true), ("far/away", true)] {
+        let (machine, dir) = Machine::with_cluster();
+        machine.sh(&format!("mkdir far; mv original {moved}"));
+        if is_started {
+            assert_eq!(machine.create(moved), dir);
+        }
+        machine.sh("mkdir original");
+        assert!(!machine.find("original").unwrap().exists(), "{moved}");
+        assert_ne!(machine.create("original"), dir, "{moved}");
+        assert_eq!(machine.find(moved).unwrap().dir, dir, "{moved}");
+    }
+}
+
+#[test]
+fn new_clone_finds_the_cluster_of_the_deleted_checkout_at_its_path() {
     let (machine, dir) = Machine::with_cluster();
-    machine.sh("mv original moved");
-    assert_eq!(machine.create("moved"), dir);
-    machine.sh("mkdir original");
-    assert!(!machine.find("original").unwrap().exists());
-    assert_ne!(machine.create("original"), dir);
-    assert_eq!(machine.find("moved").unwrap().dir, dir);
+    machine.sh("mkdir clone; rm -r original; mkdir other; mv clone original");
+    assert_eq!(machine.find("original").unwrap().dir, dir);
 }
 
 #[test]
