@@ -47,7 +47,7 @@ compile: ## build paxosctl, paxos-node and paxos-host into target/debug; PROFILE
 	$(if $(filter compile,$(MAKECMDGOALS)),@echo 'the binaries are in $(BIN)' >&2)
 
 # A cluster can outlive the `.run` of its checkout.
-clean: $(if $(wildcard .run/ssh /var/tmp/paxos-ssh-$(shell id -u)-*),ssh_clean) ## delete all builds, and the data of local clusters
+clean: $(if $(wildcard .run/ssh)$(shell grep -lsxF "$$(pwd -P)" /var/tmp/paxos-ssh-*/checkout),ssh_clean) ## delete all builds, and the data of local clusters
 	cargo clean
 	rm -rf .run .monitor dist
 
@@ -81,6 +81,9 @@ kill: ## kill the containers of `make up` with SIGKILL, and remove them
 # In a terminal, paxosctl asks before it restarts or stops nodes.
 YES_IN_SCRIPTS := $$([ -t 0 ] && [ -t 2 ] || echo --yes)
 
+# Any build of paxosctl can stop the local cluster, so that works while the sources do not compile.
+LOOPBACK = { $(CTL) loopback --help >/dev/null 2>&1 || $(BUILD); } && $(CTL) loopback
+
 ssh-setup:
 	@.ci/setup $(if $(HOSTS),ssh,loopback)
 
@@ -92,18 +95,18 @@ else
 	@$(DEV_NOTE)
 endif
 
-ssh_show: compile ## show the health of this cluster
-	@$(CTL) $(if $(HOSTS),-i '$(HOSTS)' status -o wide,loopback show)
+ssh_show: $(if $(HOSTS),compile) ## show the health of this cluster
+	@$(if $(HOSTS),$(CTL) -i '$(HOSTS)' status -o wide,$(LOOPBACK) show)
 
-ssh_down: compile ## stop this cluster, and keep its data
-	@$(CTL) $(if $(HOSTS),-i '$(HOSTS)' stop --all $(YES_IN_SCRIPTS),loopback down)
+ssh_down: $(if $(HOSTS),compile) ## stop this cluster, and keep its data
+	@$(if $(HOSTS),$(CTL) -i '$(HOSTS)' stop --all $(YES_IN_SCRIPTS),$(LOOPBACK) down)
 
-ssh_clean: compile ## delete the cluster on this machine with its data; never that of HOSTS
-	@$(CTL) loopback clean
+ssh_clean: ## delete the cluster on this machine with its data; never that of HOSTS
+	@$(LOOPBACK) clean
 
 test: ## run `cargo test` and the quick end-to-end tests
 	@.ci/setup test
-	$(CARGO) test --locked --no-fail-fast --workspace --exclude e2e -- --quiet
+	$(CARGO) test --locked --no-fail-fast --workspace --exclude e2e -- --quiet $(TESTS)
 	@echo 'ok: all quick tests have passed'
 
 test-full: ## run all tests except the long runs, or those with TESTS=text in their name (needs root, installs about 35 packages)

@@ -119,14 +119,17 @@ fn neither_variables_nor_a_copy_of_the_checkout_reach_another_cluster() {
     in_copy("make clean").expect(0).says(elsewhere);
     in_copy("make ssh_down").expect(0).says("nothing was stopped");
     in_copy("make ssh_show").expect(2).says("no cluster yet");
-    in_copy("target/debug/paxosctl stop --all --yes")
-        .expect(2)
-        .says("copied from another checkout");
+    for selection in [String::new(), format!("-i {INVENTORY}")] {
+        let said = in_copy(&format!("target/debug/paxosctl {selection} stop --all --yes"));
+        said.expect(2).says("copied from another checkout");
+    }
     user.ctl("status --wait healthy").expect(0);
     user.ctl("call GET greeting").expect(0).says("hello");
 
     let machine = user.machine();
-    user.run(&format!("{exported}; make ssh_down")).expect(0).never_says("with signals");
+    // `CARGO=false` stands for sources that do not compile.
+    let said = user.run(&format!("{exported}; make ssh_down CARGO=false"));
+    said.expect(0).never_says("with signals");
     assert_eq!(pids(&machine), "");
 }
 
