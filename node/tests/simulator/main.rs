@@ -296,6 +296,7 @@ fn mutants_of_waiters_and_subscribers_are_detected() {
 
 /// Breaks rules of the gateway. The simulator must detect the expected harm. `broken_rules.rs` has a
 /// scenario for each rule.
+#[cfg(debug_assertions)]
 #[test]
 #[ignore = "slow"]
 fn every_mutant_of_moves_is_detected() {

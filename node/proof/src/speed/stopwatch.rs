@@ -173,7 +173,9 @@ impl Arrivals {
     /// Returns the next time, and chooses the one after it.
     fn take(&mut self) -> Instant {
         let due = self.next;
-        self.next += self.mean_gap.mul_f64(-(1.0 - self.random.random::<f64>()).ln());
+        #[expect(clippy::disallowed_methods, reason = "no node computes this")]
+        let factor = -(1.0 - self.random.random::<f64>()).ln();
+        self.next += self.mean_gap.mul_f64(factor);
         due
     }
 
