@@ -98,7 +98,12 @@ fn parts(line: &str) -> Vec<String> {
 /// Returns all commands of the guides: from `sh` blocks, and from code in the text.
 pub(crate) fn commands() -> BTreeSet<String> {
     let mut commands = BTreeSet::new();
-    for guide in Guide::all() {
+    for mut guide in Guide::all() {
+        if guide.path.ends_with("CHANGELOG.md") {
+            // The sections of past releases name the commands of their time.
+            let released = guide.text.match_indices("\n## ").nth(1).expect("a second section");
+            guide.text.truncate(released.0);
+        }
         commands.extend(guide.scripts().flatten());
         for code in guide.prose().split('`').skip(1).step_by(2) {
             commands.extend(parts(&code.split_whitespace().collect::<Vec<&str>>().join(" ")));
@@ -231,14 +236,11 @@ fn xtask_accepts_every_command_that_is_named() {
     }
     assert!(calls.len() > 30, "only {calls:?} were found");
     for call in calls {
-        // A quoted value was cut off above.
-        let ends_with_option = call
-            .rsplit(' ')
-            .next()
-            .is_some_and(|it| ["--from", "--seed", "--broken"].contains(&it));
-        let line = format!("{call} {} --help", if ends_with_option { "1" } else { "" });
-        let said = crate::dev_tools::xtask(&Vec::from_iter(line.split_whitespace()));
-        assert_eq!(said.code, 0, "{call}: {}", said.stderr);
+        let words = Vec::from_iter(call.split_whitespace().chain(["--help"]));
+        let said = crate::dev_tools::xtask(&words);
+        // The quoted or computed value of a known option was cut off above.
+        let is_cut_off = said.stderr.contains("a value is required for");
+        assert!(said.code == 0 || is_cut_off, "{call}: {}", said.stderr);
     }
 }
 
