@@ -8,6 +8,7 @@ use std::process::Command;
 use deploy::artifacts::certificates::Trust;
 use proof::load::{Load, Spec};
 use redis_client::Target;
+use test_support::wait;
 
 use super::issue;
 use crate::lab_site::{Said, Site};
@@ -97,7 +98,10 @@ async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart(
     cluster.ctl("check -n n2").says("FAIL").says("is not valid for 10.");
     write_files("n2", "n2");
     cluster.ctl("up --allow lockout").expect(0).says("~ tls: allowed -> required");
-    cluster.ctl("status").says("of n1 expires within 20 days").says("the same for n2");
+    // The status of a node can lag behind its reload.
+    let status_has = |text: &str| cluster.ctl("status").stdout.contains(text);
+    wait::until("both warnings", async || status_has("the same for n2")).await;
+    cluster.ctl("status").says("of n1 expires within 20 days");
 
     cluster.ctl("debug bundle bundle.tar").expect(0);
     let mut tar = Command::new("tar");
@@ -112,6 +116,7 @@ async fn running_cluster_moves_to_tls_and_renews_certificates_without_a_restart(
 
     cluster.write(2, Some(ISSUED));
     cluster.ctl("up").expect(0).says("~ certificate: expires");
+    wait::until("the end of the warnings", async || !status_has("certificate")).await;
     cluster.ctl("status").never_says("certificate");
     cluster.assert_undisturbed(encrypted).await;
     assert_eq!(cluster.pids(), pids);
