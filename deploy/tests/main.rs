@@ -2,6 +2,7 @@
 
 mod backup_plan;
 mod certificates;
+mod formats;
 mod identity;
 mod installed_plan;
 mod member_plan;

@@ -1,4 +1,5 @@
 //! Helpers for the tests of all crates. No binary depends on this crate.
 
 pub mod cargo;
+pub mod samples;
 pub mod wait;

@@ -233,3 +233,13 @@ fn log(site: &Site, text: &str) {
         file.and_then(|mut file| writeln!(file, "{now:.6} guard: {text}")).cannot("write the log")
     });
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn record_keeps_its_json_format() {
+        test_support::samples::assert_round_trip::<Record>("guard_record");
+    }
+}

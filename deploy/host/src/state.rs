@@ -168,4 +168,9 @@ mod tests {
         let state: State = serde_json::from_value(newer).expect(advice);
         assert_eq!(json!(state), released, "{advice}");
     }
+
+    #[test]
+    fn state_keeps_its_json_format() {
+        test_support::samples::assert_round_trip::<State>("state");
+    }
 }

@@ -440,4 +440,9 @@ mod tests {
             assert_eq!(reachable.iter().map(text).collect::<Vec<_>>().join(" "), expected);
         }
     }
+
+    #[test]
+    fn export_keeps_its_json_format() {
+        test_support::samples::assert_round_trip::<Exported>("exported_members");
+    }
 }

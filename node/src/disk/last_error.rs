@@ -36,3 +36,13 @@ pub(crate) fn read(data_dir: &Path) -> Option<StartError> {
 pub(crate) fn remove(data_dir: &Path) {
     let _ = fs::remove_file(data_dir.join(NAME));
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn record_keeps_its_json_format() {
+        test_support::samples::assert_round_trip::<Record>("last_error");
+    }
+}

@@ -139,3 +139,14 @@ fn connect(deploy_dir: &Path) -> io::Result<UnixStream> {
     )?;
     Ok(socket.into())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_keep_their_json_formats() {
+        test_support::samples::assert_round_trip::<Order>("agent_order");
+        test_support::samples::assert_round_trip::<Report>("agent_report");
+    }
+}

@@ -198,3 +198,13 @@ fn receive_ports(stream: &UnixStream) -> io::Result<Option<Ports>> {
     let socket = descriptors.next().map(net::UnixListener::from);
     Ok(both.map(|(clients, http)| Ports { clients: clients.into(), http: http.into(), socket }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn report_keeps_its_json_format() {
+        test_support::samples::assert_round_trip::<Report>("sibling_report");
+    }
+}

@@ -156,3 +156,8 @@ fn socket_works_in_a_directory_with_a_long_path() {
         });
     }
 }
+
+#[test]
+fn errors_keep_their_json_format() {
+    test_support::samples::assert_round_trip::<Refusal>("admin_error");
+}

@@ -272,3 +272,8 @@ fn starts_are_counted() {
     fs::write(&path, vec![0; good.len()]).expect("write");
     assert!(begin().is_err_and(|error| error.to_string().contains("neither of its two entries")));
 }
+
+#[test]
+fn public_identity_keeps_its_json_format() {
+    test_support::samples::assert_round_trip::<Public>("public_identity");
+}

@@ -1,0 +1,15 @@
+//! Checks the JSON that the `paxosctl` of another release may read from a host or a status page.
+
+use test_support::samples::assert_round_trip;
+
+#[test]
+fn files_on_hosts_keep_their_json_formats() {
+    assert_round_trip::<deploy::learn::history::History>("history");
+    assert_round_trip::<deploy::reach::audit::Entry>("audit_entry");
+    assert_round_trip::<paxos_host::protocol::Holder>("lock_holder");
+}
+
+#[test]
+fn cluster_status_keeps_its_json_format() {
+    assert_round_trip::<monitoring::health::ClusterStatus>("cluster_status");
+}
